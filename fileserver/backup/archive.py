@@ -1,8 +1,9 @@
 """The format of backup files.
 
 A backup is the reply to ``backup`` (format 1), to ``export-all`` (format 2, which adds dates and attributes), to
-``salvage-all`` (format 3, which adds rules and kept versions) or to ``salvage-all 1`` (format 4, which adds identities
-and the dates of renames), cut into blocks that are protected by checksums::
+``salvage-all`` (format 3, which adds rules and kept versions), to ``salvage-all 1`` (format 4, which adds identities
+and the dates of renames) or to ``salvage-all 8`` (format 5, whose fields have names), cut into blocks that are
+protected by checksums::
 
     quintet backup FORMAT (LF)
     size of the data (4 bytes, big-endian) | data | SHA-256 of the whole file up to here
@@ -12,8 +13,8 @@ and the dates of renames), cut into blocks that are protected by checksums::
 A file whose content was lost has only a line ``LOST <name>``, as in the reply to ``salvage``.
 
 A changed, missing or misplaced byte is noticed in its block, and no later block can be verified then. The last 32 bytes
-are what ``head -c -32 FILE | sha256sum`` shows. In format 4, an index follows the dump, so that the rest of a damaged
-file can still be verified (:mod:`~fileserver.backup.record_index`).
+are what ``head -c -32 FILE | sha256sum`` shows. Since format 4, an index follows the dump, so that the rest of a
+damaged file can still be verified (:mod:`~fileserver.backup.record_index`).
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.settings import ALL_SETTINGS_BYTES_MAX
 
 _FIRST_WORDS: Final = b"quintet backup "
-_FIRST_LINES: Final = {number: _FIRST_WORDS + b"%d\n" % number for number in (1, 2, 3, 4)}
+_FIRST_LINES: Final = {number: _FIRST_WORDS + b"%d\n" % number for number in (1, 2, 3, 4, 5)}
 BLOCK_BYTES: Final = 1024 * 1024
 _BLOCK_BYTES_MAX: Final = ALL_SETTINGS_BYTES_MAX + BLOCK_BYTES
 """Earlier releases wrote all settings into one block, although they can read only blocks of 4 MiB."""
@@ -40,24 +41,18 @@ class BadBackup(Exception):
     """The file isn't a complete and undamaged backup."""
 
 
+class NewerBackup(BadBackup):
+    """The backup has a field that this release doesn't know. The text names the release that does."""
+
+
 class ArchiveWriter:
     """Writes a backup file."""
 
-    def __init__(
-        self, file: BinaryIO, *, has_details: bool = False, has_rules: bool = False, has_origins: bool = False
-    ) -> None:
+    def __init__(self, file: BinaryIO, format_number: int = 1) -> None:
         self._file: Final = file
         self._digest: Final = sha256()
         self._block: Final = bytearray()
         self.data_bytes = 0
-        if has_origins:
-            format_number = 4
-        elif has_rules:
-            format_number = 3
-        elif has_details:
-            format_number = 2
-        else:
-            format_number = 1
         self._write_through(_FIRST_LINES[format_number])
 
     def write(self, data: bytes | bytearray) -> None:

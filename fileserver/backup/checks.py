@@ -9,11 +9,14 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.model.files import MAX_EXPTIME_SECONDS, File, Name
-from fileserver.model.settings import ALL_SETTINGS_BYTES_MAX, why_not_storable
+from fileserver.model.schema import UnknownField
+from fileserver.model.settings import ALL_SETTINGS_BYTES_MAX
 from fileserver.protocol.fields import NAME
-from fileserver.store.tables.kept.dump_view import SEPARATOR, row_from
+from fileserver.store.formats.dumped_rows import row_from
+from fileserver.store.formats.settings import why_not_storable
+from fileserver.store.tables.kept.dump_view import SEPARATOR
 
-_JUMP_BYTES: Final = 200
+_JUMP_BYTES: Final = 400
 """Room for the line that a restore adds for the versions that it skips."""
 
 
@@ -26,7 +29,10 @@ def why_settings_are_refused(text: bytes) -> str | None:
 
 
 def why_file_is_refused(dumped_name: Name, file: File) -> str | None:
-    """Return why a restore can't load a file or a kept version, if so. The content isn't needed."""
+    """Return why a restore can't load a file or a kept version, if so. The content isn't needed.
+
+    Raises UnknownField.
+    """
     name, is_row, details = dumped_name.partition(SEPARATOR)
     try:
         NAME.parse(name)
@@ -34,6 +40,8 @@ def why_file_is_refused(dumped_name: Name, file: File) -> str | None:
             row_from(name, details, file._replace(content=b""), 0)
         elif file.identity > file.version or file.exptime(0) > MAX_EXPTIME_SECONDS:
             raise ValueError("its identity or its expiry is out of range")
+    except UnknownField:
+        raise
     except ValueError as error:
         return f"{name.decode(errors='replace')!r}: {error}"
     return None

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
+from functools import cached_property
 from itertools import starmap
 from typing import Final
 
-from fileserver.backup.archive import BadBackup
+from fileserver.backup.archive import BadBackup, NewerBackup
 from fileserver.backup.checks import why_file_is_refused, why_settings_are_refused
 from fileserver.client import Client, NotAppliedError, ProtocolError
 from fileserver.client.errors import BadRequestError, DeniedError, UnsupportedError
@@ -16,12 +17,17 @@ from fileserver.client.session import Download, expect, run
 from fileserver.client.streaming.local_file import COLLECTED_BYTES_MAX
 from fileserver.model import queries
 from fileserver.model.answers import FINGERPRINT_BYTES, DumpHead, FilePage, Fingerprints, LostFile
+from fileserver.model.dump_formats import WITH_ORIGINS, WITHOUT_ORIGINS, has_named_fields
 from fileserver.model.errors import Error
 from fileserver.model.files import File, Name
 from fileserver.model.names import path_of
+from fileserver.model.schema import UnknownField
+from fileserver.model.settings import ClusterSettings
 from fileserver.model.values import replace
-from fileserver.protocol.reply_buffer import MalformedReplyError
+from fileserver.protocol.reply_buffer import MalformedReplyError, NewerDumpError
 from fileserver.protocol.reply_parser import End, Item, ReplyParser, Streamed
+from fileserver.store.formats.released.settings_text import without_empty_settings
+from fileserver.store.formats.settings import parse_settings
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 
 _NO_KEYS: Final = "this server's release can't back up secret keys: upgrade it, or leave out --with-keys"
@@ -53,6 +59,22 @@ class DumpedFiles:
     def is_restorable_in_full(self) -> bool:
         """Whether no content was lost, and a restore would accept the dump."""
         return not (self.lost or self.lost_versions or self.refusal)
+
+    @cached_property
+    def settings(self) -> ClusterSettings:
+        """The users, quotas and rules. Raises BadBackup."""
+        try:
+            with self._refusing_unknown_fields():
+                return parse_settings(without_empty_settings(self.head.settings))
+        except ValueError as error:
+            raise BadBackup(f"its users, quotas or rules are malformed: {error}") from error
+
+    @contextmanager
+    def _refusing_unknown_fields(self) -> Iterator[None]:
+        try:
+            yield
+        except UnknownField as error:
+            raise NewerBackup(error.needing(self.head.release)) from error
 
     def pages(self) -> Iterator[FilePage]:
         """Yield the files in order of name. A large one has a page of its own, without its content; see `pieces`."""
@@ -89,12 +111,13 @@ class DumpedFiles:
                 self.lost.append(name)
 
     def checked_pages(self) -> Iterator[FilePage]:
-        """Yield the `pages`, and set `refusal`."""
+        """Yield the `pages`, and set `refusal`. Raises NewerBackup."""
         self.refusal = why_settings_are_refused(self.head.settings)
         for page in self.pages():
             if not self.refusal:
                 reasons = starmap(why_file_is_refused, page.files)
-                self.refusal = next(filter(None, reasons), None)
+                with self._refusing_unknown_fields():
+                    self.refusal = next(filter(None, reasons), None)
             yield page
 
     def __iter__(self) -> Iterator[tuple[Name, File]]:
@@ -118,7 +141,12 @@ class DumpedFiles:
 def dump_of(client: Client, query: queries.Dump) -> Iterator[DumpedFiles]:
     """Yield a dump, with all options that the server's release has. Reading it can raise Interrupted."""
     with _download(client, replace(query, with_details=True, skips_lost=True)) as download:
-        yield DumpedFiles(_received(download))
+        try:
+            yield DumpedFiles(_received(download))
+        except NewerBackup as error:
+            raise UnsupportedError(f"this program can't back up the cluster, because {error}") from error
+        except BadBackup as error:
+            raise ProtocolError(f"the server's dump can't be saved: {error}") from error
 
 
 def _received(download: Download) -> Iterator[Item]:
@@ -149,6 +177,8 @@ def items_in(pieces: Iterable[bytes]) -> Iterator[Item]:
                 if isinstance(item, Error):
                     raise BadBackup("its files end with an error")
                 yield item
+        except NewerDumpError as error:
+            raise NewerBackup(str(error)) from error
         except MalformedReplyError as error:
             raise ProtocolError(str(error)) from error
     raise ProtocolError("not a dump: it ends too early")
@@ -161,14 +191,17 @@ def _download(client: Client, query: queries.Dump) -> Download:
     except DeniedError:
         raise
     except BadRequestError as error:
+        knows_request = not isinstance(error, UnsupportedError)
+        if knows_request and has_named_fields(query.dump_format):  # Releases up to 0.8.0 find the number too high.
+            return _download(client, replace(query, dump_format=WITH_ORIGINS))
         if query.with_keys:
             raise UnsupportedError(_NO_KEYS) from error
-        if not isinstance(error, UnsupportedError):
-            if query.with_origins:  # Release 0.4.0 finds one field too many.
-                return _download(client, replace(query, with_origins=False, known=None))
+        if knows_request:
+            if query.dump_format == WITH_ORIGINS:  # Release 0.4.0 finds one field too many.
+                return _download(client, replace(query, dump_format=WITHOUT_ORIGINS, known=None))
             raise
         if query.with_kept:
-            return _download(client, replace(query, with_kept=False, with_origins=False, known=None))
+            return _download(client, replace(query, with_kept=False, dump_format=WITHOUT_ORIGINS, known=None))
         if query.skips_lost:
             return _download(client, replace(query, skips_lost=False))
         return run(client.session.download(replace(query, with_details=False)))  # No file has a date or attributes yet.

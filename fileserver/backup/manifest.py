@@ -2,8 +2,8 @@
 
 It is a dump in which each content is replaced by a `Record`, which says where that content is::
 
-    quintet manifest 1
-    DUMP 7 1 1
+    quintet manifest 2
+    DUMP 7 1 8 0.9.0
     FILE 7 128 0 conf/app @1798465345000000 {}
     sha256:CHECKSUM SIZE MTIME_NS FINGERPRINT files/conf/app
     END
@@ -24,13 +24,16 @@ from typing import BinaryIO, Final, NamedTuple
 
 from fileserver.backup.archive import BadBackup
 from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.dump_formats import has_named_fields
 from fileserver.model.names import name_of, path_of
 
 MANIFEST: Final = "manifest"
 FILES: Final = b"files/"
 OTHER: Final = b"other/"
 """The folder for kept versions, and for files whose paths can't be local paths."""
-_FIRST_LINE: Final = b"quintet manifest 1\n"
+_FIRST_LINE: Final = b"quintet manifest 2\n"
+_RELEASED_FIRST_LINE: Final = b"quintet manifest 1\n"
+"""Begins a manifest without named fields, which releases up to 0.8.0 can read."""
 _CHECKSUM_LINE_BYTES: Final = 65
 _END_BYTES_MAX: Final = 200
 _match_head: Final = re.compile(rb"DUMP (\d{1,20}) ").match
@@ -83,10 +86,11 @@ class Summary(NamedTuple):
     """The cluster's. The manifest has it in the head of the dump."""
 
 
-def write_manifest(file: BinaryIO, pieces: Iterable[bytes | Summary]) -> None:
+def write_manifest(file: BinaryIO, dump_format: int, pieces: Iterable[bytes | Summary]) -> None:
     """Write the pieces of a dump and the summary that follows them."""
-    digest = sha256(_FIRST_LINE)
-    file.write(_FIRST_LINE)
+    first_line = _FIRST_LINE if has_named_fields(dump_format) else _RELEASED_FIRST_LINE
+    digest = sha256(first_line)
+    file.write(first_line)
     for piece in pieces:
         if isinstance(piece, Summary):
             data = b"backup %d files %d lost %d\n" % (piece.number, piece.files, piece.lost)
@@ -128,7 +132,7 @@ class Manifest:
         if file.read() != self.checksum.encode() + b"\n":
             raise BadBackup("its manifest is damaged or incomplete")
         file.seek(0)
-        if file.read(len(_FIRST_LINE)) != _FIRST_LINE:
+        if file.read(len(_FIRST_LINE)) not in (_FIRST_LINE, _RELEASED_FIRST_LINE):
             raise BadBackup("it was made by a newer version of this program, which is needed to read it")
 
     def pieces(self) -> Iterator[bytes]:

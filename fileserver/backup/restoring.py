@@ -29,15 +29,30 @@ from fileserver.client import Client, DeniedError, NoSuchFileError, OutcomeUnkno
 from fileserver.client.errors import UnsupportedError
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.session import expect, run
-from fileserver.model.commands import BeginImport, EndImport, ImportFile, ImportVersion, SetRule
+from fileserver.model.commands import (
+    BeginImport,
+    EndImport,
+    ImportFile,
+    ImportFileWithOrigin,
+    ImportVersion,
+    ImportVersionWithOrigin,
+    SetRule,
+)
 from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.files import File, Name, fold_origin
+from fileserver.model.dump_formats import WITHOUT_ORIGINS, has_named_fields
+from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import Instant
 from fileserver.model.rule_set import SKIPPED, skipped_between
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.status import ServerStatus
+from fileserver.model.users import BACKUP_LEVELS
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
+from fileserver.store.formats.dumped_origins import encode_origin
+from fileserver.store.formats.dumped_rows import as_unbroken, gap_without, row_named
+from fileserver.store.formats.released.origins import fold_origin
+from fileserver.store.formats.settings import settings_lines
 from fileserver.store.tables.imports import SKIPPED_VERSIONS, last_skipped_version
-from fileserver.store.tables.kept.dump_view import SEPARATOR, UNBROKEN, gap_without, row_named
+from fileserver.store.tables.kept.dump_view import SEPARATOR
 from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT
 
 ONLY_FILES: Final = "restore --only can still bring back its files"
@@ -55,6 +70,11 @@ class NotEmpty(Exception):
 
 class ClusterTooOld(Exception):
     """The cluster version is too low to store all of a backup."""
+
+    def __init__(self, cluster_version: int, release: str) -> None:
+        super().__init__(f"needs cluster version {cluster_version}, of release {release}")
+        self.cluster_version: Final = cluster_version
+        self.release: Final = release
 
 
 class FileTooLarge(Exception):
@@ -114,8 +134,9 @@ class Backup:
     settings: ClusterSettings
     """Empty in the backups of earlier releases."""
     checksum: str
-    has_origins: bool
-    """Whether its files have their identities and the dates of their renames."""
+    dump_format: int
+    release: str
+    """The release that it needs, if its fields have names."""
     tally: Tally
     damaged: Mapping[Name, str]
     """What was left out on request, with the reasons."""
@@ -144,10 +165,7 @@ def _check(source: OpenBackup, *, may_reread: bool = True) -> Backup:
         dump = source.outline()
     except ProtocolError as error:
         raise BadBackup("it has no files") from error
-    try:
-        settings = ClusterSettings.parse(dump.head.settings)
-    except ValueError as error:
-        raise BadBackup("its users or quotas are malformed") from error
+    settings = dump.settings
     tally = Tally()
     try:
         for page in dump.checked_pages():
@@ -178,7 +196,8 @@ def _check(source: OpenBackup, *, may_reread: bool = True) -> Backup:
         files=files,
         settings=settings,
         checksum=checksum,
-        has_origins=dump.head.has_origins,
+        dump_format=dump.head.dump_format,
+        release=dump.head.release,
         tally=tally,
         damaged=damaged,
         unverified=source.unverified,
@@ -204,8 +223,7 @@ def restore(client: Client, place: Place, progress: Progress, *, salvages: bool 
 def _restore(client: Client, source: OpenBackup, progress: Progress) -> Backup:
     backup = _check(source)
     settings = backup.settings
-    if backup.has_origins or settings.rule_set or settings.rows or settings.has_keys_or_backup_users:
-        _require_upgraded(client)
+    _require_upgraded(client, backup)
     limit_bytes = status_of(client).max_file_bytes
     if limit_bytes and backup.tally.needed_file_bytes > limit_bytes:
         raise FileTooLarge(backup.tally.largest, backup.tally.needed_file_bytes, limit_bytes)
@@ -223,17 +241,35 @@ def _restore(client: Client, source: OpenBackup, progress: Progress) -> Backup:
             _send_files(Sender(client, progress), source, is_wanted)
         files, versions = _missing(client, backup.tally)
         backup = _without_passed_dates(backup, time.time_ns() // 1000)
-        _end(client, name, _with_jump(backup, resumed_at))
+        _end(client, name, _with_jump(backup, resumed_at), backup.dump_format)
     except (NoSuchFileError, VersionError) as error:
         raise NotEmpty from error
     return attrs.evolve(backup, missing_files=files, missing_versions=versions)
 
 
-def _require_upgraded(client: Client) -> None:
+def _require_upgraded(client: Client, backup: Backup) -> None:
+    """Raise ClusterTooOld unless the cluster can store everything that the backup has."""
+    if has_named_fields(backup.dump_format):
+        needed = ClusterTooOld(backup.dump_format, backup.release)
+    elif backup.dump_format != WITHOUT_ORIGINS or _has_recent_settings(backup.settings):
+        needed = ClusterTooOld(PREVIOUS_VERSION, FIRST_RELEASES[PREVIOUS_VERSION])
+    else:
+        return
     try:
-        run(require_upgraded(client.session))
+        run(require_upgraded(client.session, needed.cluster_version, needed.release))
     except UnsupportedError as error:
-        raise ClusterTooOld from error
+        raise needed from error
+
+
+def _has_recent_settings(settings: ClusterSettings) -> bool:
+    """Return whether there are rules, kept versions, keys or users for backups, which the first releases lack."""
+    if settings.rule_set or settings.rows:
+        return True
+    for user in settings.users:
+        may_back_up = any(level in BACKUP_LEVELS for level, _ in user.permissions)
+        if may_back_up or user.key or user.old_secrets:
+            return True
+    return False
 
 
 def _without_passed_dates(backup: Backup, now_us: int) -> Backup:
@@ -295,11 +331,12 @@ def _with_jump(backup: Backup, resumed_at: int) -> ClusterSettings:
     return attrs.evolve(backup.settings, rule_set=attrs.evolve(rule_set, rule_gaps=gaps))
 
 
-def _end(client: Client, name: bytes, settings: ClusterSettings) -> None:
-    """End the import, with the settings in today's form, whichever release has made the backup."""
+def _end(client: Client, name: bytes, settings: ClusterSettings, dump_format: int) -> None:
+    """End the import. The settings keep the backup's format, which the cluster is known to read."""
+    text = b"".join(settings_lines(settings, dump_format))
     try:
         with naming("restore"):
-            run(client.session.call_idempotent([EndImport(name, settings.encode())]))
+            run(client.session.call_idempotent([EndImport(name, text)]))
     except (DeniedError, OutcomeUnknownError) as error:
         # Everything else was allowed. So the users took effect, but the reply was lost, and the request was sent again.
         if not (settings.users and isinstance(error.__cause__ or error, DeniedError)):
@@ -322,12 +359,23 @@ def _send_files(sender: Sender, source: OpenBackup, is_wanted: _Filter) -> None:
 def _imports(dump: DumpedFiles, is_wanted: _Filter) -> Iterator[Change]:
     """Return the commands that load a dump."""
 
-    def command(name: Name, file: File) -> Change:
-        name, _, details = name.partition(SEPARATOR)
-        attributes = fold_origin(file.attributes, file.origin)
-        if details:
-            details = UNBROKEN + details
-            return ImportVersion(name, file.content, file.version, details, attributes, file.modified_us), file.size
-        return ImportFile(name, file.content, file.version, file.exptime(0), attributes, file.modified_us), file.size
+    def change(name: Name, file: File) -> Change:
+        return _import_of(name, file, dump.head.dump_format), file.size
 
-    return starmap(command, filter(lambda each: is_wanted(*each), dump))
+    # Unlike a generator, this doesn't hold on to large content while the next file is read.
+    return starmap(change, filter(lambda each: is_wanted(*each), dump))
+
+
+def _import_of(dumped_name: Name, file: File, dump_format: int) -> ImportFile | ImportVersion:
+    name, _, details = dumped_name.partition(SEPARATOR)
+    attributes = file.attributes
+    origin = b""
+    if not has_named_fields(dump_format):
+        attributes = fold_origin(attributes, file.origin)
+    elif file.origin:
+        origin = encode_origin(file.origin, 0, dump_format)
+    if details:
+        of_version = name, file.content, file.version, as_unbroken(details), attributes, file.modified_us
+        return ImportVersionWithOrigin(*of_version, origin) if origin else ImportVersion(*of_version)
+    of_file = name, file.content, file.version, file.exptime(0), attributes, file.modified_us
+    return ImportFileWithOrigin(*of_file, origin) if origin else ImportFile(*of_file)

@@ -22,6 +22,7 @@ from fileserver.backup.dumps import DumpedFiles, items_in
 from fileserver.backup.record_index import Index, read_index
 from fileserver.client import ProtocolError
 from fileserver.model.files import Name
+from fileserver.model.schema import UnknownField
 from fileserver.model.values import replace
 from fileserver.protocol.replies import END, encode_dump_head, encode_lost_file
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX
@@ -220,7 +221,7 @@ class _Scanner:
 def _is_restorable(fields: re.Match[bytes]) -> bool:
     """Return whether a restore would accept the line of a file, by parsing it as that of an empty one."""
     line = fields.string[: fields.start("size")] + b"0" + fields.string[fields.end("size") :]
-    with suppress(ProtocolError):
+    with suppress(ProtocolError, BadBackup, UnknownField):  # Damage can change the name of a field too.
         ((name, file),) = DumpedFiles(items_in([b"DUMP 0 1\r\n" + line + _CRLF + END]))
         return why_file_is_refused(name, file) is None
     return False

@@ -22,12 +22,13 @@ from fileserver.model import queries
 from fileserver.model.answers import FilePage
 from fileserver.model.commands import NoteBackup
 from fileserver.model.contents import loaded_pieces
+from fileserver.model.dump_formats import has_named_fields
 from fileserver.model.errors import Reason
-from fileserver.model.settings import ClusterSettings
+from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file
 from raftnode import portable
 
-EVERYTHING: Final = queries.Dump(with_settings=True, with_kept=True, with_origins=True)
+EVERYTHING: Final = queries.Dump(with_settings=True, with_kept=True, dump_format=SUPPORTED_VERSION)
 ATTEMPTS: Final = 3
 """How often to begin. If a server stops in the middle, the backup starts again with another one."""
 
@@ -136,19 +137,28 @@ def note_backup(client: Client, dump: DumpedFiles) -> None:
             raise
 
 
+def _archive_format(dump: DumpedFiles, *, has_details: bool) -> int:
+    """Return the lowest format that holds a dump, so that the cluster's own release can restore it."""
+    if has_named_fields(dump.head.dump_format):
+        return 5
+    if dump.head.has_origins:
+        return 4
+    if dump.settings.rule_set:
+        return 3
+    return 2 if has_details else 1
+
+
 def _write(dump: DumpedFiles, output: BinaryIO, progress: Progress) -> None:
     # Only a server of release 0.2.0 sends no dates, and that release has to be able to restore its backup.
     pages = dump.checked_pages()
     first = [*islice(pages, 1)]
     has_details = any(file.modified_us for page in first for _, file in page.files)
-    has_rules = bool(ClusterSettings.parse(dump.head.settings).rule_set)
-    has_origins = dump.head.has_origins
-    archive = ArchiveWriter(output, has_details=has_details, has_rules=has_rules, has_origins=has_origins)
+    archive = ArchiveWriter(output, _archive_format(dump, has_details=has_details))
     writer = IndexWriter(archive, b"".join(encode_dump_head(dump.head)))
     for page in chain(first, pages):
         for name, file in page.files:
             alone = FilePage([(name, file)], page.clock_us)
-            encoded = encode_dumped_files(alone, with_details=has_details, with_origins=has_origins)
+            encoded = encode_dumped_files(alone, with_details=has_details, dump_format=dump.head.dump_format)
             *pieces, last_piece = loaded_pieces(tuple(encoded))
             # The content of a large file belongs in front of the last line end.
             writer.write_record(chain(pieces, dump.pieces(), [last_piece]))
@@ -156,6 +166,6 @@ def _write(dump: DumpedFiles, output: BinaryIO, progress: Progress) -> None:
     for name in (*dump.lost, *dump.lost_versions):
         writer.write_record([encode_lost_file(name)])
     archive.write(END)
-    if has_origins:  # The earlier formats stay exactly as their releases wrote them.
+    if dump.head.has_origins:  # The earlier formats stay exactly as their releases wrote them.
         writer.write_index()
     archive.finish()

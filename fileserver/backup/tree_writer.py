@@ -30,7 +30,6 @@ from fileserver.model.answers import FilePage
 from fileserver.model.contents import loaded_pieces
 from fileserver.model.files import File, Name
 from fileserver.model.names import path_of
-from fileserver.model.settings import ClusterSettings
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 from raftnode import portable
@@ -68,7 +67,7 @@ class TreeWriter:
         """Write and flush everything. Raises OSError and ClientError."""
         self._make_folder(FILES)
         with open(self._create(MANIFEST.encode()), "wb") as file:
-            write_manifest(file, self._manifest(number))
+            write_manifest(file, self.dump.head.dump_format, self._manifest(number))
             file.flush()
             portable.flush(file.fileno())
         if self.copied and self._previous:
@@ -89,13 +88,12 @@ class TreeWriter:
                 self._progress.add(record.size if record else 0)
                 line = record.encode() if record else b""
                 files.append((name, file._replace(size=len(line), content=line)))
-            encoded = encode_dumped_files(FilePage(files, 0), with_details=True, with_origins=dump.head.has_origins)
+            encoded = encode_dumped_files(FilePage(files, 0), with_details=True, dump_format=dump.head.dump_format)
             yield from loaded_pieces(tuple(encoded))
         lost = *dump.lost, *dump.lost_versions
         yield from map(encode_lost_file, lost)
         yield END
-        rows = ClusterSettings.parse(dump.head.settings).rows
-        yield Summary(number, dump.head.files - rows - len(dump.lost), len(lost))
+        yield Summary(number, dump.head.files - dump.settings.rows - len(dump.lost), len(lost))
 
     def _save(self, name: Name, file: File) -> Record | None:
         """Save a file's content at its path if possible, and otherwise under a number."""

@@ -13,6 +13,7 @@ import attrs
 
 from fileserver.model.blobs import Location
 from fileserver.model.contents import Content
+from fileserver.model.dump_formats import WITHOUT_ORIGINS
 from fileserver.model.events import Amendment, Event
 from fileserver.model.file_locks import Claim
 from fileserver.model.files import DATE_US_MAX, File, Name
@@ -220,9 +221,16 @@ class DumpHead:
     version: int
     files: int
     settings: bytes = b""
-    """The users, quotas and rules, if the query asks for them (:mod:`fileserver.model.settings`)."""
-    has_origins: bool = False
-    """Whether the files come with their identities and the dates of their renames."""
+    """The users, quotas and rules, if the query asks for them (:mod:`fileserver.store.formats.settings`)."""
+    dump_format: int = 0
+    """One of the :mod:`~fileserver.model.dump_formats`."""
+    release: str = ""
+    """The release that can read all named fields of the dump; empty in the formats without any."""
+
+    @property
+    def has_origins(self) -> bool:
+        """Whether the files come with their identities and the dates of their renames."""
+        return self.dump_format != WITHOUT_ORIGINS
 
 
 FINGERPRINT_BYTES: Final = 16

@@ -628,14 +628,14 @@ class ImportFile:
     version: int
     exptime: Exptime = 0
     attributes: Attributes = ()
-    """With the file's origin (`fold_origin`), because the fields of a released command never change."""
+    """From a backup of format 4, they include the origin (:mod:`fileserver.store.formats.released.origins`)."""
     modified_us: int = 0
     """0 if the backup has no dates."""
 
 
 @command(49, "import", since=3)
 class ImportVersion:
-    """Add a backup's kept version or tombstone, after all files (:mod:`fileserver.store.tables.kept.dump_view`)."""
+    """Add a backup's kept version or tombstone, after all files (:mod:`fileserver.store.formats.dumped_rows`)."""
 
     name: Name
     content: Content
@@ -645,13 +645,28 @@ class ImportVersion:
     modified_us: int = 0
 
 
+@command(100, "import", since=8)
+class ImportFileWithOrigin(ImportFile):
+    """Import a file whose origin has named fields."""
+
+    origin: bytes = b""
+    """As :mod:`fileserver.store.formats.dumped_origins` encodes it."""
+
+
+@command(101, "import", since=8)
+class ImportVersionWithOrigin(ImportVersion):
+    """Import a kept version whose origin has named fields."""
+
+    origin: bytes = b""
+
+
 @command(17, "import", event="users restored")
 class EndImport:
     """Finish loading a backup."""
 
     name: Name
     content: Content
-    """The backup's users, quotas and rules (:mod:`fileserver.model.settings`)."""
+    """The backup's users, quotas and rules (:mod:`fileserver.store.formats.settings`)."""
 
 
 @command(80, "note backup", since=4, needs_memory=False, needs_disk=False)
@@ -906,6 +921,8 @@ Command: TypeAlias = (
     | BeginImport
     | ImportFile
     | ImportVersion
+    | ImportFileWithOrigin
+    | ImportVersionWithOrigin
     | EndImport
     | NoteBackup
     | Checkpoint

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import re
 import zlib
 from collections.abc import Callable
 from functools import partial
 from itertools import chain
 from operator import itemgetter
-from typing import Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model.contents import Content
 
@@ -60,7 +59,7 @@ SOURCE_ATTRIBUTE: Final = "quintet-source"
 """The stamp of ``copy``, which begins with the source cluster's id. Servers show it only together with digests."""
 TIME_ATTRIBUTES: Final = ("atime", "ctime", MTIME_ATTRIBUTE)
 
-PackedOrigin: TypeAlias = tuple[int, ...]
+PackedOrigin: TypeAlias = tuple[Any, ...]
 """An `Origin` as a plain tuple, which the garbage collector ignores. ``Origin(*packed)`` names its fields."""
 
 
@@ -74,11 +73,16 @@ class Origin(NamedTuple):
 
     @property
     def packed(self) -> PackedOrigin:
-        """Nothing for a plain file. Otherwise the two fields that release 0.4.0 reads, and any later ones if set."""
+        """Nothing for a plain file. Otherwise the first two fields, and the others up to the last one that is set.
+
+        So the tuple, and with it the file's digest, is the same in a release that declares more fields.
+        """
         if not any(self):
             return ()
-        has_later_fields = any(self[2:])
-        return (*self,) if has_later_fields else self[:2]
+        end = len(self)
+        while end > 2 and not self[end - 1]:
+            end -= 1
+        return self[:end]
 
 
 class File(NamedTuple):
@@ -129,26 +133,6 @@ NO_FILE: Final[StoredFile] = (*File(0, 0, 0, b""),)
 as_file: Final[Callable[[StoredFile], File]] = partial(tuple.__new__, File)
 """Convert a stored file, twice as fast as ``File(*stored)``."""
 size_in: Final[Callable[[StoredFile], int]] = itemgetter(File._fields.index("size"))
-
-ORIGIN_KEY: Final = ""
-"""The key of a folded origin. Clients can't use it."""
-is_folded_origin: Final = re.compile(f"[0-9]{{1,18}}( [0-9]{{1,19}}){{1,{len(Origin._fields) - 1}}}").fullmatch
-
-
-def fold_origin(attributes: Attributes, origin: PackedOrigin) -> Attributes:
-    """Encode an origin as an attribute, for the formats that have no field for it: snapshots, digests and imports."""
-    if not origin:
-        return attributes
-    identity, renamed_us, *later = origin
-    return (ORIGIN_KEY, " ".join(map(str, (renamed_us, identity, *later)))), *attributes
-
-
-def unfold_origin(folded: Attributes) -> tuple[Attributes, PackedOrigin]:
-    """Return what `fold_origin` was given."""
-    if not folded or folded[0][0] != ORIGIN_KEY:
-        return folded, ()
-    renamed_us, identity, *later = map(int, folded[0][1].split())
-    return folded[1:], Origin(identity, renamed_us, *later).packed
 
 
 def deadline_after(exptime: Exptime, clock_us: int) -> int:

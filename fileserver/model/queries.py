@@ -275,9 +275,9 @@ class Dump:
     skips_lost: bool = False
     """Whether a `LostFile` takes the place of a file that can't be read. An empty page is then a sign of life."""
     with_kept: bool = False
-    """Whether to include the rules, and the kept versions as files (:mod:`fileserver.store.tables.kept.dump_view`)."""
-    with_origins: bool = False
-    """Whether to include identities and the dates of renames."""
+    """Whether to include the rules, and the kept versions as files (:mod:`fileserver.store.formats.dumped_rows`)."""
+    dump_format: int = 0
+    """The most complete of the :mod:`~fileserver.model.dump_formats` that the client can read."""
     with_keys: bool = False
     """Whether the users have their secret keys for S3."""
     known: bytes | None = None

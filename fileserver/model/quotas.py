@@ -10,6 +10,8 @@ from typing import TypeAlias
 
 import attrs
 
+from fileserver.model.schema import Derived
+
 Growth: TypeAlias = tuple[bytes, int, int]
 """A file's name, and how many bytes and files a change adds."""
 
@@ -23,9 +25,9 @@ class Quota:
     """0 for any number."""
     files_max: int
     """0 for any number."""
-    used_bytes: int = 0
-    used_files: int = 0
-    unused_bytes: int = attrs.field(default=0, eq=False)
+    used_bytes: Derived[int] = 0
+    used_files: Derived[int] = 0
+    unused_bytes: Derived[int] = attrs.field(default=0, eq=False)
     """The rest of the blobs that copied ranges keep on disk. It counts towards the limit, but only servers know it."""
 
     @property

@@ -19,14 +19,15 @@ from __future__ import annotations
 import hmac
 import re
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from hashlib import blake2b, sha256
+from hashlib import sha256
 from typing import Final, NamedTuple, TypeAlias
 
 import attrs
 
 from fileserver.model.files import Name
+from fileserver.model.schema import ClockUs, schema_of
 from fileserver.model.values import frozen, value
 
 READ: Final = b"read"
@@ -183,6 +184,11 @@ class Settings:
         return cls(token, tuple(permissions) or None, requests_per_second)
 
 
+def is_valid_key(key: bytes) -> bool:
+    """Return whether a secret can be a user's key for S3."""
+    return re.fullmatch(rb"[!-~]{16,%d}" % KEY_BYTES_MAX, key) is not None
+
+
 def grants_backups(text: bytes) -> bool:
     """Return whether a user's settings include a permission to make backups."""
     return any(line.partition(b" ")[0] in BACKUP_LEVELS for line in text.splitlines())
@@ -194,10 +200,11 @@ class OldSecret:
 
     is_key: bool
     credential: int
-    deadline_us: int
-    """On the cluster clock. In a backup, the time that was left."""
+    deadline_us: ClockUs
     secret: bytes = attrs.field(repr=False)
     """As in `User`: the key, or the token's salt and hash."""
+    set_us: int = 0
+    """The date at which it was set; 0 if that was before cluster version 5."""
 
 
 @frozen
@@ -217,8 +224,9 @@ class User:
     """The secret key for S3."""
     old_secrets: tuple[OldSecret, ...] = ()
     """Of each kind, the most recently replaced one is last."""
-    dates: Mapping[int, int] = attrs.field(factory=dict)
-    """When each secret was set, by its credential. Secrets from before cluster version 5 have no date."""
+    token_set_us: int = 0
+    key_set_us: int = 0
+    """The dates at which the token and the key were set; 0 without one, or if that was before cluster version 5."""
     invites_since_us: int = 0
     """The user's join tokens from before this date have ended. Each token is signed for one value of this field."""
 
@@ -227,6 +235,46 @@ class User:
         """The credentials of the token, the key and the old secrets, in this order. The first two can be 0."""
         return self.credential, self.key_credential, *(each.credential for each in self.old_secrets)
 
+    @property
+    def dates(self) -> dict[int, int]:
+        """When each secret was set, by its credential, without those from before cluster version 5."""
+        dates = self.token_set_us, self.key_set_us, *(old.set_us for old in self.old_secrets)
+        return {credential: set_us for credential, set_us in zip(self.credentials, dates, strict=True) if set_us}
+
+    def dated(self, date_of: Callable[[int], int]) -> User:
+        """Return the user with a date for each secret, which a function gives for its credential."""
+        return attrs.evolve(
+            self,
+            token_set_us=date_of(self.credential) if self.credential else 0,
+            key_set_us=date_of(self.key_credential) if self.key_credential else 0,
+            old_secrets=tuple(attrs.evolve(old, set_us=date_of(old.credential)) for old in self.old_secrets),
+        )
+
+    def for_backup(self, clock_us: int, *, with_keys: bool) -> User:
+        """Return the user as a backup at ``clock_us`` saves it, without the secrets that have expired by then."""
+        user = self
+        if user.key and not with_keys:
+            user = attrs.evolve(user, key=b"", key_credential=0, key_set_us=0)
+        if user.old_secrets:
+            working = [old for old in user.old_secrets if old.deadline_us > clock_us]
+            saved = tuple(old for old in working if with_keys or not old.is_key)
+            user = attrs.evolve(user, old_secrets=saved)
+        return schema_of(User).shift_clock(user, -clock_us)
+
+    def restored(self, clock_us: int, last_credential: int) -> User:
+        """Return a backup's user for a cluster that has given out credentials already, and has another clock."""
+
+        def renumbered(credential: int) -> int:
+            return last_credential + credential if credential else 0
+
+        user = schema_of(User).shift_clock(self, clock_us)
+        return attrs.evolve(
+            user,
+            credential=renumbered(user.credential),
+            key_credential=renumbered(user.key_credential),
+            old_secrets=tuple(attrs.evolve(old, credential=renumbered(old.credential)) for old in user.old_secrets),
+        )
+
     def has_credential(self, credential: int) -> bool:
         """Return whether a credential greater than 0 is that of a token or key that works."""
         is_present = credential in (self.credential, self.key_credential)
@@ -234,7 +282,7 @@ class User:
 
     @property
     def settings(self) -> bytes:
-        """All settings except the key as lines, which `Settings.parse` can read."""
+        """What ``add-user`` sets, as lines that `Settings.parse` can read."""
         lines = [b"%b %b" % permission for permission in self.permissions]
         if self.requests_per_second:
             lines.append(b"%b %d" % (REQUESTS, self.requests_per_second))
@@ -244,7 +292,7 @@ class User:
 
     @property
     def size_bytes(self) -> int:
-        """At least the size of the user's lines in a backup."""
+        """What the user counts against `USERS_BYTES_MAX`. This decides results, so a change needs a cluster version."""
         values = self.token, self.key, *(each.secret for each in self.old_secrets)
         values += tuple(prefix for _, prefix in self.permissions)
         return sum(map(len, values)) + (len(values) + 2 * len(self.dates)) * (len(self.name) + _LINE_BYTES)
@@ -259,18 +307,6 @@ class User:
         if _matches(self.token, token):
             return self.credential
         return next((it.credential for it in self.old_secrets if not it.is_key and _matches(it.secret, token)), 0)
-
-    @property
-    def fingerprint(self) -> int:
-        """What the user adds to the digest of all users."""
-        text = b"%b %d\n%b" % (self.name, self.credential, self.settings)
-        if self.key:
-            text += b"\nkey %d %b" % (self.key_credential, self.key)
-        for each in self.old_secrets:
-            text += b"\nold %d %d %d %b" % attrs.astuple(each)
-        if self.dates or self.invites_since_us:
-            text += b"\ndates %a %d" % (sorted(self.dates.items()), self.invites_since_us)
-        return int.from_bytes(blake2b(text, digest_size=16).digest(), "little")
 
 
 def _matches(stored: bytes, token: bytes) -> bool:

@@ -128,3 +128,6 @@ TOMBSTONE_TTL_SINCE: Final = 7
 """A tombstone records the TTL of its file, and whether the file expired."""
 
 # Version 8 is open: no release has it yet, so it is the only one whose behaviour may change.
+
+NAMED_FIELDS_SINCE: Final = 8
+"""Snapshots, backups and digests follow the declarations of the records (:mod:`fileserver.model.schema`)."""

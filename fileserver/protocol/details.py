@@ -15,7 +15,6 @@ from fileserver.model.files import (
     FLAGS_ATTRIBUTE,
     FOLDER,
     MICROSECONDS,
-    ORIGIN_KEY,
     SOURCE_ATTRIBUTE,
     Attributes,
     File,
@@ -26,6 +25,7 @@ from fileserver.model.files import (
 )
 from fileserver.model.keeping.kept import Version, VersionKind
 from fileserver.model.names import path_of
+from fileserver.store.formats.released.origins import ORIGIN_KEY
 
 JSON_BYTES_MAX: Final = 100_000
 """Enough for the longest name and the most attributes, with all their escapes."""

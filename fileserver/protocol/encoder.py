@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from fileserver.model.commands import Command, ImportFile, ImportVersion, Proposal, RequestId, Write
 from fileserver.model.contents import bytes_of, loaded_pieces
-from fileserver.model.files import VERSION_MAX, flags_of, unfold_origin
+from fileserver.model.files import VERSION_MAX, flags_of
 from fileserver.model.queries import ListAllVersions, ListFiles, ListVersions, Read, ReadRange
 from fileserver.model.values import replace
 from fileserver.protocol.details import encode_attributes
@@ -19,6 +19,7 @@ from fileserver.protocol.fields import NUMBYTES, ORIGIN
 from fileserver.protocol.grammar import GRAMMAR, Syntax
 from fileserver.protocol.requests import Begin, Commit, Request
 from fileserver.protocol.telnet import ESCAPE
+from fileserver.store.formats.released.origins import unfold_origin
 
 _JOINED_BYTES_MAX: Final = 256 * 1024
 """Content up to this size is copied, so that one system call sends the request."""

@@ -140,9 +140,9 @@ def _number_between(least: int, most: int, complaint: str) -> Field:
 
 
 def _origin(word: bytes) -> PackedOrigin:
-    numbers = word.split(b",", len(Origin._fields) - 1)
-    fields = (DATE if name.endswith("_us") else _number(f"the {name}") for name in Origin._fields)
-    return Origin(*(field.parse(number) for field, number in zip(fields, numbers, strict=False))).packed
+    """Parse the origin that a backup of format 4 has."""
+    identity, comma, date = word.partition(b",")
+    return Origin(identity=IDENTITY.parse(identity), renamed_us=DATE.parse(date) if comma else 0).packed
 
 
 def _version_or_instant(word: bytes) -> int | At:
@@ -199,6 +199,7 @@ IDENTITY: Final = _number("the identity")
 LEASE: Final = _matching(is_lease, "a lease has up to 64 printable ASCII characters")
 PART: Final = _number("the number of the part")
 REVISION: Final = _number("the revision")
+DUMP_FORMAT: Final = _number("the format")
 SERVER_ID: Final = _number("the id of the server")
 EXPTIME: Final = _number_between(0, MAX_EXPTIME_SECONDS, "the exptime is not a whole number of seconds")
 EXPTIME_OR_KEEP: Final = Field(_exptime_or_keep, lambda exptime: _KEEP if exptime == KEEP_EXPTIME else b"%d" % exptime)

@@ -18,7 +18,7 @@ from fileserver.model.files import with_flags
 from fileserver.model.keeping.lifecycle import LIFECYCLE_BYTES_MAX
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX
 from fileserver.model.s3.puts import put_of
-from fileserver.model.settings import ALL_SETTINGS_BYTES_MAX, why_not_storable
+from fileserver.model.settings import ALL_SETTINGS_BYTES_MAX
 from fileserver.model.users import KEY_BYTES_MAX, OLD_SECRET_BYTES_MAX, SETTINGS_BYTES_MAX
 from fileserver.model.values import declared_fields
 from fileserver.protocol import requests
@@ -29,6 +29,7 @@ from fileserver.protocol.fields import (
     CLIENT,
     COUNT,
     DATE,
+    DUMP_FORMAT,
     EXPTIME,
     EXPTIME_OR_KEEP,
     FLAGS,
@@ -64,6 +65,7 @@ from fileserver.protocol.fields import (
     whole_number,
 )
 from fileserver.protocol.requests import Request
+from fileserver.store.formats.settings import why_not_storable
 
 ONCE_PREFIX: Final = ("once", "<client>", "<number>")
 """Makes a change safe to send again."""
@@ -92,6 +94,10 @@ def _keeps_expiry(values: Mapping[str, Any]) -> bool:
 
 def _names_version(values: Mapping[str, Any]) -> bool:
     return "if_version" in values
+
+
+def _names_origin(values: Mapping[str, Any]) -> bool:
+    return "origin" in values
 
 
 class Syntax:
@@ -381,10 +387,11 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
     Syntax("locks <lease> <identity>", queries.ListLocks, lease=LEASE, identity=IDENTITY),
 
     Syntax("salvage-all [<origins> [<keys> [<numbytes>]]]", queries.Dump,
-        with_origins=SWITCH, with_keys=SWITCH, known=NUMBYTES, content_bytes_max=queries.KNOWN_BYTES_MAX,
+        dump_format=DUMP_FORMAT, with_keys=SWITCH, known=NUMBYTES, content_bytes_max=queries.KNOWN_BYTES_MAX,
         fixed={"prefix": b"", "with_settings": True, "with_details": True, "skips_lost": True, "with_kept": True}),
-    Syntax("import-version <name> <version> <details> <numbytes>", commands.ImportVersion,
-        name=NAME, version=VERSION, details=WORD, content=NUMBYTES, flags=True),
+    Syntax("import-version <name> <version> <details> <numbytes> [<origin>]", commands.ImportVersion,
+        name=NAME, version=VERSION, details=WORD, content=NUMBYTES, origin=WORD, flags=True,
+        extension=Extension(commands.ImportVersionWithOrigin, _names_origin)),
     Syntax("digests [<version> [<prefix>]]", queries.Dump,
         version=VERSION, prefix=WORD, fixed={"with_details": True, "skips_lost": True, "with_digests": True}),
     Syntax("salvage [<settings> [<prefix>]]", queries.Dump,
@@ -393,8 +400,9 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
     Syntax("export [<prefix>]", queries.Dump, prefix=WORD, fixed={"with_settings": False, "with_details": True}),
     Syntax("export-all", queries.Dump, fixed={"prefix": b"", "with_settings": True, "with_details": True}),
     Syntax("import <backup> <version>", commands.BeginImport, name=NAME, last_version=VERSION),
-    Syntax("import-file <name> <version> <numbytes> [<exptime>]", commands.ImportFile,
-        name=NAME, version=VERSION, content=NUMBYTES, exptime=EXPTIME, flags=True),
+    Syntax("import-file <name> <version> <numbytes> [<exptime> [<origin>]]", commands.ImportFile,
+        name=NAME, version=VERSION, content=NUMBYTES, exptime=EXPTIME, origin=WORD, flags=True,
+        extension=Extension(commands.ImportFileWithOrigin, _names_origin)),
     Syntax("import-end <backup> <numbytes>", commands.EndImport,
         name=NAME, content=NUMBYTES, content_bytes_max=ALL_SETTINGS_BYTES_MAX),
     Syntax("note-backup", commands.NoteBackup, once=True),

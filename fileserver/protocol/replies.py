@@ -27,6 +27,7 @@ from fileserver.model.commands import (
     SetLocks,
 )
 from fileserver.model.contents import Content, Piece, bytes_of, pieces_of, size_of
+from fileserver.model.dump_formats import WITHOUT_ORIGINS
 from fileserver.model.errors import Error, invalid
 from fileserver.model.events import Event
 from fileserver.model.file_locks import encode_spans
@@ -36,7 +37,9 @@ from fileserver.model.queries import Dump, ListAllVersions, ListFiles, ListRules
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import TOKEN, User
 from fileserver.protocol.details import encode_attributes, encode_entry, encode_version
-from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY, ORIGIN
+from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY
+from fileserver.store.formats.dumped_origins import encode_origin
+from fileserver.store.formats.released.rule_lines import rule_lines
 
 DIR_BYTES_MAX: Final = 512 << 20
 """A listing is collected in memory, where its JSON can take many times as much as the files do."""
@@ -243,7 +246,7 @@ def encode_stream(
             case None:
                 yield None
             case answers.DumpHead():
-                encode_files = partial(encode_files, with_origins=item.has_origins)
+                encode_files = partial(encode_files, dump_format=item.dump_format)
                 yield encode_dump_head(item)
             case answers.LostFile():
                 yield (encode_lost_file(item.name),)
@@ -306,13 +309,18 @@ def _lines_of(page: _Page, *, with_details: bool) -> bytes:
         case answers.Status(values):
             return json.dumps(values)[1:-1].encode()  # The members of one object, which the pages share.
         case _:
-            return b"".join(page.rule_set.lines())
+            return b"".join(rule_lines(page.rule_set))
 
 
 def encode_dump_head(head: answers.DumpHead) -> Sequence[bytes]:
     """Return what comes before the files of a dump."""
     settings = _sized(b"SETTINGS", [head.settings]) if head.settings else []
-    return [*settings, b"DUMP %d %d%b\r\n" % (head.version, head.files, b" 1" if head.has_origins else b"")]
+    line = b"DUMP %d %d" % (head.version, head.files)
+    if head.has_origins:
+        line += b" %d" % head.dump_format
+    if head.release:
+        line += b" " + head.release.encode()
+    return [*settings, line + b"\r\n"]
 
 
 def encode_lost_file(name: Name) -> bytes:
@@ -337,7 +345,7 @@ def _details(file: File) -> bytes:
 
 
 def encode_dumped_files(
-    page: answers.FilePage, *, with_details: bool = False, with_origins: bool = False
+    page: answers.FilePage, *, with_details: bool = False, dump_format: int = WITHOUT_ORIGINS
 ) -> list[Piece]:
     """Return the part of a dump that has these files."""
     pieces: list[Piece] = []
@@ -347,8 +355,8 @@ def encode_dumped_files(
         exptime = remaining_seconds(deadline_us, page.clock_us) if deadline_us else 0
         if attributes and (flags := flags_of(attributes)):
             name = b"%b %d" % (name, flags)
-        if with_origins and origin:
-            name += b" #" + ORIGIN.encode(origin)
+        if origin and (word := encode_origin(origin, page.clock_us, dump_format)):
+            name += b" #" + word
         if with_details:
             name += _details(file)
         if size <= JOINED_BYTES_MAX and type(content) is bytes:

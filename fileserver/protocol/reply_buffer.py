@@ -22,6 +22,10 @@ class MalformedReplyError(ValueError):
         """The line that isn't valid where it is, if that is the cause."""
 
 
+class NewerDumpError(MalformedReplyError):
+    """A dump has a field that this release doesn't know. The text names the release that does."""
+
+
 def malformed(line: bytes) -> MalformedReplyError:
     """Return the exception for a line that isn't valid where it is."""
     return MalformedReplyError(f"unexpected line in a reply: {_shown(line)}", line)

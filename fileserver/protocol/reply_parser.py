@@ -41,14 +41,16 @@ from fileserver.model.files import MICROSECONDS, File, Name, Origin, as_file, wi
 from fileserver.model.keeping.kept import Instant, Unknown
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
-from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, BucketSettings
+from fileserver.model.schema import UnknownField
 from fileserver.model.users import BACKUP_LEVELS, LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
 from fileserver.protocol.details import parse_attributes, parse_entry, parse_version
 from fileserver.protocol.error_parser import AbortedAt, parse_error
 from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY
-from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError, ReplyBuffer, malformed
+from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError, NewerDumpError, ReplyBuffer, malformed
+from fileserver.store.formats.dumped_origins import parse_origin
+from fileserver.store.formats.released.rule_lines import parse_rule_lines
 
 T = TypeVar("T")
 HIDDEN_TOKEN: Final = b"*"
@@ -121,7 +123,7 @@ class ReplyParser:
             for item in self._items:
                 return item
         except ValueError as error:  # The parsers of JSON raise plain ones.
-            raise error if type(error) is MalformedReplyError else MalformedReplyError(str(error)) from None
+            raise error if isinstance(error, MalformedReplyError) else MalformedReplyError(str(error)) from None
         raise MalformedReplyError("an earlier reply on this connection was malformed")
 
 
@@ -195,8 +197,16 @@ def _dump(buffer: ReplyBuffer, line: bytes) -> _Steps[Item]:
     if line.startswith(b"SETTINGS"):
         settings = yield from _content(buffer, int(_SIZED.fields(line)[0]))
         line = yield from _line(buffer)
-    version, files, origins = (int(each or 0) for each in _DUMP.fields(line))
-    yield answers.DumpHead(version, files, settings, bool(origins))
+    version, files, dump_format, release = _DUMP.fields(line)
+    head = answers.DumpHead(int(version), int(files), settings, int(dump_format or 0), release.decode())
+    yield head
+    try:
+        return (yield from _dumped_files(buffer, head.files))
+    except UnknownField as error:
+        raise NewerDumpError(error.needing(head.release)) from None
+
+
+def _dumped_files(buffer: ReplyBuffer, files: int) -> _Steps[Item]:
     while files:
         arrived: list[tuple[Name, File]] = []
         while len(arrived) < files and (record := buffer.record(_FILE_LINE)):
@@ -300,7 +310,7 @@ _PLACEHOLDERS: Final = {
     b"<word>": rb"([^ \n]{1,4096})",
     b"<prefix>": rb"([^ \n]*)",
     b"<json>": rb"(\{[^\n]*\})",
-    b"<origin>": rb"(\d{1,19}(?:,\d{1,19}){1,%d})" % (len(Origin._fields) - 1),
+    b"<origin>": rb"(\d{1,19},\d{1,19}|\{[^ \n]*\})",
     b"<kind>": b"(%b)" % b"|".join(_KINDS),
     b"[": b"(?:",
     b"]": b")?",
@@ -334,11 +344,11 @@ def _metadata(version: bytes, size: bytes, exptime: bytes) -> answers.Metadata:
 
 
 def _dumped_file(fields: tuple[bytes, ...], content: bytes) -> tuple[Name, File]:
-    version, size, exptime, name, flags, numbers, date, encoded = fields
+    version, size, exptime, name, flags, word, date, encoded = fields
     attributes = parse_attributes(encoded) if encoded else ()
     if flags:
         attributes = with_flags(int(flags), attributes)
-    origin = Origin(*map(int, numbers.split(b","))).packed if numbers else ()
+    origin = parse_origin(word) if word else ()
     deadline_us = int(exptime) * MICROSECONDS
     return name, as_file((int(version), deadline_us, int(size), content, attributes, int(date or 0), origin))
 
@@ -493,10 +503,10 @@ _LISTINGS: Final[dict[bytes, Callable[[bytes], answers.StreamItem]]] = {
     b"DIR": lambda lines: FilePage([*map(parse_entry, lines.split(b"\n"))], 0),
     b"LOG": _event_page,
     b"VERSIONS": lambda lines: answers.VersionPage([*map(parse_version, lines.split(b"\n"))], 0),
-    b"RULES": lambda lines: answers.RulePage(RuleSet.parse(lines)),
+    b"RULES": lambda lines: answers.RulePage(parse_rule_lines(lines)),
 }
 _SIZED: Final = _Form(rb"\w+ <size>")
-_DUMP: Final = _Form(b"DUMP <n> <n>[ (1)]")
+_DUMP: Final = _Form(b"DUMP <n> <n>[ <n>[ <word>]]")
 _FINGERPRINTS: Final = _Form(b"FINGERPRINTS <word>")
 _LOST: Final = _Form(b"LOST <word>")
 _FILE: Final = _Form(

@@ -13,6 +13,8 @@ from io import BytesIO
 from pathlib import Path
 from typing import Final
 
+import attrs
+
 from fileserver.client.access.users import token_setting
 from fileserver.config import ClusterConfig, ServerConfig
 from fileserver.config.cluster import DEFAULT_CLUSTER_NAME
@@ -89,7 +91,8 @@ def write_first_state(config: ClusterConfig, admin_name: str, admin_token: str) 
     results = store.apply(0, 0, BytesIO(encode_batch(proposals, RELEASED.number)))
     assert all(isinstance(each, int) for each in results), results
     # The batch has no date: dates never go back, and this machine's clock may yet be corrected.
-    store.users.date_secrets(admin_name.encode(), [time.time_ns() // 1000])
+    admin = store.users.by_name[admin_name.encode()]
+    store.users.put(attrs.evolve(admin, token_set_us=time.time_ns() // 1000))
     members = Members(configuration_of([server]), index=1)
     replica.begin_new_cluster(members.index, members.configuration, new_nonce(random.Random(), time.time_ns() // 10**6))
     storage, _ = Storage.open(directory, StorageIdentity(config.cluster, server.server_id), OsFileSystem())

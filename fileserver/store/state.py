@@ -11,6 +11,7 @@ import attrs
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error
 from fileserver.model.files import Name
+from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
 from fileserver.store.content.blob_table import Sealer
 from fileserver.store.meter import Meter, Work, finish
@@ -107,13 +108,14 @@ class State:
         for bucket, settings in rule_set.buckets.items():
             self.buckets.put(bucket, settings)
 
-    def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> None:
+    def set_quota(self, limits: Quota) -> None:
         """Replace the limits for the files, kept versions and uploads with a prefix; without any, remove the quota."""
-        finish(self.count_quota(prefix, bytes_max, files_max))
+        finish(self.count_quota(limits))
 
-    def count_quota(self, prefix: Name, bytes_max: int, files_max: int) -> Work[None]:
+    def count_quota(self, limits: Quota) -> Work[None]:
         """Do what `set_quota` does, with pauses."""
-        yield from self.table.set_quota(prefix, bytes_max, files_max)
+        prefix = limits.prefix
+        yield from self.table.set_quota(limits)
         if quota := self.table.quotas.by_prefix.get(prefix):
             files, charged_bytes = self.kept.charges(prefix)
             quota.used_bytes += charged_bytes

@@ -50,17 +50,17 @@ from fileserver.model.keeping import tombstones
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet, skipped_between
+from fileserver.model.schema import fingerprint_of
 from fileserver.model.versions import (
     BLOBS_SINCE,
     DATE_TABLE_SINCE,
     HISTORY_DETAILS_SINCE,
     LIFECYCLES_EXTEND_UPLOADS_SINCE,
     METERED_WORK_SINCE,
+    NAMED_FIELDS_SINCE,
     QUOTA_DIGESTS_SINCE,
     REAL_FILES_SINCE,
-    ROPE_PARTS_SINCE,
     RULE_GAPS_SINCE,
-    SNAPSHOT_COLUMNS_SINCE,
     STAGING_DEADLINES_SINCE,
     TOMBSTONE_TTL_SINCE,
     UNUSED_BYTES_COUNT_SINCE,
@@ -68,6 +68,7 @@ from fileserver.model.versions import (
 from fileserver.store.commands.executor import execute_batch
 from fileserver.store.content.blob_table import Sealer
 from fileserver.store.formats.batches import Payload, decode_batch
+from fileserver.store.formats.released import digests as released_digests
 from fileserver.store.formats.released.history import forget_removed_blobs
 from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
 from fileserver.store.meter import Work, finish
@@ -110,6 +111,10 @@ class Store(State):
     _summary_before_unloading: str = attrs.field(default="", init=False, repr=False)
     _is_just_restored: bool = attrs.field(default=False, init=False, repr=False)
     """Whether no entry has followed a snapshot, so that an upgrade only says which version that snapshot has."""
+
+    def __attrs_post_init__(self) -> None:
+        """Begin with the digests of cluster version 1."""
+        released_digests.use_released_fingerprints(self)
 
     # Changes
 
@@ -274,6 +279,9 @@ class Store(State):
         self.cluster_version = cluster_version
         self.history.replaced.records_details = cluster_version >= HISTORY_DETAILS_SINCE
         self.meter.is_enforced = cluster_version >= METERED_WORK_SINCE
+        if cluster_version >= NAMED_FIELDS_SINCE:
+            self.users.use_fingerprint(fingerprint_of)
+            self.table.quotas.use_fingerprint(fingerprint_of)
         if cluster_version >= STAGING_DEADLINES_SINCE:
             self.stagings.use_deadlines(self.clock_us)
         if cluster_version >= UNUSED_BYTES_COUNT_SINCE and not self.table.quotas.counts_unused:
@@ -412,7 +420,7 @@ class Store(State):
         if self.users:
             text += f" {self.users.last_credential} {self.users.digest}"
         if any(self.admissions):
-            text += f" {self.admissions}".replace(", revoked_us=0", "")  # Release 0.5.0 lacks that field.
+            text += f" {self._admissions_text()}"
         if self.last_backup_us:
             text += f" {self.last_backup_us}"
         if self.buckets.by_prefix:
@@ -422,9 +430,18 @@ class Store(State):
         if self.meter.total_bytes:
             text += f" {self.meter.total_bytes} {self.meter.confirmed_bytes}"
         if self.quotas:
-            quotas = self.table.quotas
-            text += f" {quotas.digest:x}" if self.cluster_version >= QUOTA_DIGESTS_SINCE else f" {quotas.limits_text()}"
+            text += f" {self._quotas_text()}"
         return text
+
+    def _admissions_text(self) -> str:
+        if self.cluster_version < NAMED_FIELDS_SINCE:
+            return released_digests.admissions_text(self.admissions)
+        return f"{fingerprint_of(self.admissions):x}"
+
+    def _quotas_text(self) -> str:
+        if self.cluster_version < QUOTA_DIGESTS_SINCE:
+            return released_digests.limits_text(self.quotas)
+        return f"{self.table.quotas.digest:x}"
 
     def _totals(self) -> str:
         totals = f"{self.version} {self.clock_us} {self.files} {self.bytes} {self.table.digest:x}"
@@ -441,11 +458,7 @@ class Store(State):
         """
         self._finish_migration()
         self.purges.finish(self.history)
-        return StoreSnapshot(
-            self,
-            with_columns=self.cluster_version >= SNAPSHOT_COLUMNS_SINCE,
-            with_rope_parts=self.cluster_version >= ROPE_PARTS_SINCE,
-        )
+        return StoreSnapshot(self)
 
     def unload(self) -> Iterator[None]:
         """Give up the large tables, and return the steps that free them. Only a restore makes the store usable again.

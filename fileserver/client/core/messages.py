@@ -31,6 +31,7 @@ from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.error_parser import AbortedAt
 from fileserver.protocol.reply_parser import Item
 from fileserver.protocol.requests import Request
+from fileserver.store.formats.released.rule_lines import parse_rule_lines, rule_lines
 
 T = TypeVar("T")
 Reply: TypeAlias = Item | list[Item]
@@ -88,7 +89,7 @@ def versions_in(listing: Reply) -> list[Version]:
 def rule_set_in(listing: Reply) -> RuleSet:
     """Return the rules on all pages of a reply. Raises ProtocolError."""
     pages = (expect(RulePage, page).rule_set for page in expect(list, listing))
-    return RuleSet.parse(b"".join(line for page in pages for line in page.lines()))
+    return parse_rule_lines(b"".join(line for page in pages for line in rule_lines(page)))
 
 
 def successful(item: _Received, server: Address) -> _Received:

@@ -9,19 +9,21 @@ from fileserver.model.queries import GetStatus, ListFiles
 from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
 
 
-async def require_upgraded(session: AnySession) -> None:
-    """Raise UnsupportedError if the cluster version is below those in which this release serves."""
+async def require_upgraded(
+    session: AnySession, needed: int = PREVIOUS_VERSION, release: str = FIRST_RELEASES[PREVIOUS_VERSION]
+) -> None:
+    """Raise UnsupportedError if the cluster version is below the needed one, which ``release`` has introduced."""
     before = status_in(await session.call(GetStatus()))
-    if before.cluster_version >= PREVIOUS_VERSION:
+    if before.cluster_version >= needed:
         return
     # A server that has just started reports an outdated version. A read waits until it has caught up.
     await session.call(ListFiles(b"", limit=1))
     status = status_in(await session.call(GetStatus()))
-    if status.cluster_version >= PREVIOUS_VERSION:
+    if status.cluster_version >= needed:
         return
     if status.id != before.id or status.leader is None:
         raise NotAppliedError(f"server {status.id} is still catching up with its cluster")
     raise UnsupportedError(
-        f"this needs cluster version {PREVIOUS_VERSION}, and the cluster uses {status.cluster_version}: "
-        f"start all of its servers with release {FIRST_RELEASES[PREVIOUS_VERSION]} or later"
+        f"this needs cluster version {needed}, and the cluster uses {status.cluster_version}: "
+        f"start all of its servers with release {release} or later"
     )

@@ -82,7 +82,7 @@ def _check(server: SimulatedServer, back_up: Callable[[Client], tuple[DumpedFile
             dump, place = back_up(client)
         if before == (model.version, model.kept):  # A rule may have removed something meanwhile.
             break
-    new = _NewCluster()
+    new = _NewCluster(server.store.cluster_version)
     with _client(partial(_ToNewCluster, new)) as client:
         backup = restore(client, place, _NoProgress())
     if backup.lost or backup.lost_versions or backup.missing_files or backup.missing_versions:
@@ -181,9 +181,11 @@ class _ToCluster(_Channel):
 
 
 class _NewCluster:
-    def __init__(self) -> None:
+    def __init__(self, cluster_version: int) -> None:
         self._now_us = 0
         self.backend: Final = AloneBackend(lambda: 0, lambda: None)
+        if cluster_version > self.backend.store.cluster_version:  # Seeds opt in without the environment variable.
+            self.backend.store.upgrade(cluster_version)
         access = AccessControl(self.backend.store, OPERATOR_TOKEN)
         self.service: Final = Service(self.backend, lambda: self._now_us, lambda: None, access)
 

@@ -11,6 +11,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from fileserver.model.files import MAX_EXPTIME_SECONDS, MICROSECONDS, File, Name
+from fileserver.model.schema import Derived
 from fileserver.model.values import value
 
 DAY_US: Final = 86_400 * MICROSECONDS
@@ -95,9 +96,9 @@ class KeepRule(NamedTuple):
     """No earlier state of these files is completely known."""
     ended: int = 0
     """The last version when the rule ended. Its limits still apply to what was kept until then."""
-    kept_versions: int = 0
+    kept_versions: Derived[int] = 0
     """With `kept_bytes`, what is kept under the prefix. Only answers to `ListRules` have these."""
-    kept_bytes: int = 0
+    kept_bytes: Derived[int] = 0
 
     @property
     def days(self) -> float | None:

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from operator import attrgetter
 from typing import Final, NamedTuple
 
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Name
 from fileserver.model.keeping.kept import DAY_US
 from fileserver.model.names import path_of
+from fileserver.model.schema import from_json, to_json
+from fileserver.model.versions import SUPPORTED_VERSION
 
 LIFECYCLE_RULES_MAX: Final = 1000
 """For one bucket."""
@@ -54,11 +55,6 @@ class LifecycleRule(NamedTuple):
     def expiry_us(self, created_us: int) -> int:
         """Return the date at which an object expires; 0 if never."""
         return midnight_after(created_us, self.days) if self.days else self.date_us
-
-
-_FIELD_TYPES: Final = [*map(type, LifecycleRule(""))]
-_unsigned_numbers: Final = attrgetter(*(key for key, it in LifecycleRule._field_defaults.items() if it == 0))
-_ENCODER: Final = json.JSONEncoder(separators=(",", ":"))
 
 
 class DueDate(NamedTuple):
@@ -108,9 +104,7 @@ def first_abort(rules: Iterable[LifecycleRule], key: bytes, began_us: int) -> Du
 
 def encode_lifecycle(rules: Iterable[LifecycleRule]) -> bytes:
     """Return a line for each rule."""
-    defaults = LifecycleRule._field_defaults
-    objects = ({key: it for key, it in rule._asdict().items() if it != defaults.get(key)} for rule in rules)
-    return "".join(_ENCODER.encode(each) + "\n" for each in objects).encode()
+    return b"".join(to_json(rule) + b"\n" for rule in rules)
 
 
 def text_bytes(lifecycles: Mapping[Name, Sequence[LifecycleRule]]) -> int:
@@ -119,24 +113,16 @@ def text_bytes(lifecycles: Mapping[Name, Sequence[LifecycleRule]]) -> int:
     return len(json.dumps(texts)) + sum(len(bucket) * len(rules) for bucket, rules in lifecycles.items())
 
 
-def parse_lifecycle(lines: bytes) -> tuple[LifecycleRule, ...]:
-    """Read what `encode_lifecycle` returned. Raises ValueError."""
-    try:
-        rules = tuple(LifecycleRule(**json.loads(line)) for line in lines.splitlines())
-    except (TypeError, RecursionError) as error:
-        raise ValueError(f"not a lifecycle rule: {error}") from error
-    if len(rules) > LIFECYCLE_RULES_MAX or not all(map(_is_valid, rules)):
+def parse_lifecycle(lines: bytes, cluster_version: int = SUPPORTED_VERSION) -> tuple[LifecycleRule, ...]:
+    """Read what `encode_lifecycle` returned, with the fields that a cluster version has. Raises ValueError."""
+    rules = tuple(from_json(LifecycleRule, line, cluster_version) for line in lines.splitlines())
+    if len(rules) > LIFECYCLE_RULES_MAX or not all(map(is_valid_rule, rules)):
         raise ValueError("there are too many lifecycle rules, or a field is out of range")
     return rules
 
 
-def _is_valid(rule: LifecycleRule) -> bool:
-    if [*map(type, rule)] != _FIELD_TYPES:
+def is_valid_rule(rule: LifecycleRule) -> bool:
+    """Return whether a rule is within the limits. Raises ValueError if its prefix isn't valid Unicode."""
+    if rule.size_above == VERSION_MAX or len(rule.prefix.encode()) > PATH_BYTES_MAX:
         return False
-    numbers = (rule.size_above + 1, *_unsigned_numbers(rule))
-    return (
-        min(numbers) >= 0
-        and max(numbers) <= VERSION_MAX
-        and len(rule.prefix.encode()) <= PATH_BYTES_MAX
-        and max(len(rule.id), len(rule.spelling)) <= ID_LENGTH_MAX
-    )
+    return max(len(rule.id), len(rule.spelling)) <= ID_LENGTH_MAX

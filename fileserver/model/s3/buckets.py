@@ -6,7 +6,6 @@ the public permissions that the gateway has derived from the policy.
 
 from __future__ import annotations
 
-import json
 import re
 import zlib
 from collections.abc import Mapping
@@ -16,8 +15,10 @@ import attrs
 
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import NAME_BYTES_MAX, Name
+from fileserver.model.schema import from_json, to_json
 from fileserver.model.users import PUBLIC_LEVELS, Permission, is_within, without_repetitions
 from fileserver.model.values import frozen
+from fileserver.model.versions import SUPPORTED_VERSION
 
 BUCKET_SETTINGS_BYTES_MAX: Final = PIECE_BYTES
 ALL_BUCKET_SETTINGS_BYTES_MAX: Final = 8 << 20
@@ -64,9 +65,8 @@ class BucketSettings:
 
     @encoded.default
     def _encode(self) -> bytes:
-        public = [(level.decode(), prefix.decode()) for level, prefix in self.public]
-        values = {key: each for key, each in (("documents", {**self.documents}), ("public", public)) if each}
-        return json.dumps(values, separators=(",", ":"), sort_keys=True).encode() if values else b""
+        encoded = to_json(self)
+        return b"" if encoded == b"{}" else encoded
 
     def __bool__(self) -> bool:
         return bool(self.encoded)
@@ -84,21 +84,20 @@ class BucketSettings:
         """Return whether a prefix is that of a bucket, and the settings open nothing outside it."""
         return is_bucket(bucket) and all(prefix.startswith(bucket) for _, prefix in self.public)
 
-    @classmethod
-    def parse(cls, encoded: bytes) -> BucketSettings:
-        """Read `encoded`. Raises ValueError."""
-        try:
-            values = json.loads(encoded.decode() or "{}")
-            documents = values.pop("documents", {})
-            public = tuple((level.encode(), prefix.encode()) for level, prefix in values.pop("public", ()))
-            is_valid = not values and all(isinstance(text, str) for text in documents.values())
-        except (AttributeError, TypeError, RecursionError) as error:
-            raise ValueError("the settings of a bucket have a wrong type") from error
-        if not is_valid or not all(level in PUBLIC_LEVELS and _is_name(prefix) for level, prefix in public):
-            raise ValueError("the settings of a bucket have an unknown key or a wrong value")
-        settings = cls(documents, public)
-        if len(settings.encoded) > BUCKET_SETTINGS_BYTES_MAX:
+    def check(self) -> None:
+        """Raise ValueError if a permission is invalid, or the settings are too large."""
+        for level, prefix in self.public:
+            if level not in PUBLIC_LEVELS or not _is_name(prefix):
+                raise ValueError("the settings of a bucket have a wrong value")
+            prefix.decode()  # Raises ValueError unless it is UTF-8.
+        if len(self.encoded) > BUCKET_SETTINGS_BYTES_MAX:
             raise ValueError("the settings of a bucket are too large")
+
+    @classmethod
+    def parse(cls, encoded: bytes, cluster_version: int = SUPPORTED_VERSION) -> BucketSettings:
+        """Read `encoded`, with the fields that a cluster version has. Raises ValueError."""
+        settings = from_json(cls, encoded or b"{}", cluster_version)
+        settings.check()
         return settings
 
 

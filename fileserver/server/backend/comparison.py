@@ -15,7 +15,7 @@ from fileserver.model.blobs import Extent
 from fileserver.model.commands import Proposal, ReportDigest
 from fileserver.model.contents import is_hole, pieces_of
 from fileserver.model.errors import Error, Invalid, Reason
-from fileserver.model.files import File, fold_origin
+from fileserver.model.files import File
 from fileserver.model.names import path_of
 from fileserver.model.status import CheckpointStatus
 from fileserver.server.blobs.blob_store import BlobStore
@@ -133,10 +133,7 @@ class Comparison:
         pieces: list[bytes] = []
         for name, file in files:
             pieces.append(b"%d %b %d %d " % (len(name), name, file.version, file.size))
-            if checkpoint.covers_details:
-                attributes = fold_origin(file.attributes, file.origin)
-                # Not `repr`, which depends on the Unicode version of this Python.
-                pieces.append(b"%d %d %a " % (file.deadline_us, file.modified_us, attributes))
+            pieces.append(checkpoint.details_of(file))
             for piece in pieces_of(file.content):
                 if isinstance(piece, bytes):
                     pieces.append(piece)

@@ -22,6 +22,7 @@ from fileserver.model.queries import SignIn
 from fileserver.model.users import ANYONE, BY_SERVER, NO_RIGHTS, OPERATOR, WITHOUT_USERS, Author, Rights, Settings
 from fileserver.server.service.accounting.user_counts import UserCounts
 from fileserver.server.service.caller import Caller, Recipient, guarded
+from fileserver.store.formats.settings import one_line_per_setting
 from fileserver.store.store import Store
 
 AuditLog: TypeAlias = Callable[[str, dict[str, str]], None]
@@ -52,11 +53,12 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
     match command:
         case commands.EndImport() if not (content or proposal.staged):
             details["event"] = b"files restored"
-        case commands.SetUser() | commands.EndImport():
-            user = store.users.by_name.get(command.name) if isinstance(command, commands.SetUser) else None
-            settings = user.settings if user else content
-            details["settings"] = b"\n".join(filter(_is_no_secret, settings.splitlines()))
-            if user and Settings.parse(content).token is not None:
+        case commands.EndImport():
+            details["settings"] = _without_secrets(one_line_per_setting(content))
+        case commands.SetUser():
+            user = store.users.by_name[command.name]
+            details["settings"] = _without_secrets(user.settings)
+            if Settings.parse(content).token is not None:
                 details["token"] = b"set" if user.token else b"none"
         case commands.RemoveUser(name=b"") | commands.RevokeSecrets(name=b""):
             details["name"] = b"*"
@@ -76,6 +78,10 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
         case commands.SetLifecycle() | commands.SetBucket():
             details["settings"] = content
     return _fields(proposal.author, proposal.address, details)
+
+
+def _without_secrets(settings: bytes) -> bytes:
+    return b"\n".join(filter(_is_no_secret, settings.splitlines()))
 
 
 def _fields(author: Author | None, address: str, details: dict[str, bytes]) -> dict[str, str]:

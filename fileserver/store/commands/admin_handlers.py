@@ -7,20 +7,28 @@ from typing import Final
 from fileserver.model import commands
 from fileserver.model.contents import size_of
 from fileserver.model.errors import DENIED, IMPORTING, Invalid, Reason, WrongVersion
-from fileserver.model.files import File, Name, Origin, deadline_after, unfold_origin
-from fileserver.model.settings import USERS_BYTES_MAX, ClusterSettings
+from fileserver.model.files import Attributes, File, Name, Origin, PackedOrigin, deadline_after
+from fileserver.model.quotas import Quota
+from fileserver.model.s3.buckets import BucketSettings
+from fileserver.model.settings import USERS_BYTES_MAX
 from fileserver.model.users import ANYONE, grants_backups, is_deceptive
 from fileserver.model.versions import (
     BACKUP_USERS_SINCE,
     DECEPTIVE_NAMES_REFUSED_SINCE,
+    NAMED_FIELDS_SINCE,
     PROTECTED_RATE_LIMITS_SINCE,
-    REAL_FILES_SINCE,
     RECENT_IMPORTS_SINCE,
     RESTORES_REPLACE_LIFECYCLES_SINCE,
     SECRET_DATES_SINCE,
 )
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.file_handlers import parameters, require_version
+from fileserver.store.formats import checkpoints
+from fileserver.store.formats.dumped_origins import parse_named_origin
+from fileserver.store.formats.released.origins import unfold_origin
+from fileserver.store.formats.released.rule_lines import parse_bucket_settings
+from fileserver.store.formats.released.settings_text import BadUsers
+from fileserver.store.formats.settings import parse_settings
 from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
@@ -28,7 +36,6 @@ from fileserver.store.tables.checkpoint import CheckpointState
 from fileserver.store.tables.history import erasing, search, trimming
 from fileserver.store.tables.history.trimming import TRIMMED_AT_ONCE
 from fileserver.store.tables.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS, Import
-from fileserver.store.tables.kept.dump_view import DumpView
 
 _STEPS_PER_USER: Final = 300
 _STEPS_PER_PERMISSION: Final = 20
@@ -116,8 +123,23 @@ def revoke_invitations(state: State) -> None:
 
 def set_quota(command: commands.SetQuota, state: State) -> Work[int]:
     """Replace or remove a quota."""
-    yield from state.count_quota(command.name, max(command.bytes_max, 0), max(command.files_max, 0))
+    yield from state.count_quota(Quota(command.name, max(command.bytes_max, 0), max(command.files_max, 0)))
     return 0
+
+
+def set_bucket(command: commands.SetBucket, changes: Changes) -> None:
+    """Replace the settings of a bucket."""
+    state = changes.state_as(Role.ADMIN, command.name)
+    changes.meter.charge(size_of(command.content))
+    encoded = parameters(command.content)
+    try:
+        if state.cluster_version >= NAMED_FIELDS_SINCE:
+            settings = BucketSettings.parse(encoded, state.cluster_version)
+        else:
+            settings = parse_bucket_settings(encoded)
+    except ValueError as error:
+        raise Refused(Invalid(Reason.BAD_BUCKET_SETTINGS)) from error
+    state.buckets.replace(command.name, settings, command.if_checksum)
 
 
 def note_backup(changes: Changes) -> None:
@@ -147,7 +169,7 @@ def import_file(command: commands.ImportFile, state: State) -> int:
     gap = 1 if state.cluster_version >= RECENT_IMPORTS_SINCE else SKIPPED_VERSIONS
     if state.unfinished_import is None or not 0 < command.version <= state.version - gap:
         raise Refused(WrongVersion(state.version))
-    attributes, origin = unfold_origin(command.attributes)
+    attributes, origin = imported_metadata(command, state.unfinished_import, state.cluster_version)
     identity = Origin(*origin).identity if origin else 0
     if identity > command.version or state.table.name_of(identity) not in (None, command.name):
         raise Refused(Invalid(Reason.BAD_VERSION))  # Locks rely on no two files ever sharing an identity.
@@ -165,10 +187,23 @@ def import_file(command: commands.ImportFile, state: State) -> int:
                 erasing.drop_replaced(state.history, expiry, state.version)  # A purge finds only the last replacement.
     else:
         require_version(file, command.version)
-        if command.attributes:
+        if command.attributes or origin:
             file = file._replace(attributes=attributes, origin=origin)
         state.table.put(command.name, file)
     return command.version
+
+
+def imported_metadata(
+    command: commands.ImportFile | commands.ImportVersion, current: Import, cluster_version: int
+) -> tuple[Attributes, PackedOrigin]:
+    """Return the attributes and the origin of an imported file or kept version."""
+    attributes, origin = unfold_origin(command.attributes)
+    if isinstance(command, commands.ImportFileWithOrigin | commands.ImportVersionWithOrigin):
+        try:
+            origin = parse_named_origin(command.origin, current.since_us, cluster_version)
+        except ValueError as error:
+            raise Refused(Invalid(Reason.BAD_VERSION)) from error
+    return attributes, origin
 
 
 def _has_yet_to_be_kept(command: commands.ImportFile, state: State) -> bool:
@@ -184,18 +219,15 @@ def end_import(command: commands.EndImport, state: State) -> Work[int]:
     if state.unfinished_import.backup != command.name:
         raise Refused(IMPORTING)
     try:
-        settings = ClusterSettings.parse(parameters(command.content))
+        settings = parse_settings(parameters(command.content), state.cluster_version)
+    except BadUsers as error:
+        raise Refused(Invalid(error.reason)) from error
     except ValueError as error:
         raise Refused(Invalid(Reason.BAD_USER)) from error
-    if state.cluster_version < BACKUP_USERS_SINCE and settings.has_keys_or_backup_users:
-        raise Refused(Invalid(Reason.BAD_USER))
     if settings.users:
-        state.users.replace_all(settings, state.clock_us)
-        if state.cluster_version >= SECRET_DATES_SINCE:
-            for name, dates in settings.dates.items():
-                state.users.date_secrets(name, dates)
+        state.users.replace_all(settings.users, state.clock_us)
     for quota in settings.quotas:
-        yield from state.count_quota(quota.prefix, quota.bytes_max, quota.files_max)
+        yield from state.count_quota(quota)
     if state.cluster_version >= RESTORES_REPLACE_LIFECYCLES_SINCE:
         for bucket in settings.rule_set.lifecycles:
             # Loading would add to rules that were set before the restore.
@@ -218,18 +250,10 @@ def forget_content(command: commands.ForgetContent, state: State) -> Work[int]:
 def checkpoint(command: commands.Checkpoint, state: State) -> Work[int]:
     """Replace the checkpoint by a view of the present state."""
     rules: list[bytes] = []
-    yield from state.meter.for_each(state.rule_set().lines(), rules.append)
+    yield from state.meter.for_each(checkpoints.rule_lines_of(state), rules.append)
     if state.checkpoint is not None:
         state.checkpoint.close()
-    table = state.table
-    summary = f"{state.version} {state.clock_us} {table.digest:x} {state.users.digest:x} {sorted(table.limits())}"
-    covers_details = state.cluster_version >= REAL_FILES_SINCE
-    if covers_details:
-        summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}"
-    text = summary.encode() + b"".join(rules)
-    files = table.view((b"",), b"")
-    kept_versions = DumpView(state.kept.index, state.clock_us)
-    state.checkpoint = CheckpointState(command.name, text, files, kept_versions, covers_details)
+    state.checkpoint = checkpoints.checkpoint_of(command.name, state, b"".join(rules))
     return 0
 
 

@@ -6,13 +6,12 @@ from typing import assert_never
 
 from fileserver.model import commands
 from fileserver.model.commands import ANY_VERSION
-from fileserver.model.contents import size_of
 from fileserver.model.errors import WrongVersion
 from fileserver.model.files import File
 from fileserver.store.commands import admin_handlers, file_handlers, kept_handlers, memcached_handlers, upload_handlers
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.compaction import compact
-from fileserver.store.commands.file_handlers import parameters, require_version, require_version_or_absence
+from fileserver.store.commands.file_handlers import require_version, require_version_or_absence
 from fileserver.store.commands.lock_handlers import check_lease, check_unlocked, resume_lease, set_lease, set_locks
 from fileserver.store.commands.sealing import seal, unseal
 from fileserver.store.meter import Work
@@ -119,9 +118,7 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.ReplaceSecret():
             admin_handlers.replace_secret(command, changes)
         case commands.SetBucket():
-            buckets = changes.state_as(Role.ADMIN, command.name).buckets
-            changes.meter.charge(size_of(command.content))
-            buckets.replace(command.name, parameters(command.content), command.if_checksum)
+            admin_handlers.set_bucket(command, changes)
         case commands.SetTags():
             return file_handlers.set_tags(command, changes)
         case commands.SetQuota():

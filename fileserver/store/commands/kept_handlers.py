@@ -8,7 +8,7 @@ from typing import Final
 
 from fileserver.model import commands
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
-from fileserver.model.files import File, Name, Origin, unfold_origin
+from fileserver.model.files import File, Name, Origin
 from fileserver.model.keeping.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import parse_lifecycle, text_bytes
 from fileserver.model.keeping.tombstones import recorded_ttl
@@ -23,18 +23,20 @@ from fileserver.model.versions import (
     RULE_SHARES_SINCE,
     UNBROKEN_IMPORTS_SINCE,
 )
+from fileserver.store.commands.admin_handlers import imported_metadata
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.commit import DELETE, WRITE, Commit, Effect, SharedFile
 from fileserver.store.commands.lock_handlers import check_unlocked
 from fileserver.store.content.layout import Layout
 from fileserver.store.content.undo import needed_bytes
+from fileserver.store.formats import dumped_rows
 from fileserver.store.meter import Work, finish
 from fileserver.store.queries.due import Due
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.tables.history import erasing
 from fileserver.store.tables.history.history import ALL_VERSIONS
-from fileserver.store.tables.kept.dump_view import UNBROKEN, is_charged_elsewhere, is_complete, row_from
+from fileserver.store.tables.kept.dump_view import is_charged_elsewhere, is_complete
 from fileserver.store.tables.kept.row import CURRENT, EDITED, HAS_CONTENT, KEPT, NULL, PAST, TOMBSTONE, Row
 from fileserver.store.tables.purges import Purged
 
@@ -140,7 +142,7 @@ def set_lifecycle(command: commands.SetLifecycle, changes: Changes) -> None:
     if not is_bucket(bucket) or not isinstance(command.content, bytes):  # A rope would be too long.
         raise Refused(Invalid(Reason.BAD_LIFECYCLE))
     try:
-        rules = parse_lifecycle(command.content)
+        rules = parse_lifecycle(command.content, state.cluster_version)
     except ValueError as error:
         raise Refused(Invalid(Reason.BAD_LIFECYCLE)) from error
     if sum(map(len, lifecycles.values())) - len(lifecycles.get(bucket, ())) + len(rules) > RULES_MAX:
@@ -366,10 +368,10 @@ def import_version(command: commands.ImportVersion, state: State) -> None:
     name = command.name
     kept = state.kept
     content = state.sealer.seal(command.content)
-    attributes, origin = unfold_origin(command.attributes)
+    attributes, origin = imported_metadata(command, state.unfinished_import, state.cluster_version)
     file = File(command.version, 0, 0, content, attributes, command.modified_us, origin)
     try:
-        row = row_from(name, command.details, file, state.unfinished_import.since_us)
+        row = dumped_rows.row_from(name, command.details, file, state.unfinished_import.since_us, state.cluster_version)
     except ValueError as error:
         raise Refused(Invalid(Reason.BAD_VERSION)) from error
     if not is_complete(row) or (is_charged_elsewhere(row) and state.cluster_version < KEPT_RENAMES_SINCE):
@@ -378,7 +380,7 @@ def import_version(command: commands.ImportVersion, state: State) -> None:
     current = state.table.get(name)
     if following is not None and (following.id == row.id or row.flags & CURRENT):  # Such as after an expiry.
         return
-    is_unbroken = command.details.startswith(UNBROKEN) and state.cluster_version >= UNBROKEN_IMPORTS_SINCE
+    is_unbroken = dumped_rows.is_unbroken(command.details) and state.cluster_version >= UNBROKEN_IMPORTS_SINCE
     needs_later_content = row.flags & (KEPT | HAS_CONTENT) == KEPT
     if needs_later_content and not _can_supply(following, row, is_unbroken=is_unbroken):
         return  # The restore finds this out when it counts the kept versions.

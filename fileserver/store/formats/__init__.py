@@ -1,5 +1,5 @@
-"""Data formats of the store: batches of proposals in the log, snapshots, and the results that snapshots contain.
+"""Data formats of the store: batches of proposals in the log, snapshots, and the records in dumps and digests.
 
-Formats that are no longer written are read by :mod:`fileserver.store.formats.released`. Where a chunk has only gained
-fields, its reader has defaults for them.
+Since cluster version 8, the encodings of records follow from their declarations (:mod:`fileserver.model.schema`). The
+earlier ones are frozen in :mod:`fileserver.store.formats.released`.
 """

@@ -15,14 +15,16 @@ from typing import Any, Final
 import cbor2
 
 from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.files import FLAGS_ATTRIBUTE, ORIGIN_KEY, Attributes, File, Name
+from fileserver.model.files import FLAGS_ATTRIBUTE, Attributes, File, Name
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
+from fileserver.store.formats.released.origins import ORIGIN_KEY
 from fileserver.store.formats.shared_content import SHARED_BYTES_MIN
 from fileserver.store.formats.short_values import ShortValues
 from fileserver.store.formats.snapshot_chunks import ATTRIBUTE_COLUMNS, BadSnapshot
 from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES, checksums_of, shared_attribute
 
 _SEPARATOR: Final = "\0"
+_RESERVED_KEYS: Final = frozenset((ORIGIN_KEY, FLAGS_ATTRIBUTE))
 _PLACES_MAX: Final = 4096
 _CHARACTERS_PER_CHUNK: Final = PIECE_BYTES // 2
 """A character takes up to four bytes."""
@@ -34,12 +36,12 @@ def column_chunks(files: Sequence[tuple[Name, File]]) -> Generator[bytes, None, 
     groups = defaultdict[tuple[str, ...], dict[int, tuple[str, ...]]](dict)
     longest = 1
     for place, (_, file) in enumerate(files):
-        if file.origin or len(file.attributes) > FEW_ATTRIBUTES:
+        if len(file.attributes) > FEW_ATTRIBUTES:
             others.append(place)
         elif file.attributes:
             keys, values = zip(*file.attributes, strict=True)
             text = " ".join(keys + values)
-            if len(text) >= SHARED_BYTES_MIN or _SEPARATOR in text or FLAGS_ATTRIBUTE in keys:
+            if len(text) >= SHARED_BYTES_MIN or _SEPARATOR in text or not _RESERVED_KEYS.isdisjoint(keys):
                 others.append(place)
             else:
                 groups[keys][place] = values
@@ -96,7 +98,7 @@ class ColumnReader:
 
 def _are_column_keys(keys: list[str]) -> bool:
     """Return whether keys are few, sorted, unique and not reserved."""
-    return len(keys) <= FEW_ATTRIBUTES and keys == sorted({*keys} - {ORIGIN_KEY, FLAGS_ATTRIBUTE})
+    return len(keys) <= FEW_ATTRIBUTES and keys == sorted({*keys} - _RESERVED_KEYS)
 
 
 def _pairs(key: str, values: Sequence[str], count: int) -> Iterable[tuple[str, str]]:

@@ -64,7 +64,6 @@ from fileserver.model.files import (
     DATE_US_MAX,
     FLAGS_ATTRIBUTE,
     MAX_EXPTIME_SECONDS,
-    ORIGIN_KEY,
     Attributes,
     attributes_bytes,
 )
@@ -75,6 +74,7 @@ from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
 from fileserver.store.formats.fields import check_proposal
 from fileserver.store.formats.released import legacy
+from fileserver.store.formats.released.origins import ORIGIN_KEY
 from fileserver.store.formats.writes import Writes, put_keys, run_type
 from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES
 

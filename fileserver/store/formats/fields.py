@@ -30,11 +30,9 @@ from fileserver.model.files import (
     FLAGS_MAX,
     MAX_EXPTIME_SECONDS,
     NAME_BYTES_MAX,
-    ORIGIN_KEY,
     attributes_bytes,
-    is_folded_origin,
-    unfold_origin,
 )
+from fileserver.store.formats.released.origins import ORIGIN_KEY, is_folded_origin, unfold_origin
 
 _INT_LIMIT: Final = 1 << 63
 _IN_TRANSACTIONS: Final = frozenset(get_args(TransactionCommand))

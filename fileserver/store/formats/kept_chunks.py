@@ -1,13 +1,9 @@
 """The rules and the kept versions in a snapshot. A store without any has none of these chunks.
 
-==========  ==========================================================================================================
-``RULES``   the number of rows, their digest, the clock at the last date, and lines of
-            :mod:`fileserver.model.rule_set`
-``ROWS``    for each row in order an array of its fields, without the attributes, followed by ``[key, value]`` pairs.
-            Content is as in ``FILES``: a number can stand for earlier content, `IN_PLAIN` or, in the first row,
-            `IN_PIECES`
-``PURGED``  after the history: a pair for each entry of :attr:`~fileserver.store.tables.history.history.History.purged`
-==========  ==========================================================================================================
+The totals and the rules come first, and then the rows in order (:mod:`fileserver.store.formats.record_chunks`). Their
+content is like that of files: a number can stand for earlier content, `IN_PLAIN` or, in the first row, `IN_PIECES`.
+After the history, ``PURGED`` has a pair for each entry of
+:attr:`~fileserver.store.tables.history.history.History.purged`.
 """
 
 from __future__ import annotations
@@ -17,44 +13,39 @@ from typing import Any, Final
 
 import cbor2
 
-from fileserver.model.contents import PIECE_BYTES, content_of, group_up_to, pieces_of
-from fileserver.model.files import attributes_bytes, fold_origin, unfold_origin
+from fileserver.model.contents import PIECE_BYTES, content_of, pieces_of
+from fileserver.model.files import attributes_bytes
 from fileserver.model.names import path_of
-from fileserver.model.rule_set import RuleSet
-from fileserver.store.formats.fields import are_attributes
+from fileserver.store.formats.record_encoding import RecordEncoding
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain
 from fileserver.store.formats.short_values import ShortValues
 from fileserver.store.formats.snapshot_chunks import (
     IN_PIECES,
     IN_PLAIN,
     PLAIN,
-    ROWS,
-    RULES,
     BadSnapshot,
+    KeptTotals,
     piece_chunks,
     require_numbers,
 )
 from fileserver.store.state import State
 from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES, shared_attribute
 from fileserver.store.tables.kept.dump_view import is_complete
-from fileserver.store.tables.kept.row import NUMBERS, Row
+from fileserver.store.tables.kept.row import Row
 from fileserver.store.tables.kept.row_index import RowIndex
 
 _ROW_BYTES: Final = 250
 """What a row counts besides its name, content and attributes. It also limits the work for one chunk."""
 _ATTRIBUTE_BYTES: Final = 100
 _CHUNK_BYTES: Final = PIECE_BYTES // 2
-_CONTENT_AT: Final = NUMBERS.stop
-_INT64_MAX: Final = 2**63 - 1
 
 
 class KeptSnapshot:
     """The rules and rows of a store as they were when this object was created."""
 
-    def __init__(self, state: State) -> None:
-        self._rows: Final = state.kept.rows
-        self._digest: Final = b"%x" % state.kept.digest
-        self._dated_clock_us: Final = state.dated_clock_us
+    def __init__(self, state: State, encoding: RecordEncoding) -> None:
+        self._encoding: Final = encoding
+        self._totals: Final = KeptTotals(state.kept.rows, b"%x" % state.kept.digest, state.dated_clock_us)
         self._rule_set: Final = state.rule_set()
         self._index = state.kept.index.copy()
 
@@ -64,19 +55,15 @@ class KeptSnapshot:
 
     def chunks(self, writer: PieceWriter) -> Iterator[bytes]:
         """Encode them."""
-        head = RULES, self._rows, self._digest, self._dated_clock_us
-        if self._rule_set:
-            for lines in group_up_to(_CHUNK_BYTES, self._rule_set.lines()):
-                yield cbor2.dumps((*head, b"".join(lines)))
-        elif self._rows:  # While a backup is restored, there are rows without rules.
-            yield cbor2.dumps((*head, b""))
+        if self._rule_set or self._totals.rows:  # While a backup is restored, there are rows without rules.
+            yield from self._encoding.rule_chunks(self._totals, self._rule_set)
         rows: list[Row] = []
         size = 0
         for row in self._index.all_rows():
             content = row.content
             is_in_pieces = type(content) is tuple and not writer.is_plain(content)
             if rows and (is_in_pieces or size >= _CHUNK_BYTES):
-                yield from _row_chunks(rows, writer)
+                yield from _row_chunks(rows, writer, self._encoding)
                 rows = []
                 size = 0
             if is_in_pieces:
@@ -88,22 +75,18 @@ class KeptSnapshot:
             if row.origin:
                 size += _ATTRIBUTE_BYTES
         if rows:
-            yield from _row_chunks(rows, writer)
+            yield from _row_chunks(rows, writer, self._encoding)
         self.close()
 
 
-def _row_chunks(rows: Sequence[Row], writer: PieceWriter) -> Iterator[bytes]:
+def _row_chunks(rows: Sequence[Row], writer: PieceWriter, encoding: RecordEncoding) -> Iterator[bytes]:
     contents: list[Any] = [row.content for row in rows]
     if type(contents[0]) is tuple and not writer.is_plain(contents[0]):
         contents[0] = IN_PIECES
     if ropes := [each for each in contents if type(each) is tuple]:
         yield cbor2.dumps((PLAIN, *encode_plain(ropes)))
     encoded = writer.encode(IN_PLAIN if type(each) is tuple else each for each in contents)
-    arrays = (
-        (*row[:_CONTENT_AT], content, row.client, *fold_origin(row.attributes, row.origin))
-        for row, content in zip(rows, encoded, strict=True)
-    )
-    yield cbor2.dumps((ROWS, *arrays))
+    yield encoding.row_chunk(rows, encoded)
 
 
 class KeptReader:
@@ -121,45 +104,37 @@ class KeptReader:
         """Whether all rows are there."""
         return self._totals == (self._state.kept.rows, b"%x" % self._state.kept.digest)
 
-    def read_rules(self, rows: int, digest: bytes, dated_clock_us: int, lines: bytes) -> None:
-        """Read the fields of ``RULES``."""
-        require_numbers(rows, dated_clock_us)
-        if type(lines) is not bytes:
-            raise BadSnapshot("the rules aren't a byte string")
-        self._totals = (rows, digest)
-        self._state.dated_clock_us = dated_clock_us
-        self._state.load_rules(RuleSet.parse(lines))
+    def read_totals(self, totals: KeptTotals) -> None:
+        """Note what the rows have to add up to."""
+        require_numbers(totals.rows, totals.dated_clock_us)
+        self._totals = (totals.rows, totals.digest)
+        self._state.dated_clock_us = totals.dated_clock_us
 
-    def read_rows(self, fields: list[Any]) -> None:
-        """Read the fields of ``ROWS``."""
-        contents = self._reader.decode([each[_CONTENT_AT] for each in fields])
+    def read_rows(self, rows: list[Row]) -> None:
+        """Add the rows of a chunk, whose content is still encoded."""
+        contents = self._reader.decode([row.content for row in rows])
         if contents[0] == IN_PIECES:
             contents[0] = content_of(self._reader.take_rope())
         places = [place for place, content in enumerate(contents) if content == IN_PLAIN]
         for place, rope in zip(places, self._reader.take_plain(), strict=True):
             contents[place] = rope
-        self._state.kept.put(*map(self._row, fields, self._short.share(contents)))
+        self._state.kept.put(*map(self._completed, rows, self._short.share(contents)))
 
-    def _row(self, fields: list[Any], content: Any) -> Row:
+    def _completed(self, row: Row, content: Any) -> Row:
         last = self._last
-        client, *pairs = fields[_CONTENT_AT + 1 :]
-        attributes = tuple(map(tuple, pairs))
-        if not are_attributes(attributes) or type(content) not in (bytes, tuple):
-            raise BadSnapshot("the attributes or the content of a kept version are invalid")
-        attributes, origin = unfold_origin(attributes)
+        attributes = row.attributes
+        if type(content) not in (bytes, tuple):
+            raise BadSnapshot("the content of a kept version is invalid")
         if len(attributes) <= FEW_ATTRIBUTES:
             attributes = tuple(map(shared_attribute, attributes))
         attributes = self._reader.share_attributes(attributes)
         # Reuse the previous row's objects where they are equal, to save memory.
-        name = last.name if fields[0] == last.name else fields[0]
-        if client == last.client:
-            client = last.client
-        row = Row._make((name, *fields[1:_CONTENT_AT], content, attributes, client, origin))
+        name = last.name if row.name == last.name else row.name
+        client = last.client if row.client == last.client else row.client
+        row = row._replace(name=name, content=content, attributes=attributes, client=client)
         self._last = row
-        if {type(name), type(client)} != {bytes} or {*map(type, row[1:_CONTENT_AT])} != {int} or not is_complete(row):
-            raise BadSnapshot("a field of a kept version is invalid")
-        if max(map(abs, fields[NUMBERS])) > _INT64_MAX:
-            raise BadSnapshot("a number of a kept version is out of range")
+        if not is_complete(row):
+            raise BadSnapshot("a kept version lacks some of its content")
         if (path_of(name), name, row.id) <= (path_of(last.name), last.name, last.id):
             raise BadSnapshot("the kept versions are out of order")
         return row

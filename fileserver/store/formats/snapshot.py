@@ -25,8 +25,13 @@ import cbor2
 
 from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
-from fileserver.model.files import Attributes, File, as_file, unfold_origin, with_flags
+from fileserver.model.files import Attributes, File, as_file, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
+from fileserver.model.quotas import Quota
+from fileserver.model.schema import UnknownField
+from fileserver.model.users import User
+from fileserver.model.versions import ROPE_PARTS_SINCE, SNAPSHOT_COLUMNS_SINCE
+from fileserver.store.formats import record_chunks
 from fileserver.store.formats import snapshot_chunks as chunks
 from fileserver.store.formats.attribute_columns import ColumnReader, column_chunks
 from fileserver.store.formats.columns import unpack_numbers
@@ -34,20 +39,32 @@ from fileserver.store.formats.fields import are_attributes
 from fileserver.store.formats.history_chunks import HistoryRestore, history_chunks
 from fileserver.store.formats.kept_chunks import KeptReader, KeptSnapshot
 from fileserver.store.formats.lock_chunks import load_claims, load_leases, lock_chunks
+from fileserver.store.formats.record_encoding import RecordEncoding, encoding_for
+from fileserver.store.formats.record_kinds import rule_set_among
 from fileserver.store.formats.released import legacy
+from fileserver.store.formats.released import record_chunks as released_chunks
+from fileserver.store.formats.released.digests import use_released_fingerprints
+from fileserver.store.formats.released.origins import unfold_origin
+from fileserver.store.formats.released.rule_lines import parse_rule_lines
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain
 from fileserver.store.formats.short_values import ShortValues
-from fileserver.store.formats.snapshot_chunks import FILE_OVERHEAD_BYTES, FORMAT, BadSnapshot, require_numbers
+from fileserver.store.formats.snapshot_chunks import (
+    FILE_OVERHEAD_BYTES,
+    BadSnapshot,
+    FileColumns,
+    KeptTotals,
+    require_numbers,
+)
 from fileserver.store.state import State
 from fileserver.store.tables.admissions import Admissions
 from fileserver.store.tables.date_table import DateTable
 from fileserver.store.tables.history import trimming
 from fileserver.store.tables.imports import Import
 from fileserver.store.tables.staging_table import StagedContent
+from raftnode.versions import ReleaseTooOld
 
 FILES_PER_CHUNK: Final = 512
 CLIENTS_PER_CHUNK: Final = 1024
-_QUOTAS_PER_CHUNK: Final = 256
 CHUNK_BYTES_MAX: Final = 2 * PIECE_BYTES + 8192
 """The maximum length of a chunk. A chunk of files is full when it has `PIECE_BYTES` or more."""
 
@@ -71,9 +88,11 @@ class _Totals(NamedTuple):
 class StoreSnapshot:
     """An iterator over the chunks of a store as it was when this object was created."""
 
-    def __init__(self, state: State, *, with_columns: bool, with_rope_parts: bool) -> None:
+    def __init__(self, state: State) -> None:
+        self._encoding = encoding_for(state.cluster_version)
         unfinished = () if state.unfinished_import is None else attrs.astuple(state.unfinished_import)
-        self._header = (chunks.HEADER, FORMAT, state.version, state.clock_us, *_Totals.of(state), *unfinished)
+        format_fields = self._encoding.format_fields(state.cluster_version)
+        self._header = (*format_fields, state.version, state.clock_us, *_Totals.of(state), *unfinished)
         self._stagings = state.stagings.staged()
         self._multipart = state.multipart.copy_unsorted()
         self._clients = state.clients.view()
@@ -81,10 +100,10 @@ class StoreSnapshot:
         self._admissions = state.admissions
         self._last_backup_us = state.last_backup_us
         self._lock_chunks = lock_chunks(state.locks)
-        self._limits = state.table.limits()
+        self._quotas = [*state.table.quotas.by_prefix.values()]  # Only what they use changes in place.
         self._view = state.table.view((b"",), b"")
         self._history = state.history.copy()
-        self._kept = KeptSnapshot(state)
+        self._kept = KeptSnapshot(state, self._encoding)
         self._dates = state.first_date_us, state.date_us, *state.dates.numbers()
         self._total_bytes = state.meter.total_bytes
         self._confirmed_bytes = state.meter.confirmed_bytes
@@ -93,8 +112,8 @@ class StoreSnapshot:
         self._purged_blobs = state.sealer.table.purged.copy()
         self._layouts = [*state.table.layouts.values()] if self._purged_blobs else []
         self._next_blob = state.sealer.next_number
-        self._has_columns = with_columns
-        self._writer = PieceWriter(with_rope_parts=with_rope_parts)
+        self._has_columns = state.cluster_version >= SNAPSHOT_COLUMNS_SINCE
+        self._writer = PieceWriter(with_rope_parts=state.cluster_version >= ROPE_PARTS_SINCE)
         self._chunks = self._all_chunks()
 
     def __iter__(self) -> Iterator[bytes]:
@@ -117,7 +136,7 @@ class StoreSnapshot:
         # Which other blobs are still alive differs between servers.
         to_rewrite = sorted({it for layout in self._layouts for it in self._purged_blobs & layout.partly_used.keys()})
         self._layouts.clear()
-        yield cbor2.dumps(self._header)
+        yield cbor2.dumps((chunks.HEADER, *self._header))
         if any(self._dates):
             yield cbor2.dumps((chunks.DATE, *self._dates))
         if self._next_blob:
@@ -130,18 +149,17 @@ class StoreSnapshot:
             for name, size in staged.reserved.items():
                 yield cbor2.dumps((chunks.RESERVED, staged.session, staged.number, name, size))
         # Before all that they count, which is then counted in steps.
-        yield from chunks.item_chunks(chunks.QUOTAS, self._limits, _QUOTAS_PER_CHUNK)
+        yield from self._encoding.quota_chunks(self._quotas)
         for upload in self._multipart:
             yield from chunks.multipart_chunks(upload, self._writer)
         clients = iter(self._clients)
         while some := list(islice(clients, CLIENTS_PER_CHUNK)):
             yield chunks.encode_clients(some)
         self._clients.close()
-        yield from chunks.user_chunks(self._users)
+        if self._users:
+            yield from self._encoding.user_chunks(self._users)
         if any(self._admissions):
-            # Release 0.5.0 can't read the last field, so it is left out unless it is set.
-            admissions = self._admissions if self._admissions.revoked_us else self._admissions[:-1]
-            yield cbor2.dumps((chunks.ADMISSIONS, *admissions))
+            yield self._encoding.admissions_chunk(self._admissions)
         if self._last_backup_us:
             yield cbor2.dumps((chunks.BACKUP, self._last_backup_us))
         yield from self._lock_chunks
@@ -163,10 +181,10 @@ class StoreSnapshot:
                 # An empty chunk keeps the server responsive while the view skips many newer files.
                 yield cbor2.dumps((chunks.ATTRIBUTES,))
                 continue
-            without_columns = files
+            without_columns = self._encoding.for_attribute_chunks(files)
             if self._has_columns:
-                without_columns = yield from column_chunks(files)
-            yield from _file_chunks(files, self._writer)
+                without_columns = yield from column_chunks(without_columns)
+            yield from _file_chunks(files, self._writer, self._encoding)
             yield from chunks.attribute_chunks(without_columns)
             # A change shares large content through its lineage. If it has loose bytes, the file was compacted.
             current_versions.update(
@@ -189,32 +207,32 @@ class StoreSnapshot:
         yield from chunks.item_chunks(chunks.TO_REWRITE, to_rewrite, CLIENTS_PER_CHUNK)
 
 
-def _file_chunks(files: list[tuple[bytes, File]], writer: PieceWriter) -> Iterator[bytes]:
+def _file_chunks(files: list[tuple[bytes, File]], writer: PieceWriter, encoding: RecordEncoding) -> Iterator[bytes]:
     """Encode files. A rope that isn't plain is written in pieces first, so its file has to begin a chunk."""
     start = chunk_bytes = 0
     for place, (name, file) in enumerate(files):
         content = file.content
         is_in_pieces = type(content) is tuple and not writer.is_plain(content)
         if chunk_bytes and (is_in_pieces or chunk_bytes >= PIECE_BYTES):
-            yield from _one_group(files[start:place], writer)
+            yield from _one_group(files[start:place], writer, encoding)
             start = place
             chunk_bytes = 0
         if is_in_pieces:
             yield from chunks.piece_chunks(pieces_of(content), writer)
         chunk_bytes += len(name) + FILE_OVERHEAD_BYTES + (0 if type(content) is tuple else file.size)
-    yield from _one_group(files[start:], writer)
+    yield from _one_group(files[start:], writer, encoding)
 
 
-def _one_group(files: list[tuple[bytes, File]], writer: PieceWriter) -> Iterator[bytes]:
+def _one_group(files: list[tuple[bytes, File]], writer: PieceWriter, encoding: RecordEncoding) -> Iterator[bytes]:
     """Encode the files that share a chunk, after their plain ropes."""
     names, stored = zip(*files, strict=True)
-    versions, deadlines, _, contents, _, dates, _ = zip(*stored, strict=True)
+    versions, deadlines, _, contents, _, dates, origins = zip(*stored, strict=True)
     if type(contents[0]) is tuple and not writer.is_plain(contents[0]):
         contents = chunks.IN_PIECES, *contents[1:]
     if tuple in map(type, contents):
         yield cbor2.dumps((chunks.PLAIN, *encode_plain([each for each in contents if type(each) is tuple])))
         contents = tuple(chunks.IN_PLAIN if type(each) is tuple else each for each in contents)
-    yield chunks.encode_files(names, versions, deadlines, writer.encode(contents), dates)
+    yield encoding.file_chunk(FileColumns(names, versions, deadlines, writer.encode(contents), dates, origins))
 
 
 def _attributes_in(pairs: list[Any]) -> Attributes:
@@ -243,6 +261,8 @@ class StoreRestore:
     _parts: dict[int, UploadedPart] = attrs.field(factory=dict, init=False, repr=False)
     _parts_left: int = attrs.field(default=0, init=False)
     _last_name: bytes | None = attrs.field(default=None, init=False)
+    _release: str = attrs.field(default="", init=False)
+    """The release that the snapshot says it needs."""
     _ended: bool = attrs.field(default=False, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -265,6 +285,7 @@ class StoreRestore:
 
         Raises:
             BadSnapshot: the chunk is damaged or doesn't belong here. The restore can't be continued.
+            ReleaseTooOld: it has a field that this release doesn't know. The snapshot mustn't be taken for damaged.
         """
         kind, fields = chunks.decode_chunk(chunk)
         expects_header = self._totals is None
@@ -280,6 +301,8 @@ class StoreRestore:
                 self._read_other(kind, fields)
         except BadSnapshot:
             raise
+        except UnknownField as error:
+            raise ReleaseTooOld(f"this server can't read a snapshot, because {error.needing(self._release)}") from error
         except (TypeError, ValueError, OverflowError, LookupError) as error:
             raise BadSnapshot(f"a chunk of kind {kind} is damaged: {error}") from error
 
@@ -303,14 +326,36 @@ class StoreRestore:
 
     def _read_header(self, fields: list[Any]) -> None:
         format_version, *others = legacy.upgrade_header(fields)
-        if format_version != FORMAT:
-            raise BadSnapshot(f"the snapshot has format {format_version}; this release reads formats 3 to {FORMAT}")
+        if format_version == released_chunks.FORMAT:
+            use_released_fingerprints(self._state)
+        else:
+            self._release, *others = others
+            if type(self._release) is not str or format_version < record_chunks.FORMAT:
+                raise BadSnapshot(f"the snapshot has the unknown format {format_version}")
+            if format_version > record_chunks.FORMAT:
+                raise UnknownField(f"it has the unknown format {format_version}")
         version, clock_us, files, content_bytes, digest, unfinished_count, clients, *unfinished = others
         require_numbers(version, clock_us, files, content_bytes, unfinished_count, clients, *unfinished[1:])
         self._totals = _Totals(files, content_bytes, digest, unfinished_count, clients)
         self._state.version = version
         self._state.clock_us = clock_us
         self._state.unfinished_import = Import(*unfinished) if unfinished else None
+
+    def _read_records(self, fields: list[Any]) -> None:
+        state = self._state
+        records = record_chunks.records_in(fields)
+        for record in records:
+            match record:
+                case User():
+                    state.users.put(record)
+                case Quota():
+                    state.set_quota(record)  # What follows is counted as it arrives.
+                case Admissions():
+                    state.admissions = record
+        state.load_rules(rule_set_among(records))
+
+    def _read_last_credential(self, fields: list[Any]) -> None:
+        (self._state.users.last_credential,) = fields
 
     def _read_date(self, fields: list[Any]) -> None:
         self._state.first_date_us, self._state.date_us, *table = fields
@@ -366,20 +411,25 @@ class StoreRestore:
             self._state.change_upload((None, upload._replace(revision=revision, size=size, parts=parts, pieces=pieces)))
 
     def _read_admissions(self, fields: list[Any]) -> None:
-        self._state.admissions = Admissions(*fields)
+        self._state.admissions = released_chunks.admissions_in(*fields)
 
     def _read_backup(self, fields: list[Any]) -> None:
         (self._state.last_backup_us,) = fields
 
     def _read_quotas(self, fields: list[Any]) -> None:
-        for prefix, bytes_max, files_max in fields:
-            require_numbers(bytes_max, files_max)
-            if type(prefix) is not bytes:
-                raise BadSnapshot("the prefix of a quota is not a byte string")
-            self._state.set_quota(prefix, bytes_max, files_max)  # What follows is counted as it arrives.
+        for quota in released_chunks.quotas_in(fields):
+            self._state.set_quota(quota)
 
-    def _read_files(self, fields: list[Any]) -> None:
-        names, versions, deadlines, contents, dates = chunks.decode_files(fields, self._reader)
+    def _read_rules(self, fields: list[Any]) -> None:
+        *totals, lines = fields
+        if type(lines) is not bytes:
+            raise BadSnapshot("the rules aren't a byte string")
+        self._kept.read_totals(KeptTotals(*totals))
+        self._state.load_rules(parse_rule_lines(lines))
+
+    def _load_files(self, files: FileColumns) -> None:
+        names, versions, deadlines, decoded, dates, origins = chunks.with_decoded_contents(files, self._reader)
+        contents = [*decoded]
         if self._last_name is not None and names[0] <= self._last_name:
             raise BadSnapshot("the files are not in order of name")
         self._last_name = names[-1]
@@ -395,6 +445,9 @@ class StoreRestore:
         self._state.table.load(
             names, versions, deadlines, sizes, self._short.share(contents), dates, *self._columns.take(len(names))
         )
+        for name, origin in zip(names, origins, strict=False):
+            if origin:
+                self._state.table.load_origin(name, origin)
 
     def _read_flags(self, fields: list[Any]) -> None:
         names, column = fields
@@ -409,10 +462,11 @@ class StoreRestore:
         if not attributes or not are_attributes(attributes):
             raise BadSnapshot(f"a file's attributes are invalid: {attributes!r:.50}")
         file = as_file(self._state.table.files[name])
-        if file.attributes or file.origin:
-            raise BadSnapshot("a file has attributes twice")
         attributes, origin = unfold_origin(attributes)
-        self._state.table.put(name, file._replace(attributes=self._reader.share_attributes(attributes), origin=origin))
+        if file.attributes or (file.origin and origin):
+            raise BadSnapshot("a file has attributes twice")
+        shared = self._reader.share_attributes(attributes)
+        self._state.table.put(name, file._replace(attributes=shared, origin=origin or file.origin))
 
     def _read_meter(self, fields: list[Any]) -> None:
         if self._state.meter.total_bytes:
@@ -463,23 +517,29 @@ class StoreRestore:
         chunks.MULTIPART: _read_multipart,
         chunks.PART: _read_part,
         chunks.CLIENTS: lambda self, fields: self._state.clients.restore(*chunks.decode_clients(fields)),
-        chunks.USERS: lambda self, fields: chunks.load_users(self._state.users, fields),
-        chunks.ADMISSIONS: _read_admissions,
+        chunks.RECORDS: _read_records,
+        chunks.LAST_CREDENTIAL: _read_last_credential,
         chunks.BACKUP: _read_backup,
-        chunks.QUOTAS: _read_quotas,
         chunks.LEASES: lambda self, fields: load_leases(self._state.locks, fields),
         chunks.CLAIMS: lambda self, fields: load_claims(self._state.locks, fields),
-        chunks.FILES: _read_files,
+        chunks.FILE_COLUMNS: lambda self, fields: self._load_files(record_chunks.files_in(fields)),
         chunks.FLAGGED: _read_flags,
         chunks.ATTRIBUTES: _read_attributes,
         chunks.ATTRIBUTE_COLUMNS: lambda self, fields: self._columns.read(*fields),
-        chunks.RULES: lambda self, fields: self._kept.read_rules(*fields),
-        chunks.ROWS: lambda self, fields: self._kept.read_rows(fields),
+        chunks.KEPT_TOTALS: lambda self, fields: self._kept.read_totals(KeptTotals(*fields)),
+        chunks.ROW_COLUMNS: lambda self, fields: self._kept.read_rows(record_chunks.rows_in(fields)),
         chunks.METER: _read_meter,
         chunks.ERASED: _read_erased,
         chunks.TO_REWRITE: _read_to_rewrite,
         chunks.HISTORY: _read_history,
         chunks.DATE: _read_date,
         chunks.END: _read_end,
+        # Formats 3 and 4
+        chunks.USERS: lambda self, fields: released_chunks.load_users(self._state.users, fields),
+        chunks.ADMISSIONS: _read_admissions,
+        chunks.QUOTAS: _read_quotas,
+        chunks.FILES: lambda self, fields: self._load_files(released_chunks.files_in(fields)),
+        chunks.RULES: _read_rules,
+        chunks.ROWS: lambda self, fields: self._kept.read_rows(released_chunks.rows_in(fields)),
     }
     """The method for each kind of chunk."""

@@ -4,8 +4,9 @@ Theory of operation
     Each chunk is a CBOR array that starts with its kind:
 
     ==============  ==================================================================================================
-    ``HEADER``      format, version, clock, number of files, sum of their sizes, digest (hexadecimal), number of
-                    stagings, number of clients; during an import also the backup's name and the time it began
+    ``HEADER``      format, since format 5 the release that the snapshot needs, version, clock, number of files, sum of
+                    their sizes, digest (hexadecimal), number of stagings, number of clients; during an import also the
+                    backup's name and the time it began
     ``PIECES``      pieces of long content; they belong to the next file, staging or part
     ``ROPE``        the number of earlier long content, instead of its pieces
     ``ROPE_PART``   the number of earlier long content, and a range of its pieces; since cluster version 4
@@ -20,30 +21,23 @@ Theory of operation
     ``PART``        number, revision, size and date of its next part, and ``[key, value]`` pairs; the content is in the
                     pieces before it. The header counts both kinds together with the stagings
     ``CLIENTS``     names (array), numbers and times of their last changes (columns), results (array)
-    ``USERS``       the last credential, and for each user an array of name, credential and settings, which
-                    the key's credential and the key follow if there is one. Since cluster version 4, an array of the
-                    fields of each `OldSecret` follows these. Since version 5, the map `User.dates` and
-                    `User.invites_since_us` come last, if either is set
-    ``QUOTAS``      for each quota an array of prefix, maximum bytes and files
-    ``FILES``       names (array), versions, deadlines (:mod:`fileserver.store.formats.columns`), content (array). The
-                    first content can be `IN_PIECES`: then it is in the pieces before the chunk. If any file has a
-                    date, these follow as a column
     ``DATE``        the dates of the first and the last batch that had one, if any had; since cluster version 4 also
                     the numbers of the `DateTable`
     ``FLAGGED``     names of earlier files whose only attribute is memcached's flags (array), flags (column)
     ``ATTRIBUTES``  for each earlier file with other attributes an array of its name and ``[key, value]`` pairs; since
-                    cluster version 2. The first pair may be its origin (`fold_origin`)
+                    cluster version 2
     ``LEASES``      for each lease an array of its word, user and deadline; since cluster version 3
     ``CLAIMS``      for each claim of these leases an array of identity, lease, name, encoded spans, and whether it is
                     an orphan and wanted
     ``ERASED``      the number of purges, and pairs of a server and how many it has erased; since cluster version 4
     ``TO_REWRITE``  the ids of blobs that have purged bytes between those of a file; since cluster version 4
     ``METER``       the new bytes of all commands, and how many of them are confirmed; since cluster version 4
-    ``ADMISSIONS``  how often join tokens were revoked, and the last id of a server that joined; since cluster version
-                    4. Since version 5 also the date of the last revocation, if there was one
     ``BACKUP``      the date of the last backup, if there was one; since cluster version 4
     ``END``         nothing; a snapshot without this chunk is incomplete
     ==============  ==================================================================================================
+
+    Users, quotas, files, rules and kept versions are in :mod:`fileserver.store.formats.record_chunks`. The first
+    content of such a chunk can be `IN_PIECES`: then it is in the pieces before the chunk.
 
     Since cluster version 4, most attributes are in columns (:mod:`fileserver.store.formats.attribute_columns`).
 
@@ -56,22 +50,18 @@ from __future__ import annotations
 from array import array
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, pairwise
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple
 
-import attrs
 import cbor2
 
 from fileserver.model.contents import PIECE_BYTES, Rope, pieces_of
-from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, attributes_bytes, flags_of, fold_origin
+from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, PackedOrigin, attributes_bytes, flags_of
 from fileserver.model.multipart import MultipartUpload
-from fileserver.model.users import OldSecret
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.results import decode_result, encode_result
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, RopePart
 from fileserver.store.tables.clients import LastChange
-from fileserver.store.tables.users import UserTable
 
-FORMAT: Final = 4
 HEADER: Final = 1
 PIECES: Final = 2
 STAGING: Final = 3
@@ -110,7 +100,12 @@ ROPE_PART: Final = 64
 ATTRIBUTE_COLUMNS: Final = 75
 ADMISSIONS: Final = 90
 BACKUP: Final = 80
-ONLY_NUMBERS: Final = frozenset({DATE, BLOBS, ROPE, ROPE_PART, ADMISSIONS, BACKUP, METER})
+RECORDS: Final = 101
+LAST_CREDENTIAL: Final = 102
+FILE_COLUMNS: Final = 103
+KEPT_TOTALS: Final = 104
+ROW_COLUMNS: Final = 105
+ONLY_NUMBERS: Final = frozenset({DATE, BLOBS, ROPE, ROPE_PART, ADMISSIONS, BACKUP, METER, LAST_CREDENTIAL})
 """The kinds whose fields a restore checks with `require_numbers` before it reads them."""
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
@@ -124,37 +119,44 @@ FILE_OVERHEAD_BYTES: Final = 5 + 8 + 8 + 8 + 5
 """The most that a file takes in a chunk besides its name and content."""
 _ATTRIBUTES_PER_CHUNK: Final = 256
 _ATTRIBUTE_BYTES_PER_CHUNK: Final = PIECE_BYTES // 2
-_USER_OVERHEAD_BYTES: Final = 100
+_CHUNK_DEPTH_MAX: Final = 5
+"""The chunk, a column of attributes, those of one row, a pair, and a string."""
 
-FileColumns: TypeAlias = tuple[list[bytes], list[int], list[int], list[Any], list[int]]
-"""Names, versions, deadlines, content and dates; the first content may be `IN_PIECES`."""
+
+class FileColumns(NamedTuple):
+    """Some files in order of name, without their attributes."""
+
+    names: Sequence[bytes]
+    versions: Sequence[int]
+    deadlines: Sequence[int]
+    contents: Sequence[Any]
+    """The first may be `IN_PIECES`."""
+    dates: Sequence[int]
+    origins: Sequence[PackedOrigin] = ()
+    """May be empty if no file has one."""
+
+
+class KeptTotals(NamedTuple):
+    """What a snapshot says about all of its rows."""
+
+    rows: int
+    digest: bytes
+    dated_clock_us: int
 
 
 class BadSnapshot(ValueError):
     """The chunks aren't a complete snapshot. The store is unchanged."""
 
 
-def encode_files(
-    names: Sequence[bytes],
-    versions: Sequence[int],
-    deadlines: Sequence[int],
-    contents: Sequence[bytes | int],
-    dates: Sequence[int] = (),
-) -> bytes:
-    """Encode a chunk of files, which are in order of name."""
-    optional = (pack_numbers(dates),) if any(dates) else ()
-    return cbor2.dumps((FILES, names, pack_numbers(versions), pack_numbers(deadlines), contents, *optional))
-
-
 def attribute_chunks(files: Iterable[tuple[bytes, File]]) -> Iterator[bytes]:
-    """Encode the attributes and origins of some hundred files."""
+    """Encode the attributes of some hundred files."""
     flagged: dict[bytes, int] = {}
     items: list[Sequence[Any]] = []
     count = size_bytes = 0
     for name, file in files:
-        if not (file.attributes or file.origin):
+        pairs = file.attributes
+        if not pairs:
             continue
-        pairs = fold_origin(file.attributes, file.origin)
         suits_flags_chunk = len(pairs) == 1 and len(name) <= SHORT_NAME_BYTES_MAX
         flags = flags_of(pairs) if suits_flags_chunk else 0
         if flags:
@@ -162,7 +164,7 @@ def attribute_chunks(files: Iterable[tuple[bytes, File]]) -> Iterator[bytes]:
         else:
             items.append((name, *pairs))
             count += len(pairs)
-            size_bytes += len(name) + attributes_bytes(file.attributes)
+            size_bytes += len(name) + attributes_bytes(pairs)
             if count >= _ATTRIBUTES_PER_CHUNK or size_bytes >= _ATTRIBUTE_BYTES_PER_CHUNK:
                 yield cbor2.dumps((ATTRIBUTES, *items))
                 items = []
@@ -174,51 +176,11 @@ def attribute_chunks(files: Iterable[tuple[bytes, File]]) -> Iterator[bytes]:
         yield cbor2.dumps((FLAGGED, [*flagged], pack_numbers([*flagged.values()])))
 
 
-def user_chunks(users: UserTable) -> Iterator[bytes]:
-    """Encode the users, if there were ever any."""
-    if not users:
-        return
-    items: list[tuple[object, ...]] = []
-    size_bytes = 0
-    for name, user in sorted(users.by_name.items()):
-        dates = (user.dates, user.invites_since_us) if user.dates or user.invites_since_us else ()
-        optional = (user.key_credential, user.key) if user.key or user.old_secrets or dates else ()
-        items.append((name, user.credential, user.settings, *optional, *map(attrs.astuple, user.old_secrets), *dates))
-        size_bytes += len(user.settings) + len(user.key) + _USER_OVERHEAD_BYTES * (1 + len(user.dates))
-        size_bytes += sum(len(each.secret) + _USER_OVERHEAD_BYTES for each in user.old_secrets)
-        if size_bytes >= PIECE_BYTES:
-            yield cbor2.dumps((USERS, users.last_credential, *items))
-            items = []
-            size_bytes = 0
-    yield cbor2.dumps((USERS, users.last_credential, *items))
-
-
 def item_chunks(kind: int, items: Iterable[object], per_chunk: int) -> Iterator[bytes]:
     """Encode items as the fields of as many chunks as they need."""
     remaining = iter(items)
     while some := [*islice(remaining, per_chunk)]:
         yield cbor2.dumps((kind, *some))
-
-
-def load_users(users: UserTable, fields: Sequence[Any]) -> None:
-    """Add the users of a chunk. Can raise TypeError and ValueError as well as BadSnapshot."""
-    last_credential, *items = fields
-    require_numbers(last_credential, *(item[1] for item in items))
-    for name, credential, settings, *rest in items:
-        key_credential, key, *others = rest or (0, b"")
-        dates: Any = {}
-        since_us: Any = 0
-        has_dates = len(others) >= 2 and type(others[-2]) is dict
-        if has_dates:
-            *others, dates, since_us = others
-        require_numbers(key_credential, since_us, *dates, *dates.values())
-        if type(name) is not bytes or type(settings) is not bytes or type(key) is not bytes:
-            raise BadSnapshot("a user's name or settings aren't byte strings")
-        if any([*map(type, each)] != [bool, int, int, bytes] for each in others):
-            raise BadSnapshot("an old secret of a user is invalid")
-        old_secrets = tuple(OldSecret(*each) for each in others)
-        users.load(name, credential, settings, key_credential, key, old_secrets, dates, since_us)
-    users.last_credential = last_credential
 
 
 def encode_clients(clients: Sequence[tuple[bytes, LastChange]]) -> bytes:
@@ -263,7 +225,7 @@ def multipart_chunks(upload: MultipartUpload, writer: PieceWriter) -> Iterator[b
 def decode_chunk(chunk: bytes) -> tuple[int, list[Any]]:
     """Return the kind of a chunk and its other fields."""
     try:
-        fields = cbor2.loads(chunk, max_depth=4, allow_indefinite=False)
+        fields = cbor2.loads(chunk, max_depth=_CHUNK_DEPTH_MAX, allow_indefinite=False)
     except (cbor2.CBORDecodeError, ValueError, TypeError, OverflowError) as error:
         raise BadSnapshot(f"a chunk is not CBOR: {error}") from error
     if type(fields) is not list or not fields or type(fields[0]) is not int:
@@ -271,13 +233,12 @@ def decode_chunk(chunk: bytes) -> tuple[int, list[Any]]:
     return fields[0], fields[1:]
 
 
-def decode_files(fields: Sequence[Any], reader: PieceReader) -> FileColumns:
-    """Decode the fields of a chunk of files. Can raise TypeError and ValueError as well as BadSnapshot."""
-    names, versions, deadlines, contents, *optional = fields
-    (dates,) = optional or (0,)
+def with_decoded_contents(files: FileColumns, reader: PieceReader) -> FileColumns:
+    """Check the names of some files, and decode their content. Can raise TypeError and ValueError."""
+    names = files.names
+    contents = files.contents
     if type(names) is not list or type(contents) is not list or len(names) != len(contents):
         raise BadSnapshot("the columns of a chunk of files have different lengths")
-    count = len(names)
     if set(map(type, names)) != {bytes}:
         raise BadSnapshot("a file name is not a byte string")
     if any(name >= next_name for name, next_name in pairwise(names)):
@@ -291,13 +252,7 @@ def decode_files(fields: Sequence[Any], reader: PieceReader) -> FileColumns:
     inline = contents[1:] if is_in_pieces else contents
     if not set(map(type, inline)) <= {bytes, tuple}:
         raise BadSnapshot("the content of a file is not a byte string")
-    return (
-        names,
-        unpack_numbers(versions, count),
-        unpack_numbers(deadlines, count),
-        contents,
-        unpack_numbers(dates, count),
-    )
+    return files._replace(contents=contents)
 
 
 def require_numbers(*numbers: Any) -> None:

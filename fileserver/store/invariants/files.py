@@ -12,7 +12,7 @@ from fileserver.model.contents import (
     size_of,
     unused_bytes,
 )
-from fileserver.model.files import File, Name, as_file, fold_origin
+from fileserver.model.files import File, Name, as_file
 from fileserver.model.names import path_of
 from fileserver.store.content.layout import Layout
 from fileserver.store.invariants.content import check_sealable
@@ -86,7 +86,7 @@ def _check_layouts(table: FileTable) -> None:
 def _check_digest(table: FileTable) -> None:
     digest = 0
     for name, file in _files(table):
-        details = file_table._total_of(file.attributes) + file_table._total_of(fold_origin((), file.origin))
+        details = file_table._total_of(file.attributes) + file_table._total_of_origin(file.origin)
         digest += fingerprint(file.version, file.deadline_us)
         digest += (crc32(name) + 1) * details << 160
     require_equal("the files' digest", table.digest, digest)

@@ -8,7 +8,7 @@ from fileserver.model.files import as_file
 from fileserver.model.quotas import Quota
 from fileserver.store.invariants.violation import require_equal, require_same_entries, require_same_order
 from fileserver.store.state import State
-from fileserver.store.tables import multipart_table, quota_table
+from fileserver.store.tables import multipart_table
 from fileserver.store.tables.kept.row import BARE, KEPT
 
 
@@ -17,7 +17,7 @@ def check_quotas(state: State) -> None:
     table = state.table.quotas
     require_same_order("the quotas' prefixes", table.prefixes, sorted(table.by_prefix))
     require_same_entries("the lengths of the quotas' prefixes", table._lengths, Counter(map(len, table.by_prefix)))
-    require_equal("the quotas' digest", table.digest, sum(map(quota_table._fingerprint, table.by_prefix.values())))
+    require_equal("the quotas' digest", table.digest, sum(map(table.fingerprint, table.by_prefix.values())))
     for quota in table.by_prefix.values():
         _check_usage(state, quota)
 

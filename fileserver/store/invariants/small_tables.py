@@ -84,7 +84,7 @@ def check_users(table: UserTable) -> None:
     users = table.by_name.values()
     require_same_order("the users' names", table.names, sorted(table.by_name))
     require_same_order("the admins", sorted(table._admins), sorted(user.name for user in users if _is_admin(user)))
-    require_equal("the users' digest", table.digest, sum(user.fingerprint for user in users))
+    require_equal("the users' digest", table.digest, sum(map(table.fingerprint, users)))
     require_equal("the bytes of all users", table.size_bytes, sum(user.size_bytes for user in users))
     for user in users:
         require(max(user.credentials) <= table.last_credential, f"a credential of {user.name!r} would be used again")

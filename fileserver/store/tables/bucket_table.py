@@ -38,13 +38,9 @@ class BucketTable:
             return file._replace(attributes=with_tags("", file.attributes))
         return file._replace(attributes=tuple(pair for pair in file.attributes if pair[0] == ETAG_ATTRIBUTE))
 
-    def replace(self, bucket: Name, encoded: bytes, if_checksum: int) -> None:
+    def replace(self, bucket: Name, new: BucketSettings, if_checksum: int) -> None:
         """Replace the settings of a bucket. Raises Refused."""
-        try:
-            new = BucketSettings.parse(encoded)
-            old = self.settings_of(bucket)
-        except ValueError as error:
-            raise Refused(Invalid(Reason.BAD_BUCKET_SETTINGS)) from error
+        old = self.settings_of(bucket)
         if not new.belong_to(bucket):
             raise Refused(Invalid(Reason.BAD_BUCKET_SETTINGS))
         if if_checksum not in (ANY_VERSION, old.checksum):
@@ -64,5 +60,5 @@ class BucketTable:
 
 
 def _size_of(bucket: Name, settings: BucketSettings) -> int:
-    """Return the length of the line that a snapshot or a backup has for a bucket."""
+    """Return what a bucket counts against the limit for all settings."""
     return len(b"bucket  \n") + len(bucket) + len(settings.encoded) if settings else 0

@@ -6,6 +6,8 @@ files are read later, piece by piece, from a view that keeps them as they are no
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import attrs
 
 from fileserver.model.files import File, Name
@@ -22,8 +24,8 @@ class CheckpointState:
     """Whatever isn't in the views: the version, the clock, users, quotas and rules."""
     view: StoreView
     kept: DumpView
-    covers_details: bool
-    """Whether the digest includes each file's deadline, date and attributes. Cluster version 1 leaves them out."""
+    details_of: Callable[[File], bytes]
+    """Returns what a file's deadline, date, attributes and origin add to the digest."""
     digests: dict[int, bytes] = attrs.field(factory=dict)
     """The digest that each server has reported so far, by its id."""
 

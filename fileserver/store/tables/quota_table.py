@@ -3,20 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
-from hashlib import blake2b
+from collections.abc import Callable, Iterable
 
 import attrs
 from sortedcontainers import SortedList
 
 from fileserver.model.files import Name
 from fileserver.model.quotas import Growth, Quota
-
-
-def _fingerprint(quota: Quota) -> int:
-    return int.from_bytes(
-        blake2b(b"%d %d %b" % (quota.bytes_max, quota.files_max, quota.prefix), digest_size=16).digest(), "little"
-    )
+from fileserver.model.schema import fingerprint_of
 
 
 @attrs.define(eq=False)
@@ -28,34 +22,33 @@ class QuotaTable:
     prefixes: SortedList = attrs.field(factory=SortedList, init=False)
     """For reading only."""
     digest: int = attrs.field(default=0, init=False)
-    """Covers the prefixes and their limits."""
+    """The sum of the fingerprints, which don't cover what is used."""
+    fingerprint: Callable[[Quota], int] = attrs.field(default=fingerprint_of, init=False)
     counts_unused: bool = attrs.field(default=False, init=False)
     """Whether content also counts with its :func:`~fileserver.model.contents.unused_bytes`."""
     _lengths: Counter[int] = attrs.field(factory=Counter, init=False)
-    _limits_text: str | None = attrs.field(default=None, init=False)
 
     def put(self, quota: Quota) -> None:
         """Add a quota, or replace the one with its prefix."""
         self.discard(quota.prefix)
         self.by_prefix[quota.prefix] = quota
         self.prefixes.add(quota.prefix)
-        self.digest += _fingerprint(quota)
+        self.digest += self.fingerprint(quota)
         self._lengths[len(quota.prefix)] += 1
 
     def discard(self, prefix: Name) -> None:
         """Remove the quota with this prefix, if there is one."""
-        self._limits_text = None
         if (quota := self.by_prefix.pop(prefix, None)) is not None:
             self.prefixes.remove(prefix)
-            self.digest -= _fingerprint(quota)
+            self.digest -= self.fingerprint(quota)
             self._lengths -= Counter([len(prefix)])
             assert self.by_prefix or not self._lengths, "the last quota leaves nothing behind"
 
-    def limits_text(self) -> str:
-        """Return the limits as they enter the state hash before cluster version 4. Every status needs them."""
-        if self._limits_text is None:
-            self._limits_text = str(sorted((it.prefix, it.bytes_max, it.files_max) for it in self.by_prefix.values()))
-        return self._limits_text
+    def use_fingerprint(self, fingerprint: Callable[[Quota], int]) -> None:
+        """Compute the digest with this function from now on."""
+        if fingerprint is not self.fingerprint:
+            self.fingerprint = fingerprint
+            self.digest = sum(map(fingerprint, self.by_prefix.values()))
 
     def applying_to(self, name: Name) -> list[Quota]:
         """Return the quotas whose prefix a name begins with."""

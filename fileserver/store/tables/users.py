@@ -16,15 +16,15 @@ Invariants
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
 
 import attrs
 from sortedcontainers import SortedList
 
 from fileserver.model.errors import DENIED, Invalid, Reason
 from fileserver.model.files import Name
-from fileserver.model.settings import ClusterSettings
+from fileserver.model.schema import fingerprint_of
 from fileserver.model.users import (
     ADMIN,
     ALL_RIGHTS,
@@ -32,7 +32,6 @@ from fileserver.model.users import (
     ANYONE,
     BY_CERTIFICATE,
     BY_SERVER,
-    KEY_BYTES_MAX,
     NO_RIGHTS,
     OLD_SECRET_BYTES_MAX,
     OLD_SECRETS_MAX,
@@ -44,11 +43,11 @@ from fileserver.model.users import (
     Rights,
     Settings,
     User,
+    is_valid_key,
 )
 from fileserver.store.refused import Refused
 
 _EVERYTHING: Final = b""
-_is_key: Final = re.compile(rb"[!-~]{16,%d}" % KEY_BYTES_MAX).fullmatch
 _is_hashed_token: Final = re.compile(rb"[!-~]{1,64} [0-9a-f]{64}").fullmatch
 _NOBODY: Final = User(b"", 0, b" " + b"0" * 64, ())
 
@@ -70,6 +69,8 @@ class UserTable:
     last_credential: int = 0
     """None is used twice, even if all users have been removed in between."""
     digest: int = 0
+    """The sum of the fingerprints of all users."""
+    fingerprint: Callable[[User], int] = fingerprint_of
     next_deadline_us: int | None = None
     """No old secret ends earlier. This may be the deadline of one that has been removed."""
     size_bytes: int = 0
@@ -152,21 +153,28 @@ class UserTable:
             raise Refused(DENIED)  # Also for other users, since the author could act as them.
         token = old.token if settings.token is None else settings.token
         kept = tuple(each for each in old.old_secrets if each.is_key or settings.token is None)
-        user = User(name, credential, token, permissions, limit, old.key_credential, old.key, kept, old.dates)
         is_promoted = date_us and (ADMIN, _EVERYTHING) not in old.permissions and (ADMIN, _EVERYTHING) in permissions
         since_us = _next_invites_us(old, date_us) if is_promoted else old.invites_since_us
-        user = attrs.evolve(user, invites_since_us=since_us)
+        user = attrs.evolve(
+            old,
+            credential=credential,
+            token=token,
+            permissions=permissions,
+            requests_per_second=limit,
+            old_secrets=kept,
+            invites_since_us=since_us,
+        )
         if not self._has_admin_with(name, user):
             raise Refused(Invalid(Reason.NO_ADMIN))
         if not self.by_name:
-            self._put(User(ANYONE, 0, b"", ((WRITE, _EVERYTHING),)))
+            self.put(User(ANYONE, 0, b"", ((WRITE, _EVERYTHING),)))
         self.last_credential = max(self.last_credential, credential)
-        self._put(user, date_us)
+        self._change(user, date_us)
 
     def set_key(self, rights: Rights, name: Name, key: bytes, date_us: int = 0, *, replaces: bool = True) -> None:
         """Set a user's key; with an empty one, remove it. Unless this ``replaces``, an existing key stays."""
         old = self._to_change(rights, name)
-        if key and (name == ANYONE or not _is_key(key)):
+        if key and (name == ANYONE or not is_valid_key(key)):
             raise Refused(Invalid(Reason.BAD_KEY))
         if old.key and not replaces:
             return
@@ -175,7 +183,7 @@ class UserTable:
             self.last_credential += 1
             credential = self.last_credential
         kept = tuple(each for each in old.old_secrets if not each.is_key)
-        self._put(attrs.evolve(old, key_credential=credential, key=key, old_secrets=kept), date_us)
+        self._change(attrs.evolve(old, key_credential=credential, key=key, old_secrets=kept), date_us)
 
     def replace_secret(
         self, rights: Rights, name: Name, secret: bytes, deadline_us: int, date_us: int, *, is_key: bool
@@ -185,7 +193,7 @@ class UserTable:
         A secret that works already keeps its credential, so that repeating this signs nobody out.
         """
         user = self._to_change(rights, name)
-        is_well_formed = _is_key(secret) if is_key else _is_hashed_token(secret)
+        is_well_formed = is_valid_key(secret) if is_key else _is_hashed_token(secret)
         if name == ANYONE or not is_well_formed:
             raise Refused(Invalid(Reason.BAD_KEY if is_key else Reason.BAD_USER))
         credential = user.key_credential if is_key else user.credential
@@ -203,20 +211,15 @@ class UserTable:
         old_secrets = (*of_other_kind, *kept[-OLD_SECRETS_MAX:])
         self.last_credential = max(self.last_credential, credential)
         if is_key:
-            self._put(attrs.evolve(user, key_credential=credential, key=secret, old_secrets=old_secrets), date_us)
+            self._change(attrs.evolve(user, key_credential=credential, key=secret, old_secrets=old_secrets), date_us)
         else:
-            self._put(attrs.evolve(user, credential=credential, token=secret, old_secrets=old_secrets), date_us)
+            self._change(attrs.evolve(user, credential=credential, token=secret, old_secrets=old_secrets), date_us)
 
     def revoke(self, rights: Rights, name: Name, date_us: int) -> None:
         """Revoke a user's key, old secrets and join tokens."""
         user = self._to_change(rights, name)
         since_us = _next_invites_us(user, date_us)
-        self._put(attrs.evolve(user, key_credential=0, key=b"", old_secrets=(), invites_since_us=since_us))
-
-    def date_secrets(self, name: Name, dates: Sequence[int]) -> None:
-        """Set the dates of a user's secrets, given in the order of `User.credentials`."""
-        if user := self.by_name.get(name):
-            self._put(attrs.evolve(user, dates=dict(zip(user.credentials, dates, strict=False))))
+        self._change(attrs.evolve(user, key_credential=0, key=b"", old_secrets=(), invites_since_us=since_us))
 
     def expire(self, clock_us: int) -> None:
         """Remove the old secrets that have expired."""
@@ -224,7 +227,7 @@ class UserTable:
         for name in {name for deadline_us, name in deadlines if deadline_us <= clock_us}:
             user = self.by_name[name]
             remaining = tuple(secret for secret in user.old_secrets if secret.deadline_us > clock_us)
-            self._put(attrs.evolve(user, old_secrets=remaining))
+            self.put(attrs.evolve(user, old_secrets=remaining))
         self.next_deadline_us = min(
             (deadline_us for deadline_us, _ in deadlines if deadline_us > clock_us), default=None
         )
@@ -246,23 +249,17 @@ class UserTable:
             raise Refused(Invalid(Reason.NO_ADMIN))
         removed = self.by_name.pop(name)
         self.names.remove(name)
-        self.digest -= removed.fingerprint
+        self.digest -= self.fingerprint(removed)
         self.size_bytes -= removed.size_bytes
         self._forget(name)
 
-    def replace_all(self, backup: ClusterSettings, clock_us: int) -> None:
-        """Replace all users by those of a backup. Nobody stays signed in."""
-        new = UserTable(last_credential=self.last_credential)
-        try:
-            for name, text in backup.users.items():
-                new.last_credential += 1
-                new.load(name, new.last_credential, text)
-        except ValueError as error:
-            raise Refused(Invalid(Reason.BAD_USER)) from error
-        for name, key in backup.keys.items():
-            new.set_key(ALL_RIGHTS, name, key)
-        for name, old_secrets in backup.old_secrets.items():
-            new._restore_old_secrets(name, old_secrets, clock_us)
+    def replace_all(self, saved: Sequence[User], clock_us: int) -> None:
+        """Replace all users by those of a backup. They get new credentials, so nobody stays signed in."""
+        new = UserTable(last_credential=self.last_credential, fingerprint=self.fingerprint)
+        for each in saved:
+            user = each.restored(clock_us, self.last_credential)
+            new.put(user)
+            new.last_credential = max(new.last_credential, *user.credentials)
         if not new._has_admin_with(b"", None):
             raise Refused(Invalid(Reason.NO_ADMIN))
         self.by_name = new.by_name
@@ -273,14 +270,6 @@ class UserTable:
         self.size_bytes = new.size_bytes
         self._admins = new._admins
         self._rights.clear()
-
-    def _restore_old_secrets(self, name: Name, saved: Sequence[OldSecret], clock_us: int) -> None:
-        restored = tuple(
-            attrs.evolve(each, credential=credential, deadline_us=clock_us + each.deadline_us)
-            for credential, each in enumerate(saved, self.last_credential + 1)
-        )
-        self.last_credential += len(restored)
-        self._put(attrs.evolve(self._to_change(ALL_RIGHTS, name), old_secrets=restored))
 
     def _to_change(self, rights: Rights, name: Name) -> User:
         """Return a user whom a client with these rights may change."""
@@ -295,19 +284,22 @@ class UserTable:
         """Return whether somebody may do everything after this user has been replaced."""
         return any(each != name for each in self._admins) or (user is not None and _is_admin(user))
 
-    def _put(self, user: User, date_us: int = 0) -> None:
-        """Replace a user. New secrets get this date, and the dates of secrets that have ended are dropped."""
+    def _change(self, user: User, date_us: int = 0) -> None:
+        """Replace a user. New secrets get this date, and the others keep theirs, also if they have become old ones."""
         old = self.by_name.get(user.name)
-        known = old.credentials if old else ()
-        dates = {each: user.dates.get(each, 0 if each in known else date_us) for each in user.credentials if each}
-        user = attrs.evolve(user, dates={credential: set_us for credential, set_us in dates.items() if set_us})
-        self.digest += user.fingerprint
+        dates = dict.fromkeys(old.credentials, 0) | old.dates if old else {}
+        self.put(user.dated(lambda credential: dates.get(credential, date_us)))
+
+    def put(self, user: User) -> None:
+        """Add or replace a user, without any check."""
+        old = self.by_name.get(user.name)
+        self.digest += self.fingerprint(user)
         self.size_bytes += user.size_bytes
         self.by_name[user.name] = user
         if old is None:
             self.names.add(user.name)
         else:
-            self.digest -= old.fingerprint
+            self.digest -= self.fingerprint(old)
             self.size_bytes -= old.size_bytes
         self._forget(user.name)
         if _is_admin(user):
@@ -322,16 +314,14 @@ class UserTable:
         if name == ANYONE:
             self._rights.clear()
 
-    # Snapshots
+    # Snapshots and upgrades
 
     def copy(self) -> UserTable:
         """Return a copy."""
         return attrs.evolve(self, by_name=self.by_name.copy(), admins=self._admins.copy())
 
-    def load(self, name: Name, credential: int, text: bytes, *others: Any) -> None:
-        """Add a user from a snapshot. ``others`` are the fields of `User` from the key's on. Raises ValueError."""
-        settings = Settings.parse(text)
-        limit = settings.requests_per_second or 0
-        token = settings.token or b""
-        permissions = settings.permissions or ()
-        self._put(User(name, credential, token, permissions, limit, *others))
+    def use_fingerprint(self, fingerprint: Callable[[User], int]) -> None:
+        """Compute the digest with this function from now on."""
+        if fingerprint is not self.fingerprint:
+            self.fingerprint = fingerprint
+            self.digest = sum(map(fingerprint, self.by_name.values()))

@@ -50,12 +50,28 @@ def test_a_released_log_has_the_same_results(release):
             assert store.state_hash() == state_hash, f"{ADVICE}: {decoded(payload, version)!r:.2000}"
             if step % 25 == 0:
                 check_invariants(store)
+        if release == RELEASES[-1]:  # Its servers get today's snapshots during a rolling upgrade.
+            assert [*store.snapshot()] == log["snapshot"], ADVICE
         saved = restored(log["snapshot"], version)
         check_invariants(store)
         check_invariants(saved)
         assert store.view().next_slice(100) == saved.view().next_slice(100), ADVICE
         first_version = saved.history.first_version
         assert changes_in(store, first_version) == changes_in(saved, first_version), ADVICE
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_released_snapshot_loses_nothing_in_the_newest_format(release):
+    for log in logs_of(release):
+        upgraded = restored(log["snapshot"])
+        again = restored(upgraded.snapshot())
+        check_invariants(again)
+        assert again.state_hash() == upgraded.state_hash()
+        assert again.users.by_name == upgraded.users.by_name
+        assert again.rule_set() == upgraded.rule_set()
+        assert again.view().next_slice(1000) == upgraded.view().next_slice(1000)
+        assert [*again.kept.index.all_rows()] == [*upgraded.kept.index.all_rows()]
 
 
 @pytest.mark.full

@@ -55,7 +55,7 @@ def test_every_changed_or_missing_byte_is_noticed() -> None:
     [
         (b"", "it isn't a backup made by fs backup"),
         (b"PK\x03\x04" + DATA, "it isn't a backup made by fs backup"),
-        (b"quintet backup 5\n" + DATA, "it was made by a newer version of this program, which is needed to read it"),
+        (b"quintet backup 6\n" + DATA, "it was made by a newer version of this program, which is needed to read it"),
         (archive(DATA)[:-1], f"it is incomplete: it ends at byte {len(archive(DATA)) - 1}"),
         (archive(DATA) + b"x", f"there is more data after its end, at byte {len(archive(DATA))}"),
         (archive(b"x")[:17] + b"\xff" + archive(b"x")[18:], "it is damaged at byte 17"),

@@ -19,7 +19,7 @@ from tests.support.standalone import standalone_server
 
 @pytest.fixture
 def address(monkeypatch: pytest.MonkeyPatch) -> Iterator[Address]:
-    monkeypatch.setattr("fileserver.backup.checks.ALL_SETTINGS_BYTES_MAX", 400)
+    monkeypatch.setattr("fileserver.backup.checks.ALL_SETTINGS_BYTES_MAX", 600)
     with standalone_server() as address:
         yield address
 
@@ -38,7 +38,7 @@ def test_a_backup_with_too_many_settings_fails_and_displaces_no_other(
         client.write("a", "content")
         assert fs("backup", *options).returncode == 0
         noted = client.status()["last_backup"]
-        client.keep("x" * 200)
+        client.keep("x" * 150)
         failed = fs("backup", *options)
         assert (failed.returncode, client.status()["last_backup"]) == (5, noted)
         assert b"can't be restored as a whole" in failed.stderr

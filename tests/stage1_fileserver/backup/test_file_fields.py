@@ -13,9 +13,10 @@ from fileserver.backup.saving import save
 from fileserver.client import Client
 from fileserver.client.core.driver import run as run_call
 from fileserver.model.commands import DeleteVersion, ImportFile, Patch, SetAttributes, SetRule
-from fileserver.model.files import File, Origin, fold_origin
+from fileserver.model.files import File, Origin
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.details import encode_entry, parse_entry
+from fileserver.store.formats.released.origins import fold_origin
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 from tests.stage1_fileserver.backup.test_kept_versions import everything

@@ -43,7 +43,7 @@ def test_a_restored_cluster_has_the_same_versions():
         client.delete("s/b c")
         expected = everything(client)
         save(client, file, Count())
-    assert file.getvalue().startswith(b"quintet backup 4\n")
+    assert file.getvalue().startswith(b"quintet backup 5\n")
     file.seek(0)
     with standalone_server() as address, Client([address]) as client:
         assert restore(client, file, Count()).files == 0

@@ -16,7 +16,7 @@ from tests.support.scripted_server import Script, in_thread, scripted
 
 def backup(data: bytes, *, has_details: bool = False) -> BytesIO:
     file = BytesIO()
-    archive = ArchiveWriter(file, has_details=has_details)
+    archive = ArchiveWriter(file, 2 if has_details else 1)
     archive.write(data)
     archive.finish()
     file.seek(0)
@@ -29,7 +29,7 @@ async def test_the_last_request_is_denied_if_it_is_sent_again() -> None:
     async with scripted(script) as servers:
         with Client(servers, timeout_seconds=10) as client:
             restored = await in_thread(lambda: restore(client, backup(users), Count()))
-    assert [*restored.settings.users] == [b"root"]
+    assert [user.name for user in restored.settings.users] == [b"root"]
     assert script.requests[1] == script.requests[2]
 
 

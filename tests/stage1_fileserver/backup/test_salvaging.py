@@ -18,7 +18,7 @@ LARGE = {b"f%02d" % number: STORED_DUMP + Random(number).randbytes(100_000) for 
 
 def backup_of(files, *, has_index):
     file = BytesIO()
-    archive = ArchiveWriter(file, has_origins=True)
+    archive = ArchiveWriter(file, 4)
     writer = IndexWriter(archive, b"DUMP 99 %d 1\r\n" % len(files))
     for name, content in files.items():
         writer.write_record([b"FILE 1 %d 0 %b @7 {}\r\n%b\r\n" % (len(content), name, content)])

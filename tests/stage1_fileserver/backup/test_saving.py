@@ -14,11 +14,13 @@ from fileserver.backup.archive import ArchiveReader
 from fileserver.backup.dumps import Interrupted
 from fileserver.backup.saving import ATTEMPTS, EVERYTHING, save, save_to_file
 from fileserver.client import BadRequestError, Client
+from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.replies import encode_lost_file
 from tests.support.scripted_server import Script, in_thread, scripted
 
 FILE = b"FILE 1 3 0 a\r\nabc\r\n"
 STOPPED = b"DUMP 3 9\r\n" + FILE + b"ERR_BUSY 0 closes\r\n"
+NEWEST_REQUEST = b"salvage-all %d\r\n" % SUPPORTED_VERSION
 WHOLE = b"DUMP 2 1\r\n" + FILE + b"END\r\n"
 
 
@@ -74,21 +76,21 @@ async def test_the_new_format_is_only_used_once_files_have_dates(date_us: int, f
     async with scripted(script) as servers:
         with Client(servers, timeout_seconds=10) as client:
             await in_thread(lambda: save(client, file, Count()))
-    assert script.requests == [b"salvage-all 1\r\n", b"salvage 1\r\n", b"export-all\r\n"]
+    assert script.requests == [NEWEST_REQUEST, b"salvage 1\r\n", b"export-all\r\n"]
     assert file.getvalue().startswith(first_line)
     assert b"".join(ArchiveReader(BytesIO(file.getvalue())).pieces()) == (exported if date_us else WHOLE)
 
 
 async def test_a_server_without_origins_still_sends_its_kept_versions() -> None:
-    script = Script(b"ERR_CMD_ERR too many fields; usage: salvage-all\r\n", WHOLE)
+    script = Script(*[b"ERR_CMD_ERR too many fields; usage: salvage-all\r\n"] * 2, WHOLE)
     async with scripted(script) as servers:
         with Client(servers, timeout_seconds=10) as client:
             await in_thread(lambda: save(client, BytesIO(), Count()))
-    assert script.requests == [b"salvage-all 1\r\n", b"salvage-all\r\n"]
+    assert script.requests == [NEWEST_REQUEST, b"salvage-all 1\r\n", b"salvage-all\r\n"]
 
 
 async def test_a_backup_that_is_refused_in_every_form_fails() -> None:
-    async with scripted(Script(*[b"ERR_CMD_ERR no\r\n"] * 2)) as servers:
+    async with scripted(Script(*[b"ERR_CMD_ERR no\r\n"] * 3)) as servers:
         with Client(servers, timeout_seconds=10) as client, pytest.raises(BadRequestError):
             await in_thread(lambda: save(client, BytesIO(), Count()))
 

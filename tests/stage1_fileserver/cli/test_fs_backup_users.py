@@ -18,6 +18,10 @@ from tests.support.standalone import standalone_server
 pytestmark = pytest.mark.full
 
 
+def keys_in(backup):
+    return {user.name: user.key for user in check(backup).settings.users if user.key}
+
+
 @pytest.fixture
 def root(alone: Address, monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
     """An admin, as whom ``bin/fs`` signs in. Everybody has to."""
@@ -47,7 +51,7 @@ def test_keys_are_saved_only_on_request_and_with_their_permission(
     monkeypatch.setenv("QUINTET_TOKEN", token)
     plain, with_keys = (tmp_path / name / ("latest" if into else "") for name in ("plain", "keys"))
     assert fs("backup", *into, tmp_path / "plain").returncode == 0
-    assert not check(plain).settings.keys
+    assert not keys_in(plain)
     assert fs("write", "a", "2").returncode == 2
     refused = fs("backup", "--with-keys", *into, tmp_path / "keys")
     assert one_line(refused).endswith("a backup with keys needs a user with --backup-keys, or with --admin ''")
@@ -60,7 +64,7 @@ def test_keys_are_saved_only_on_request_and_with_their_permission(
         with Client([new]) as client:
             assert client.status()["last_backup"] is None
         assert invoke("fs", "--servers", str(new), "backup", "--with-keys", tmp_path / "again").returncode == 0
-    assert check(tmp_path / "again").settings.keys == {b"root": key}
+    assert keys_in(tmp_path / "again") == {b"root": key}
 
 
 @pytest.mark.linux("/dev/full")

@@ -194,7 +194,7 @@ def test_an_oversized_file_is_refused_before_anything_changes(originals, name):
 def test_a_false_checksum_does_not_make_a_restored_file_differ(file):
     attributes = json.dumps({ETAG_ATTRIBUTE: "0" * 32}).encode()
     with file.open("wb") as output:
-        archive = ArchiveWriter(output, has_origins=True)
+        archive = ArchiveWriter(output, 4)
         archive.write(b"DUMP 1 1 1\r\nFILE 1 1 0 a @7 %b\r\nx\r\nEND\r\n" % attributes)
         archive.finish()
     with cluster() as (client, fs):

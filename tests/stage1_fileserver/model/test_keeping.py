@@ -7,6 +7,7 @@ import pytest
 from fileserver.model.files import File
 from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, KeepRule, RuleState, Version, VersionKind
 from fileserver.model.rule_set import RuleSet
+from fileserver.store.formats.released.rule_lines import parse_rule_lines, rule_lines
 
 
 @pytest.mark.parametrize(("age_us", "days"), [(DAY_US // 2, 0.5), (0, None), (AGE_US_MAX, None)])
@@ -21,5 +22,5 @@ def test_a_version_is_dated_by_when_its_name_got_it(since_us: int, date_us: int)
 
 
 def test_the_date_of_a_restore_survives_encoding() -> None:
-    text = b"".join(RuleSet(restored_us={b"s/": 7}).lines())
-    assert RuleSet.parse(text).restored_us == {b"s/": 7}
+    text = b"".join(rule_lines(RuleSet(restored_us={b"s/": 7})))
+    assert parse_rule_lines(text).restored_us == {b"s/": 7}

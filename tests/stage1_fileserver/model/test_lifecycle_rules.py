@@ -16,5 +16,5 @@ def test_each_number_is_accepted_exactly_within_its_range(field):
         rule = LifecycleRule("id", **{field: number})
         assert parse_lifecycle(encode_lifecycle([rule])) == (rule,)
     for number in (lowest - 1, highest + 1, 1.5, True):
-        with pytest.raises(ValueError, match="out of range"):
+        with pytest.raises(ValueError, match=r"out of range|instead of int"):
             parse_lifecycle(encode_lifecycle([LifecycleRule("id", **{field: number})]))

@@ -18,7 +18,6 @@ from fileserver.model.files import (
     MAX_EXPTIME_SECONDS,
     MAX_FILE_BYTES_DEFAULT,
     VERSION_MAX,
-    fold_origin,
     with_flags,
 )
 from fileserver.model.keeping.kept import LATEST_ID, At, Partly
@@ -29,6 +28,7 @@ from fileserver.protocol.encoder import encode_line, encode_put, encode_request
 from fileserver.protocol.grammar import GRAMMAR, Syntax
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.requests import Begin, Commit, Control, Request, SetDetails
+from fileserver.store.formats.released.origins import fold_origin
 
 ONCE = RequestId(b"me", 7)
 _NAMES = st.text("aZ09/%.é日", min_size=1, max_size=20).map(str.encode)
@@ -37,7 +37,7 @@ _ATTRIBUTES = st.dictionaries(st.text(min_size=1, max_size=3), st.text(max_size=
 _VALUES: dict[fields.Field, st.SearchStrategy[Any]] = {
     **dict.fromkeys((fields.NAME, fields.CLIENT, fields.NEW_USER, fields.WORD, fields.QUOTA_PREFIX), _NAMES),
     **dict.fromkeys((fields.VERSION, fields.COUNT, fields.SERVER_ID, fields.PART, fields.REVISION), _NUMBERS),
-    **dict.fromkeys((fields.SECONDS, fields.OFFSET, fields.SIZE), _NUMBERS),
+    **dict.fromkeys((fields.SECONDS, fields.OFFSET, fields.SIZE, fields.DUMP_FORMAT), _NUMBERS),
     fields.EXPTIME_OR_KEEP: st.integers(0, MAX_EXPTIME_SECONDS) | st.just(commands.KEEP_EXPTIME),
     fields.AMOUNT: st.integers(-(2**63), 2**63 - 1),
     fields.IDENTITY: _NUMBERS,
@@ -81,6 +81,8 @@ def requests(draw: st.DrawFn, syntax: Syntax) -> Request:
         return put_of(Write(**values | {"name": b"bucket/" + values["name"]}), once)
     if syntax.kind is commands.Touch and count == syntax.required:
         del values["if_version"]
+    if values.get("origin") == b"":
+        del values["origin"]
     kind = syntax.kind
     if syntax.extension and syntax.extension.applies(values):
         kind = syntax.extension.kind

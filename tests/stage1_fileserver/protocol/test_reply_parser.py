@@ -47,6 +47,7 @@ from fileserver.protocol.replies import (
 )
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError
 from fileserver.protocol.reply_parser import HIDDEN_TOKEN, End, HelpText, Item, Queued, ReplyParser, Streamed
+from fileserver.store.formats.released.rule_lines import rule_lines
 
 NAMES = st.text("aZ09/%.é日", min_size=1, max_size=8).map(str.encode)
 OPTIONAL_NAMES = NAMES | st.just(b"")
@@ -362,7 +363,7 @@ def test_the_failure_in_a_status_has_a_reason() -> None:
 def test_rules_can_have_the_largest_settings_of_a_bucket() -> None:
     public = tuple((GET, b"b/%01000d" % number) for number in range(129))
     rule_set = RuleSet([], buckets={b"b/": BucketSettings.parse(BucketSettings(public=public).encoded)})
-    (line,), parser = rule_set.lines(), ReplyParser()
+    (line,), parser = rule_lines(rule_set), ReplyParser()
     parser.feed(b"RULES %d\r\n%b" % (len(line), line[:-1]))
     assert parser.next_item() is None
     parser.feed(b"\n\r\n")

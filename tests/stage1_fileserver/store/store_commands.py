@@ -35,12 +35,15 @@ from fileserver.model.commands import (
     content_in,
 )
 from fileserver.model.contents import Content, bytes_of, size_of
+from fileserver.model.dump_formats import agreed_format
 from fileserver.model.files import Origin, PackedOrigin, with_flags
+from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import Author
 from fileserver.model.values import replace
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.content.blob_table import BlobTable, Sealer
 from fileserver.store.formats.batches import Writes, decode_batch
+from fileserver.store.formats.settings import settings_lines
 from fileserver.store.formats.survey import SnapshotSurvey
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
@@ -133,6 +136,13 @@ def import_file(name: bytes, version: int, content: bytes | int = b"", exptime: 
 
 def end_import(backup: bytes, settings: bytes | int = b"") -> Proposal:
     return propose(EndImport(backup, settings))
+
+
+def saved_settings(store: Store, clock_us: int = 0, *, with_keys: bool = False, dump_format: int = 0) -> bytes:
+    """Return a store's users and quotas as a backup has them; by default, in the newest format of its version."""
+    users = [user.for_backup(clock_us, with_keys=with_keys) for _, user in sorted(store.users.by_name.items())]
+    dump_format = dump_format or agreed_format(SUPPORTED_VERSION, store.cluster_version)
+    return b"".join(settings_lines(ClusterSettings(users, [*store.quotas]), dump_format))
 
 
 def once(client: bytes, number: int, proposal: Proposal) -> Proposal:

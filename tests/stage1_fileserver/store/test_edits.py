@@ -25,11 +25,11 @@ from fileserver.model.errors import NOT_FOUND, OVER_QUOTA, OVERLOADED, TOO_LARGE
 from fileserver.model.events import EventKind
 from fileserver.store.commands.compaction import WINDOW_BYTES, describe, is_wasteful, worst_window
 from fileserver.store.content.layout import Layout
+from fileserver.store.formats.dumped_rows import has_undo_record
 from fileserver.store.queries.listings import readable_versions
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import EDITED_SHARE, History
-from fileserver.store.tables.kept.dump_view import has_undo_record
 from fileserver.store.tables.kept.row import EDITED, KEPT
 from tests.stage1_fileserver.store.store_commands import (
     MAX_FILE_BYTES,

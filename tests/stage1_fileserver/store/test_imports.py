@@ -9,6 +9,7 @@ from fileserver.model.commands import (
     Result,
     SetUser,
 )
+from fileserver.model.dump_formats import WITH_ORIGINS
 from fileserver.model.errors import (
     DENIED,
     IMPORTING,
@@ -19,8 +20,8 @@ from fileserver.model.errors import (
     WrongVersion,
 )
 from fileserver.model.files import File, flags_of, with_flags
-from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import BY_SERVER, Author, hash_token
+from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.store import Store
 from fileserver.store.tables.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS
 from tests.stage1_fileserver.store.store_commands import (
@@ -40,6 +41,7 @@ from tests.stage1_fileserver.store.store_commands import (
     quota,
     restored,
     run,
+    saved_settings,
     together,
     touch,
     write,
@@ -162,17 +164,18 @@ def token(secret: bytes) -> bytes:
     return b"token salt " + hash_token(b"salt", secret)
 
 
-def test_users_and_quotas_take_effect_with_the_end(store: Store) -> None:
+@pytest.mark.parametrize("dump_format", [WITH_ORIGINS, SUPPORTED_VERSION])
+def test_users_and_quotas_take_effect_with_the_end(store: Store, dump_format: int) -> None:
     """With the same command, so that nobody reads a file without permission."""
     old = new_store()
     run(old, propose(SetUser(b"root", token(b"secret") + b"\nadmin", exists=False)))
     run(old, by(Author(b"", BY_SERVER), propose(SetUser(b"certified", b"requests 7", exists=False))))
     run(old, by(Author(b"", BY_SERVER), quota(b"a", 5, 1)))
-    text = ClusterSettings.of(old.users.by_name, old.quotas).encode()
+    text = saved_settings(old, dump_format=dump_format)
     assert run(store, import_file(b"a", 3, b"x")) == [3]
     assert not store.users.by_name
     assert run(store, end_import(BACKUP, text)) == [0]
-    assert ClusterSettings.of(store.users.by_name, store.quotas).encode() == text
+    assert saved_settings(store, dump_format=dump_format) == text
     assert {*store.users.by_name} == {b"root", b"certified", b"anyone"}
     assert run(store, write(b"b")) == [FIRST_VERSION + 1], "anyone may write, as in the old cluster"
     root = Author(b"root", store.users.sign_in(b"root", b"secret"))

@@ -16,6 +16,7 @@ from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.users import ALL_RIGHTS
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.content.blob_table import BlobTable
+from fileserver.store.formats.released.users import user_from
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.invariants.violation import BrokenInvariant
 from fileserver.store.store import Store
@@ -73,7 +74,7 @@ def busy_store():
     store.locks.put_lease(b"mount", Lease(b"", SECOND_US))
     store.locks.put_claim(1, b"mount", Held(b"d/b", (Span(0, 1, Mode.SHARED),), is_orphan=False))
     store.locks.put_lease(b"mount", Lease(b"", 2 * SECOND_US))
-    store.users.load(b"root", 0, b"admin \n")
+    store.users.put(user_from(b"root", 0, b"admin \n"))
     for key in (b"a" * 20, b"b" * 20):
         store.users.replace_secret(ALL_RIGHTS, b"root", key, SECOND_US, 0, is_key=True)
     store.users.rights(None)
@@ -122,7 +123,7 @@ def omit(monkeypatch, owner, method, statement):
         (StagingTable, "take", "self.deadlines.pop", "the stagings with deadlines"),
         (LockTable, "put_lease", "self._count(lease, -1)", "the leases' deadlines"),
         (ClientTable, "record", "self._queue.append", "the queue of clients"),
-        (UserTable, "_put", "self.next_deadline_us =", "would expire late"),
+        (UserTable, "put", "self.next_deadline_us =", "would expire late"),
     ],
 )
 def test_a_forgotten_update_is_caught(monkeypatch, owner, method, statement, complaint):

@@ -34,6 +34,7 @@ from fileserver.model.commands import (
     Write,
 )
 from fileserver.model.contents import PIECE_BYTES, as_content
+from fileserver.model.dump_formats import WITH_ORIGINS, WITHOUT_ORIGINS
 from fileserver.model.errors import DENIED, NOT_FOUND, OVER_QUOTA, OVER_QUOTA_KEPT, Gone, Invalid, Reason, WrongVersion
 from fileserver.model.files import FOLDER, VERSION_MAX, File
 from fileserver.model.keeping.kept import DAY_US, LATEST_ID, NULL_ID, PURGED_AT_ONCE, RuleState, VersionKind
@@ -43,6 +44,10 @@ from fileserver.model.names import path_of
 from fileserver.model.queries import ListAllVersions
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import BY_SERVER, Author
+from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.store.formats.dumped_rows import dumped_row, gap_without
+from fileserver.store.formats.released import LAST_CLUSTER_VERSION
+from fileserver.store.formats.settings import settings_lines
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import ROWS, RULES, BadSnapshot, decode_chunk
 from fileserver.store.queries.due import REMOVED_AT_ONCE, REST_US_MAX, Due
@@ -50,7 +55,7 @@ from fileserver.store.queries.listings import all_versions, find_version, readab
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
-from fileserver.store.tables.kept.dump_view import SEPARATOR, DumpView, gap_without
+from fileserver.store.tables.kept.dump_view import SEPARATOR, DumpView
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,
@@ -136,8 +141,8 @@ def rows_of(store: Store) -> list:
     return [row._replace(content=joined(row.content)) for row in store.kept.index.all_rows()]
 
 
-def imports_of(store: Store, *, with_origins: bool = False) -> list[Proposal]:
-    view, proposals = DumpView(store.kept.index, store.clock_us, with_origins=with_origins), []
+def imports_of(store: Store, *, dump_format: int = WITHOUT_ORIGINS) -> list[Proposal]:
+    view, proposals = DumpView(store.kept.index, lambda row: dumped_row(row, store.clock_us, dump_format)), []
     while files := view.next_slice(7, PIECE_BYTES):
         for dumped, file in files:
             name, details = dumped.split(SEPARATOR)
@@ -155,7 +160,8 @@ def from_backup(store: Store, imports: list[Proposal] | None = None, *, with_fil
     for proposal in imports[:2] + imports:  # An interrupted restore begins again.
         run(new, proposal)
     new = restored(new.snapshot())
-    assert run(new, end_import(b"b", ClusterSettings({}, (), store.kept.rules.rule_set()).encode())) == [0]
+    lines = settings_lines(ClusterSettings(rule_set=store.kept.rules.rule_set()), SUPPORTED_VERSION)
+    assert run(new, end_import(b"b", b"".join(lines))) == [0]
     return new
 
 
@@ -740,8 +746,9 @@ def test_a_snapshot_has_the_versions_of_its_instant(varied):
         (RULES, lambda fields: [*fields[:3], b"unknown 1"]),
     ],
 )
-def test_a_damaged_snapshot_is_refused(store, kind, damage):
-    run(store, write(b"s/a"), write(b"s/a"))
+def test_a_damaged_snapshot_of_format_4_is_refused(kind, damage):
+    store = new_store(cluster_version=LAST_CLUSTER_VERSION)
+    run(store, propose(SetRule(b"s/", 1)), write(b"s/a"), write(b"s/a"))
     chunks = [*map(decode_chunk, store.snapshot())]
     with pytest.raises(BadSnapshot):
         restored(cbor2.dumps([its, *(damage(fields) if its == kind else fields)]) for its, fields in chunks)
@@ -791,7 +798,7 @@ def test_a_checkpoint_has_the_kept_versions(store):
 
 def test_a_restore_does_not_charge_renamed_content_twice(store):
     run(store, rename(b"s/a", b"s/b"))
-    new = from_backup(store, imports_of(store, with_origins=True))
+    new = from_backup(store, imports_of(store, dump_format=WITH_ORIGINS))
     assert kept(new, b"s/a")[0] == (1, b"one")
     assert new.kept.find(b"s/a", 1).charged_bytes == 0
 

@@ -118,7 +118,7 @@ def test_many_uploads_expire_in_steps():
         assert store.state_hash() == before, "the status still names the previous entry"
     assert (calls, store.multipart.entries) == (len(NAMES), 0)
     store.advance(10**12)
-    assert store.state_hash() == restored(store.snapshot()).state_hash() != before
+    assert store.state_hash() == restored(store.snapshot(), store.cluster_version).state_hash() != before
 
 
 def test_replacing_a_copied_range_frees_its_blob_for_the_quota():
@@ -141,7 +141,7 @@ def test_a_checkpoint_pauses_among_many_rules():
     store = new_store()
     run(store, propose(c.SetLifecycle(b"b/", b'{"id":"r","days":1}\n' * 500)))
     results, pauses = sliced(store, propose(c.Checkpoint(b"name")))
-    assert (results, store.checkpoint.summary.count(b"lifecycle b/")) == ([0], 500)
+    assert (results, store.checkpoint.summary.count(b'lifecycle {"bucket":"b/"')) == ([0], 500)
     assert pauses >= 5
 
 

@@ -8,13 +8,15 @@ import cbor2
 import pytest
 
 from fileserver.model.commands import BeginImport, Command, EndImport, Proposal, ReplaceSecret, Result, SetKey, SetUser
+from fileserver.model.dump_formats import WITH_ORIGINS
 from fileserver.model.errors import DENIED, Invalid, Reason
-from fileserver.model.settings import ClusterSettings, why_not_storable
 from fileserver.model.users import BY_CERTIFICATE, BY_SERVER, NO_RIGHTS, OLD_SECRETS_MAX, OPERATOR, Author, hash_token
+from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.formats.batches import encode_batch
+from fileserver.store.formats.settings import parse_settings, why_not_storable
 from fileserver.store.formats.snapshot_chunks import USERS, BadSnapshot
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import SECOND_US, restored
+from tests.stage1_fileserver.store.store_commands import SECOND_US, restored, saved_settings
 
 AS_OPERATOR = Author(OPERATOR, BY_SERVER)
 
@@ -65,7 +67,7 @@ def test_the_old_secrets_end_at_their_deadline_also_after_a_snapshot(store: Stor
     authors = Author(b"anna", anna.credential), Author(b"anna", anna.key_credential)
     rotate(store, b"b", 10)
     run(store, SetUser(b"anna", b"write b/", exists=True))
-    copy = restored(store.snapshot())
+    copy = restored(store.snapshot(), store.cluster_version)
     assert copy.state_hash() == store.state_hash()
     for each in store, copy:
         assert each.next_deadline_us() == 10 * SECOND_US
@@ -134,17 +136,20 @@ def test_refusals(store: Store) -> None:
 
 
 @pytest.mark.parametrize("with_keys", [False, True])
-def test_a_restore_continues_the_overlap(store: Store, with_keys: bool) -> None:
+@pytest.mark.parametrize("dump_format", [WITH_ORIGINS, SUPPORTED_VERSION])
+def test_a_restore_continues_the_overlap(store: Store, with_keys: bool, dump_format: int) -> None:
     rotate(store, b"b", 10)
-    text = ClusterSettings.of(store.users.by_name, (), 4 * SECOND_US, with_keys=with_keys).encode()
+    text = saved_settings(store, 4 * SECOND_US, with_keys=with_keys, dump_format=dump_format)
     assert why_not_storable(text) is None
     assert (b"a" * 16 in text) == with_keys
     new = new_store()
+    new.upgrade(SUPPORTED_VERSION)
     new.advance(100 * SECOND_US)
     run(new, BeginImport(b"backup", 5))
     assert run(new, EndImport(b"backup", text)) == 0
     assert (tokens(new), keys(new), new.next_deadline_us()) == ("ab", "ab" * with_keys, 106 * SECOND_US)
-    assert not ClusterSettings.of(store.users.by_name, (), 10 * SECOND_US).old_secrets
+    later = parse_settings(saved_settings(store, 10 * SECOND_US, dump_format=dump_format))
+    assert not any(user.old_secrets for user in later.users)
 
 
 def test_damaged_old_secrets_are_refused(store: Store) -> None:

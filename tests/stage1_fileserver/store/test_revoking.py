@@ -14,12 +14,13 @@ from fileserver.model.commands import (
     SetKey,
     SetUser,
 )
+from fileserver.model.dump_formats import WITH_ORIGINS
 from fileserver.model.errors import DENIED, Invalid, Reason
-from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import ANONYMOUS, BY_CERTIFICATE, NO_RIGHTS, Author
 from fileserver.store.formats.batches import encode_batch
+from fileserver.store.formats.settings import parse_settings
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import SECOND_US, restored
+from tests.stage1_fileserver.store.store_commands import SECOND_US, restored, saved_settings
 from tests.stage1_fileserver.store.test_old_secrets import AS_OPERATOR, hashed
 
 
@@ -58,7 +59,7 @@ def test_each_secret_keeps_the_date_at_which_it_was_set(store):
     run(store, SetUser(b"anna", b"read a/", exists=True), 40)
     run(store, ReplaceSecret(b"anna", hashed(b"old"), False, 60), 50)
     assert dates(store) == dates(restored(store.snapshot())) == [None, 30, 20, 10]
-    assert restored(store.snapshot()).users.digest == store.users.digest
+    assert restored(store.snapshot(), store.cluster_version).users.digest == store.users.digest
     store.advance(100 * SECOND_US)
     assert [*store.users.by_name[b"anna"].dates.values()] == [30]
 
@@ -68,7 +69,7 @@ def test_each_secret_keeps_the_date_at_which_it_was_set(store):
     [(5, True, [10, 30, None, 20]), (5, False, [10, None, None]), (4, True, [None] * 4)],
 )
 def test_a_restore_keeps_the_dates(store, version, with_keys, expected):
-    text, new = ClusterSettings.of(store.users.by_name, (), with_keys=with_keys).encode(), new_store(version)
+    text, new = saved_settings(store, with_keys=with_keys, dump_format=WITH_ORIGINS), new_store(version)
     assert len(text) <= store.users.size_bytes
     run(new, BeginImport(b"backup", 0), 99)
     assert run(new, EndImport(b"backup", text), 99) == 0
@@ -76,7 +77,7 @@ def test_a_restore_keeps_the_dates(store, version, with_keys, expected):
 
 
 def test_a_restore_ignores_the_dates_of_a_user_who_is_missing(store):
-    text, new = ClusterSettings.of(store.users.by_name, (), with_keys=True).encode(), new_store(5)
+    text, new = saved_settings(store, with_keys=True, dump_format=WITH_ORIGINS), new_store(5)
     assert b"dates ben" in text
     run(new, BeginImport(b"backup", 0), 99)
     assert run(new, EndImport(b"backup", text.replace(b"dates ben", b"dates bob")), 99) == 0
@@ -85,7 +86,7 @@ def test_a_restore_ignores_the_dates_of_a_user_who_is_missing(store):
 
 @pytest.mark.parametrize("rest", [b"dates anna x", b"dates anna -1", b"dates anna " + b"9" * 30, b"dates"])
 def test_malformed_dates_are_ignored_as_by_the_previous_release(rest):
-    assert ClusterSettings.parse(b"rows 3 %b\n" % rest) == ClusterSettings.parse(b"rows 3\n")
+    assert parse_settings(b"rows 3 %b\n" % rest) == parse_settings(b"rows 3\n")
 
 
 @pytest.mark.parametrize(("name", "bens_working"), [(b"anna", 4), (b"", 1)])
@@ -96,9 +97,9 @@ def test_only_the_present_token_outlasts_a_revocation(store, name, bens_working)
         working = {it: [one for one in own if each.users.rights(one) is not NO_RIGHTS] for it, own in authors.items()}
         assert working == {b"anna": authors[b"anna"][:1], b"ben": authors[b"ben"][:bens_working]}
         assert each.admissions.revoked_us == (0 if name else 40)
-    assert b"a" * 16 not in b"".join(
-        ClusterSettings.of({b"anna": store.users.by_name[b"anna"]}, (), with_keys=True).lines()
-    )
+    (anna,) = (user for user in parse_settings(saved_settings(store, with_keys=True)).users if user.name == b"anna")
+    assert not anna.key
+    assert not anna.old_secrets
     run(store, SetKey(b"anna", b"b" * 16), 50)
     assert store.users.rights(authors[b"anna"][1]) is NO_RIGHTS, "the same key must not revive old connections"
 

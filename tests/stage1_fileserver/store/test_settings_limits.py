@@ -21,11 +21,10 @@ from fileserver.model.commands import (
 from fileserver.model.errors import DENIED, Invalid, Reason
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
-from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import ANYONE, BY_CERTIFICATE, Author
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import restored
+from tests.stage1_fileserver.store.store_commands import restored, saved_settings
 
 ONE_RULE = encode_lifecycle([LifecycleRule("one", days=1)])
 LONG_RULES = encode_lifecycle([LifecycleRule(str(number), prefix="x" * 1000, days=1) for number in range(100)])
@@ -81,7 +80,7 @@ def test_users_and_keys_can_still_be_removed() -> None:
     assert run(store, b"anna", SetKey(b"anna", b"k" * 20)) == full
     assert run(store, b"anna", ReplaceSecret(b"anna", b"k" * 20, True, 60)) == full
     assert run(store, b"anna", SetKey(b"anna", b"")) == 0
-    assert len(ClusterSettings.of(store.users.by_name, ()).encode()) <= store.users.size_bytes
+    assert len(saved_settings(store)) <= store.users.size_bytes
     assert run(store, b"anna", RemoveUser(b"%064d" % 0)) == 0
     assert run(store, b"anna", command) == 0
 

@@ -13,13 +13,14 @@ from fileserver.model.commands import (
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import FLAGS_MAX, Attributes, with_flags
 from fileserver.model.users import Author
+from fileserver.store.formats.released.record_chunks import FORMAT
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX, FILES_PER_CHUNK
 from fileserver.store.formats.snapshot_chunks import (
     BLOBS,
     CHANGES,
     END,
+    FILE_COLUMNS,
     FILES,
-    FORMAT,
     HEADER,
     HISTORY,
     IN_PIECES,
@@ -32,6 +33,7 @@ from fileserver.store.formats.snapshot_chunks import (
     BadSnapshot,
 )
 from fileserver.store.store import Store
+from raftnode.versions import ReleaseTooOld
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,
@@ -179,7 +181,9 @@ def test_chunks_are_of_bounded_size() -> None:
     run(store, write(b"a", b"r" * (9 * PIECE_BYTES + 1)), write(b"z", b"r" * (2 * PIECE_BYTES)))
     chunks = list(store.snapshot())
     assert max(map(len, chunks)) <= CHUNK_BYTES_MAX
-    assert max(len(cbor2.loads(chunk)[1]) for chunk in chunks if cbor2.loads(chunk)[0] == FILES) <= FILES_PER_CHUNK
+    assert (
+        max(len(cbor2.loads(chunk)[1]) for chunk in chunks if cbor2.loads(chunk)[0] == FILE_COLUMNS) <= FILES_PER_CHUNK
+    )
     assert len(chunks) < 30
     assert restored(chunks).state_hash() == store.state_hash()
 
@@ -201,8 +205,8 @@ class TestBadSnapshots:
         place = {
             "header": 0,
             "upload": kinds.index(STAGING),
-            "pieces": kinds.index(PIECES, kinds.index(FILES)),
-            "files": kinds.index(FILES),
+            "pieces": kinds.index(PIECES, kinds.index(FILE_COLUMNS)),
+            "files": kinds.index(FILE_COLUMNS),
             "end": -1,
         }[missing]
         del chunks[place]
@@ -253,7 +257,7 @@ class TestBadSnapshots:
             for number, chunk in enumerate(chunks):
                 restore.feed(bytes(damaged) if number == place else chunk)
             restore.finish()
-        except BadSnapshot:
+        except (BadSnapshot, ReleaseTooOld):  # The damage may be in the name of a field.
             assert target.state_hash() == before
 
     @pytest.mark.parametrize(
@@ -305,7 +309,7 @@ class TestBadSnapshots:
     @pytest.mark.parametrize(
         "header",
         [
-            pytest.param([HEADER, FORMAT + 1, 0, 0, 0, 0, b"0", 0, 0], id="another format"),
+            pytest.param([HEADER, FORMAT + 1, 0, 0, 0, 0, b"0", 0, 0], id="a later format without its release"),
             pytest.param([HEADER, FORMAT, 0, 0, 0, 0, b"0", 0], id="a missing field"),
             pytest.param([HEADER, FORMAT, -1, 0, 0, 0, b"0", 0, 0], id="a version below 0"),
             pytest.param([HEADER, FORMAT, False, 0, 0, 0, b"0", 0, 0], id="false as a version"),

@@ -8,9 +8,11 @@ from io import BytesIO
 import pytest
 
 from fileserver.model.commands import SetKey
+from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import ALL_RIGHTS, BY_SERVER, GET, LIST, READ, Author, Rights
 from fileserver.store.formats.batches import encode_batch
+from fileserver.store.formats.released.users import user_from
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import by, propose, run
 from tests.stage1_fileserver.store.test_users import add, remove
@@ -24,10 +26,10 @@ def store_with(users: int) -> Store:
     store = Store()
     store.upgrade(4)
     for number in range(1, users + 1):
-        store.users.load(name := b"%d" % number, number, b"read a/\nwrite b/")
+        store.users.put(user_from(name := b"%d" % number, number, b"read a/\nwrite b/"))
         for key in (b"a" * 20, b"b" * 20):
             store.users.replace_secret(ALL_RIGHTS, name, key, number, 0, is_key=True)
-    store.users.load(b"admin", users + 1, b"admin ")
+    store.users.put(user_from(b"admin", users + 1, b"admin "))
     return store
 
 
@@ -46,7 +48,7 @@ def test_other_users_add_little_work(action: Callable[[Store], object], lines_pe
 
 def test_a_batch_pauses_between_changes_of_a_user_with_many_permissions() -> None:
     store = store_with(0)
-    store.users.load(b"wide", 2, b"\n".join(b"read %d/" % number for number in range(2000)))
+    store.users.put(user_from(b"wide", 2, b"\n".join(b"read %d/" % number for number in range(2000))))
     payload = encode_batch([by(OPERATOR, propose(SetKey(b"wide", b"k" * 20)))] * 2, 4)
     assert store.apply_slice(0, 1, BytesIO(payload)) is None
     assert store.apply_slice(0, 1, BytesIO(payload)) == [0, 0]
@@ -71,10 +73,10 @@ def test_prefixes_are_found_among_many_permissions_by_bisection() -> None:
 def test_the_state_hash_does_not_go_through_the_quotas() -> None:
     store = store_with(0)
     for number in range(1000):
-        store.set_quota(b"%d/" % number, 1, 1)
+        store.set_quota(Quota(b"%d/" % number, 1, 1))
     assert peak_bytes(store.state_hash) < 5000
     before = store.state_hash()
-    store.set_quota(b"5/", 1, 2)
+    store.set_quota(Quota(b"5/", 1, 2))
     assert store.state_hash() != before
-    store.set_quota(b"5/", 1, 1)
+    store.set_quota(Quota(b"5/", 1, 1))
     assert store.state_hash() == before

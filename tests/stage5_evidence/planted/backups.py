@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from unittest.mock import patch
 
@@ -9,6 +10,7 @@ import attrs
 
 from fileserver.backup import restoring
 from fileserver.model.settings import ClusterSettings
+from fileserver.store.formats import dumped_rows
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
 _KEEPING = "keepers=2 users=0 watchers=0 clients=2 think-us=200000 faults=none servers=1"
@@ -21,7 +23,7 @@ class RestoreDropsVersionsBeforePurgedOne(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Let the store take a purged version for one whose content was lost."""
-        return patch.object(restoring, "UNBROKEN", b"")
+        return patch.object(dumped_rows, "is_unbroken", lambda _details: False)
 
 
 class BackupLacksIdentities(BuggyServer):
@@ -31,7 +33,7 @@ class BackupLacksIdentities(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Leave them out of the imports."""
-        return patch.object(restoring, "fold_origin", lambda attributes, _origin: attributes)
+        return patch.multiple(restoring, fold_origin=lambda attributes, _: attributes, encode_origin=lambda *_: b"")
 
 
 class RestoreForgetsGaps(BuggyServer):
@@ -41,9 +43,9 @@ class RestoreForgetsGaps(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Leave them out of the settings."""
-        encode = ClusterSettings.encode
+        lines = restoring.settings_lines
 
-        def without_gaps(settings: ClusterSettings) -> bytes:
-            return encode(attrs.evolve(settings, rule_set=attrs.evolve(settings.rule_set, gaps=())))
+        def without_gaps(settings: ClusterSettings, dump_format: int) -> Iterator[bytes]:
+            return lines(attrs.evolve(settings, rule_set=attrs.evolve(settings.rule_set, gaps=())), dump_format)
 
-        return patch.object(ClusterSettings, "encode", without_gaps)
+        return patch.object(restoring, "settings_lines", without_gaps)

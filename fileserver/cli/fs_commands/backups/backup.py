@@ -27,7 +27,6 @@ from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model import queries
 from fileserver.model.errors import DENIED
-from fileserver.model.settings import ClusterSettings
 from fileserver.model.values import replace
 from fileserver.platforms import support
 from fileserver.platforms.local_names import why_forbidden
@@ -203,7 +202,7 @@ def _note(cluster: ClusterAccess, dump: DumpedFiles) -> None:
 
 
 def _described(dump: DumpedFiles, bar: Bar) -> str:
-    settings = ClusterSettings.parse(dump.head.settings)
+    settings = dump.settings
     files = dump.head.files - settings.rows - len(dump.lost)
     what = f"{counted(files, 'file')} ({bar.size_bytes:,} bytes){counted_settings(settings)}"
     return f"{what} at version {dump.head.version}"

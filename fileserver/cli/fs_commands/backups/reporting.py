@@ -113,7 +113,7 @@ def counted_settings(settings: ClusterSettings) -> str:
     rules = len(rule_set.rules) + sum(map(len, rule_set.lifecycles.values()))
     counts = {
         "user": len(settings.users),
-        "secret key": len(settings.keys),
+        "secret key": sum(1 for user in settings.users if user.key),
         "quota": len(settings.quotas),
         "rule": rules,
         "bucket configuration": len(rule_set.buckets),

@@ -10,7 +10,6 @@ from typing import NoReturn
 
 import click
 
-from fileserver import __version__
 from fileserver.backup.archive import BadBackup
 from fileserver.backup.manifest import summary_of
 from fileserver.backup.restoring import Backup, ClusterTooOld, FileTooLarge, NotEmpty
@@ -35,7 +34,8 @@ from fileserver.cli.terminal import is_terminal
 from fileserver.client import ClientError, DeniedError
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.users import ADMIN, ANYONE, Settings
+from fileserver.model.users import ADMIN, ANYONE
+from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION, UNRELEASED_VARIABLE
 
 
 @click.command()
@@ -114,8 +114,8 @@ def restore(
             restored = run(source, salvages=skip_damaged)
     except BadBackup as error:
         _fail_as_bad(name, error)
-    except ClusterTooOld:
-        fail(f"this cluster is too old to restore {name}: start all of its servers with release {__version__}")
+    except ClusterTooOld as error:
+        fail(f"this cluster is too old to restore {name}: start all of its servers with {_needed_release(error)}")
     except FileTooLarge as error:
         fail(f"nothing was restored: {path_in_backup(error.name)} {error}; raise it on all servers, and try again")
     except NotEmpty:
@@ -128,6 +128,12 @@ def restore(
     _report(restored, _verdict(restored) if check else "restored", as_json=as_json)
     if restored.damaged or restored.unverified:
         fail(f"{name} is damaged: look for what was left out in another backup", Exit.PARTLY_DONE)
+
+
+def _needed_release(error: ClusterTooOld) -> str:
+    if RELEASED_VERSION < error.cluster_version <= SUPPORTED_VERSION:
+        return f"release {error.release} or later, and with {UNRELEASED_VARIABLE}=1 until that is released"
+    return f"release {error.release} or later"
 
 
 def _verdict(checked: Backup) -> str:
@@ -149,7 +155,7 @@ def _fail_as_bad(name: str, error: BadBackup) -> NoReturn:
 
 def _tell_of_access(settings: ClusterSettings) -> None:
     """Say whom the backup lets in, since that can be more than the cluster had allowed."""
-    given = {name: Settings.parse(text).permissions or () for name, text in settings.users.items()}
+    given = {user.name: user.permissions for user in settings.users}
     public = [*given.pop(ANYONE, ()), *(it for each in settings.rule_set.buckets.values() for it in each.public)]
     if admins := [name.decode(errors="replace") for name, own in given.items() if ADMIN in dict(own)]:
         warn(f"the admins are now: {', '.join(admins)}")

@@ -15,6 +15,7 @@ from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.contents import Content, bytes_of
 from fileserver.model.errors import Gone
 from fileserver.model.rule_set import skipped_between
+from fileserver.store.formats.record_kinds import records_of
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 
@@ -107,4 +108,4 @@ def _beyond_the_model(store: Store, jump: object) -> object:
     dates = [(row.since_us, row.until_us) for row in store.kept.index.all_rows()]
     rule_set = store.kept.rules.rule_set()
     rule_set = attrs.evolve(rule_set, rule_gaps=[each for each in rule_set.rule_gaps if each != jump])
-    return users, quotas, [*rule_set.lines()], dates
+    return users, quotas, [*records_of(rule_set)], dates

@@ -344,13 +344,13 @@ class Reader:
             yield self._access.deny(caller, "users")
 
     def _secrets_of(self, user: User) -> dict[str, object]:
-        dates = {each: format_date(user.dates.get(each, 0)) for each in user.credentials}
         offset_us = time.time_ns() // 1000 - self._backend.clock_us()
         old = []
         for each in user.old_secrets:
             ends = format_date(round(each.deadline_us + offset_us, -6))
-            old.append({"kind": "key" if each.is_key else "token", "set": dates[each.credential], "ends": ends})
-        found = {"token_set": dates[user.credential] if user.token else None, "key_set": dates[user.key_credential]}
+            old.append({"kind": "key" if each.is_key else "token", "set": format_date(each.set_us), "ends": ends})
+        token_set = format_date(user.token_set_us) if user.token else None
+        found = {"token_set": token_set, "key_set": format_date(user.key_set_us)}
         may_invite = self._admit is not None and Rights.of(user.permissions).has_all
         tokens = {"made_after": format_date(self._store.admissions.revoked_us)} if may_invite else None
         return {"has_key": bool(user.key), **found, "old_secrets": old, "join_tokens": tokens}

@@ -22,6 +22,7 @@ import attrs
 from fileserver.model.answers import Contents, DumpHead, EventPage, FilePage, Fingerprints, LostFile, StreamItem
 from fileserver.model.blobs import Extent
 from fileserver.model.contents import extents_of
+from fileserver.model.dump_formats import agreed_format, has_named_fields
 from fileserver.model.errors import IMPORTING, Busy, Error, Gone, NotApplied, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
@@ -38,6 +39,7 @@ from fileserver.model.queries import (
 )
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import LIST, Rights, is_within
+from fileserver.model.versions import FIRST_RELEASES
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller
@@ -47,6 +49,8 @@ from fileserver.server.service.queries.fingerprints import KnownContent, fingerp
 from fileserver.server.service.queries.kept_streams import KeptStreams, Pages
 from fileserver.server.service.queries.reader import Reader
 from fileserver.server.service.scheduler import ITEM_COST, Scheduler
+from fileserver.store.formats.dumped_rows import dumped_row
+from fileserver.store.formats.settings import settings_lines
 from fileserver.store.tables.files.views import StoreView
 from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import History
@@ -270,24 +274,20 @@ class Streams:
             return
         store = self._store
         clock_us = self._backend.clock_us()
-        users = store.users.by_name if query.with_settings else {}
-        settings = ClusterSettings.of(users, store.quotas, clock_us, with_keys=query.with_keys)
+        dump_format = agreed_format(query.dump_format, store.cluster_version)
+        settings = self._settings_for(query, clock_us)
         if query.with_settings:  # The client gets everything, and may never say that its backup is complete.
             self._access.record(caller, "backup with keys begun" if query.with_keys else "backup begun")
-        if query.with_kept:
-            rule_set = attrs.evolve(store.rule_set(), restored_us={})
-            settings = attrs.evolve(settings, rule_set=rule_set, rows=store.kept.rows)
-        else:
-            settings = attrs.evolve(settings, dates={})  # Clients that don't ask for kept versions know no ``rows``.
         index = store.kept.index if query.with_kept else RowIndex()
         view = store.view(prefixes)
-        kept = DumpView(index, clock_us, with_origins=query.with_origins)
+        kept = DumpView(index, partial(dumped_row, clock_us=clock_us, dump_format=dump_format))
         self._dumps[view] = query.with_settings
         try:
             version = store.version
             count = sum(map(store.count, prefixes)) + settings.rows
-            text = (yield from _joined(caller, settings.lines())) if query.with_settings else b""
-            yield DumpHead(version, count, text, query.with_origins)
+            text = (yield from _joined(caller, settings_lines(settings, dump_format))) if query.with_settings else b""
+            release = FIRST_RELEASES[dump_format] if has_named_fields(dump_format) else ""
+            yield DumpHead(version, count, text, dump_format, release)
             known = None if query.known is None else KnownContent(query.known)
             limits = _HALF_PAGE_ITEMS, PAGE_BYTES if known is None else _COMPARED_BYTES
             while view in self._dumps and (files := next_of_both(view, kept, *limits)) is not None:
@@ -313,6 +313,18 @@ class Streams:
                 yield Busy(Reason.DUMP_TOO_SLOW, retry_seconds=_RETRY_SECONDS)
         finally:
             self._end_dump(view)
+
+    def _settings_for(self, query: Dump, clock_us: int) -> ClusterSettings:
+        """Return the users, quotas and rules that a dump asks for."""
+        store = self._store
+        if not query.with_settings:
+            return ClusterSettings()
+        in_order = map(store.users.by_name.__getitem__, store.users.names)
+        users = [user.for_backup(clock_us, with_keys=query.with_keys) for user in in_order]
+        if not query.with_kept:  # The programs that ask like this can't read the dates of secrets.
+            return ClusterSettings([user.dated(lambda _: 0) for user in users], [*store.quotas])
+        rule_set = attrs.evolve(store.rule_set(), restored_us={})
+        return ClusterSettings(users, [*store.quotas], rule_set, store.kept.rows)
 
     def _dump_version(self, caller: Caller, query: Dump) -> Stream:
         if (file := self._store.lookup(query.prefix)) is None or file.version != query.version:

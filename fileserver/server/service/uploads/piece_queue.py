@@ -27,7 +27,7 @@ from fileserver.model.commands import (
 from fileserver.model.contents import PIECE_BYTES, loaded_pieces
 from fileserver.model.values import replace
 from fileserver.server.service.uploads.staging_memory import StagingMemory
-from fileserver.store.tables.kept.dump_view import has_undo_record
+from fileserver.store.formats.dumped_rows import has_undo_record
 
 FileCommand: TypeAlias = (
     Write | Cas | Append | Patch | Compact | Extend | Prepend | PutPart | ImportFile | ImportVersion

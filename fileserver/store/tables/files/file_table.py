@@ -33,7 +33,6 @@ from fileserver.model.files import (
     PackedOrigin,
     StoredFile,
     as_file,
-    fold_origin,
     size_in,
 )
 from fileserver.model.quotas import Quota
@@ -71,6 +70,20 @@ def _total_of(attributes: Attributes) -> int:
     for key, value in attributes:
         total += int(value) if key == FLAGS_ATTRIBUTE else (crc32(f"{key}\0{value}".encode()) + 1) * (FLAGS_MAX + 1)
     return total
+
+
+def _total_of_origin(origin: PackedOrigin) -> int:
+    """Return the part of a file's fingerprint that depends on its origin.
+
+    The first two fields count as in earlier releases, so that an upgrade needn't visit every file.
+    """
+    if not origin:
+        return 0
+    identity, renamed_us, *later = origin
+    text = f"\0{renamed_us} {identity}"
+    if later:
+        text += ascii(later)
+    return (crc32(text.encode()) + 1) * (FLAGS_MAX + 1)
 
 
 def checksums_of(keys: Sequence[str], columns: Sequence[Sequence[str]], files: int) -> Iterable[int]:
@@ -288,7 +301,7 @@ class FileTable:
             del self._by_identity[old[0]]
         if new and new[0]:
             self._by_identity[new[0]] = name
-        growth = _total_of(fold_origin((), new)) - _total_of(fold_origin((), old))
+        growth = _total_of_origin(new) - _total_of_origin(old)
         self.digest += (crc32(name) + 1) * growth << 160
 
     def _replace_attributes(self, name: Name, old: Attributes, new: Attributes) -> Attributes:
@@ -401,10 +414,11 @@ class FileTable:
 
     # Quotas
 
-    def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> Work[None]:
-        """Replace the limits for a prefix; without any, remove the quota."""
+    def set_quota(self, quota: Quota) -> Work[None]:
+        """Replace the limits for a prefix, and count the files; without any limit, remove the quota."""
+        prefix = quota.prefix
         self.quotas.discard(prefix)
-        if not bytes_max and not files_max:
+        if not quota.bytes_max and not quota.files_max:
             return
         if prefix:
             used_bytes = 0
@@ -417,11 +431,8 @@ class FileTable:
         unused_bytes = 0
         if self.quotas.counts_unused:
             unused_bytes = sum(size for name, size in self.unused.items() if name.startswith(prefix))
-        self.quotas.put(Quota(prefix, bytes_max, files_max, used_bytes, self.count(prefix), unused_bytes))
-
-    def limits(self) -> list[tuple[Name, int, int]]:
-        """Return the arguments of `set_quota` for each quota."""
-        return [(quota.prefix, quota.bytes_max, quota.files_max) for quota in self.quotas.by_prefix.values()]
+        used_files = self.count(prefix)
+        self.quotas.put(attrs.evolve(quota, used_bytes=used_bytes, used_files=used_files, unused_bytes=unused_bytes))
 
     def has_room(self, names: Sequence[Name], sizes: Sequence[int]) -> bool:
         """Return whether the quotas would allow these files even if all of them were new."""
@@ -504,6 +515,11 @@ class FileTable:
         self.names.load(names)
         files = zip(versions, deadlines, sizes, contents, chain(attributes, repeat(())), dates, repeat(()))
         self.files.set_all(names, files)
+
+    def load_origin(self, name: Name, origin: PackedOrigin) -> None:
+        """Set the origin of a file from a snapshot."""
+        self._replace_origin(name, (), origin)
+        self.files[name] = (*self.files[name][:-1], origin)
 
     def load_layout(self, name: Name, content: Content) -> None:
         """Note the layout of a file from a snapshot."""

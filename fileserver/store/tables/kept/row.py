@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 from fileserver.model.contents import Content
 from fileserver.model.files import Attributes, File, Name, PackedOrigin
 from fileserver.model.keeping.kept import Instant
+from fileserver.model.schema import ClockUs
 
 # A row has exactly one of the first three flags.
 CURRENT: Final = 1
@@ -45,7 +46,7 @@ class Row(NamedTuple):
     until: int = 0
     """0 while no change has followed."""
     until_us: int = 0
-    until_clock_us: int = 0
+    until_clock_us: ClockUs = 0
     size: int = 0
     modified_us: int = 0
     charged_bytes: int = 0

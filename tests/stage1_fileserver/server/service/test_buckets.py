@@ -7,11 +7,11 @@ import zlib
 
 import pytest
 
-from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, NO_SETTINGS, BucketSettings
-from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import GET, LIST
 from fileserver.protocol.reply_parser import ReplyParser
+from fileserver.store.formats.released.rule_lines import parse_rule_lines
+from fileserver.store.formats.settings import parse_settings
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from tests.stage1_fileserver.server.service.test_permissions import DENIED, OK, ask, signed_in, user
 from tests.stage1_fileserver.store.store_commands import restored
@@ -121,7 +121,7 @@ def test_readers_see_what_is_public_and_admins_the_documents(root):
     anna = signed_in(root.server, b"anna")
     assert parsed(ask(root, b"bucket b/")) == [DOWNLOAD]
     assert ask(anna, b"bucket b/") == ask(root, b"bucket b/pub/") == set_bucket(anna, NO_SETTINGS) == DENIED
-    rules = RuleSet.parse(ask(anna, b"rules").split(b"\r\n")[1])
+    rules = parse_rule_lines(ask(anna, b"rules").split(b"\r\n")[1])
     assert rules.buckets == {b"b/": BucketSettings(public=DOWNLOAD.public)}
 
 
@@ -161,14 +161,14 @@ def test_all_settings_together_are_bounded_and_fit_into_snapshots(root):
 def test_settings_are_in_backups(root):
     set_bucket(root, DOWNLOAD)
     text = next(each.settings for each in parsed(ask(root, b"salvage-all")) if getattr(each, "settings", b""))
-    assert ClusterSettings.parse(text).rule_set.buckets == {b"b/": DOWNLOAD}
+    assert parse_settings(text).rule_set.buckets == {b"b/": DOWNLOAD}
     new = Client(Server())
     ask(new, b"import backup 5")
     assert ask(new, b"bucket b/").startswith(b"ERR_BUSY")
     assert ask(new, with_content(b"import-end backup", text)) == OK
     assert ask(Client(new.server), b"read b/pub/a") == b"ERR_FILE_NOT_FOUND\r\n"
     with pytest.raises(ValueError, match="their bucket"):
-        RuleSet.parse(b"bucket c/ " + DOWNLOAD.encoded)
+        parse_rule_lines(b"bucket c/ " + DOWNLOAD.encoded)
 
 
 @pytest.mark.parametrize(("version", "number"), [(b"*", 2), (b"2", 2), (b"1", 1)])

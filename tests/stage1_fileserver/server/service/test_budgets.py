@@ -10,6 +10,7 @@ import pytest
 from fileserver.model.commands import Write
 from fileserver.server.service.accounting.slow_turns import SLOW_TURN_US
 from fileserver.server.service.scheduler import PASS_BUDGET
+from fileserver.store.formats.released.users import user_from
 from fileserver.store.queries.due import Due
 from tests.stage6_speed.counting import lines_run
 from tests.support.fake_backend import OPERATOR_TOKEN, Client, Server
@@ -122,7 +123,7 @@ def test_a_listing_of_the_past_skips_files_that_were_deleted_before_or_created_l
 def test_many_users_are_listed_in_several_turns(request_line: bytes) -> None:
     client = Client(Server(work_us=count(step=2000).__next__))
     for number in range(3000):
-        client.backend.store.users.load(b"%04d" % number, number + 1, b"read a/")
+        client.backend.store.users.put(user_from(b"%04d" % number, number + 1, b"read a/"))
     assert client.asks(b"auth operator %b\n" % OPERATOR_TOKEN) == b"OK\r\n"
     client.sends(request_line + b"\n")
     assert lines_run(client.backend.complete_reads) + lines_run(client.server.turn) < 30_000

@@ -8,10 +8,14 @@ import pytest
 
 from fileserver.model.commands import EndImport, Proposal
 from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.users import hash_token
+from fileserver.model.quotas import Quota
+from fileserver.model.settings import ClusterSettings
+from fileserver.model.users import OldSecret, User, hash_token
+from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.grammar import GRAMMAR
 from fileserver.server.service.access import describe_change
 from fileserver.server.service.queries.streams import DUMPS_MAX
+from fileserver.store.formats.settings import settings_lines
 from tests.support.fake_backend import OPERATOR_TOKEN, Client, Server
 
 pytestmark = pytest.mark.covered
@@ -301,6 +305,15 @@ def test_a_restore_is_recorded_without_secrets(root: Client) -> None:
     content = b"user read token salt hash\nkey read secret\nold-key read 5 secret\nold-token read 5 hash\n" + public
     command = EndImport(b"backup", content)
     assert describe_change(root.backend.store, Proposal((command,)), command)["settings"] == public.decode()
+
+
+def test_a_restore_with_named_fields_is_recorded_without_secrets(root: Client) -> None:
+    old = OldSecret(is_key=True, credential=3, deadline_us=5, secret=b"old-secret")
+    user = User(b"read", 1, b"salt hash", ((b"admin", b""),), key_credential=2, key=KEY, old_secrets=(old,))
+    content = b"".join(settings_lines(ClusterSettings([user], [Quota(b"a/", 1, 2)]), SUPPORTED_VERSION))
+    command = EndImport(b"backup", content)
+    recorded = describe_change(root.backend.store, Proposal((command,)), command)
+    assert recorded["settings"] == "user read admin \nquota 1 2 a/"
 
 
 def test_only_admins_see_texts_of_the_status_that_are_not_listed(root: Client, anna: Client, monkeypatch) -> None:

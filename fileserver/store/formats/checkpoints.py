@@ -1,0 +1,55 @@
+"""What goes into the digest of a checkpoint, which ``bin/fs verify`` compares between servers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+
+from fileserver.model.dump_formats import WITHOUT_ORIGINS
+from fileserver.model.files import File
+from fileserver.model.versions import NAMED_FIELDS_SINCE, REAL_FILES_SINCE
+from fileserver.store.formats.dumped_rows import dumped_row
+from fileserver.store.formats.record_kinds import records_of
+from fileserver.store.formats.released import digests as released_digests
+from fileserver.store.formats.released.rule_lines import rule_lines
+from fileserver.store.formats.settings import record_lines
+from fileserver.store.state import State
+from fileserver.store.tables.checkpoint import CheckpointState
+from fileserver.store.tables.kept.dump_view import DumpView
+
+
+def rule_lines_of(state: State) -> Iterator[bytes]:
+    """Yield the rules as the digest has them. There can be so many that the caller has to pause in between."""
+    if state.cluster_version < NAMED_FIELDS_SINCE:
+        return rule_lines(state.rule_set())
+    return record_lines(records_of(state.rule_set()), state.cluster_version)
+
+
+def checkpoint_of(name: bytes, state: State, rules: bytes) -> CheckpointState:
+    """Return a checkpoint of the present state, given its `rule_lines_of`."""
+    table = state.table
+    if state.cluster_version >= NAMED_FIELDS_SINCE:
+        quotas = f"{table.quotas.digest:x}"
+        row_format = state.cluster_version
+        details_of = _details_of
+    else:
+        quotas = released_digests.limits_text(table.quotas.by_prefix.values())
+        row_format = WITHOUT_ORIGINS
+        details_of = released_digests.details_of
+    summary = f"{state.version} {state.clock_us} {table.digest:x} {state.users.digest:x} {quotas}"
+    if state.cluster_version >= REAL_FILES_SINCE:
+        summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}"
+    else:
+        details_of = _no_details
+    files = table.view((b"",), b"")
+    kept_versions = DumpView(state.kept.index, partial(dumped_row, clock_us=state.clock_us, dump_format=row_format))
+    return CheckpointState(name, summary.encode() + rules, files, kept_versions, details_of)
+
+
+def _details_of(file: File, /) -> bytes:
+    # Not `repr`, which depends on the Unicode version of this Python.
+    return b"%d %d %a %a " % (file.deadline_us, file.modified_us, file.attributes, file.origin)
+
+
+def _no_details(_file: File, /) -> bytes:
+    return b""

@@ -1,0 +1,63 @@
+"""Many records of one kind as a map from the names of their fields to columns, which is fast to save and to load.
+
+A column of numbers is packed, in eight bytes each. A column that has only its field's default is left out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import attrs
+
+from fileserver.model.schema import Field, Schema
+from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.store.formats.columns import numbers_column
+
+
+def columns_of(schema: Schema[Any], records: Sequence[tuple[Any, ...]]) -> dict[str, Sequence[Any]]:
+    """Return the values of each field of some named tuples, of which there must be at least one."""
+    return dict(zip(schema.kind._fields, zip(*records, strict=True), strict=True))
+
+
+def encode_columns(schema: Schema[Any], columns: Mapping[str, Sequence[Any]]) -> dict[str, Any]:
+    """Encode the column of each stored field."""
+    encoded = {}
+    for name, field in schema.fields.items():
+        column = columns[name]
+        has_only_defaults = field.default is not attrs.NOTHING and column.count(field.default) == len(column)
+        if not has_only_defaults:
+            encoded[name] = _encode_column(field, column)
+    return encoded
+
+
+def decode_columns(schema: Schema[Any], encoded: Any, count: int) -> dict[str, Sequence[Any]]:
+    """Return what `encode_columns` was given for ``count`` records. Raises ValueError."""
+    if type(encoded) is not dict:
+        raise ValueError("the columns aren't a map")
+    columns = {name: _decode_column(schema.field_named(name), column, count) for name, column in encoded.items()}
+    for name, field in schema.fields.items():
+        if name in columns:
+            continue
+        if field.default is attrs.NOTHING:
+            raise ValueError(f"the column {name!r} is missing")
+        columns[name] = [field.default] * count
+    return columns
+
+
+def _encode_column(field: Field, column: Sequence[Any]) -> Any:
+    if field.kind is not int:
+        return [field.encode(value, SUPPORTED_VERSION) for value in column]
+    return numbers_column(len(column)).pack(*column) if any(column) else 0
+
+
+def _decode_column(field: Field, column: Any, count: int) -> Sequence[Any]:
+    if field.kind is int:
+        if type(column) is int and column == 0:
+            return [0] * count
+        layout = numbers_column(count)
+        if type(column) is bytes and len(column) == layout.size:
+            return layout.unpack(column)
+    elif type(column) is list and len(column) == count:
+        return [field.decode(value, SUPPORTED_VERSION) for value in column]
+    raise ValueError(f"the column {field.name!r} doesn't have {count} values")
