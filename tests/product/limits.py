@@ -31,6 +31,10 @@ _LIMITS = {
     },
     # The limits below are raised. A busy machine mustn't cost a lock, and no change may happen behind the model's back.
     "lock": {"client.locks.contender.REPLY_SECONDS": 60},
+    # The contender comes last, or a module that is imported here would keep the raised value for good.
+    "recipe": {
+        f"client.locks.{module}.REPLY_SECONDS": 60 for module in ("announcer", "async_lock", "fence", "contender")
+    },
     "mount": {
         "mount.listings.PAGE_FILES": 2,
         "mount.lease.LEASE_SECONDS": 60,

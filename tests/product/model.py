@@ -23,6 +23,8 @@ FOLDERS = ("a/", "", *SUBFOLDERS)
 MAX_FILE_BYTES = 160_000
 SIZES = (9, 9, 9, 0, 5000, 140_000, MAX_FILE_BYTES)
 """Small, medium and large files take different paths through the servers."""
+DAY_SECONDS = 86_400
+"""The TTL of files and leases that mustn't expire during an example."""
 PARTLY_DONE = 5
 
 
@@ -191,8 +193,11 @@ class Model:
     def may_refuse_content(self) -> bool:
         return bool(self.quotas) or self.lacks_room
 
-    def check_change(self, user: str, after: Tree, status: int, intent: Intent) -> None:
-        """Check a command's outcome, with the permissions (promise 5), quotas and limits that bind every command."""
+    def check_change(self, user: str, after: Tree, status: int, intent: Intent) -> bool:
+        """Check a command's outcome, with the permissions (promise 5), quotas and limits that bind every command.
+
+        Return whether the command had to fail.
+        """
         allowed, obstacle = dict(intent.changes), intent.obstacle
         for name, file in intent.changes.items():
             if not self.may(user, "write", name):
@@ -212,6 +217,7 @@ class Model:
         for prefix, (unit, maximum) in self.quotas.items():
             old, new = (_usage(tree.under(prefix), unit) for tree in (self.tree, after))
             require(new <= max(old, maximum) or intent.may_exceed_quota, f"the quota of '{prefix}' is exceeded")
+        return bool(obstacle)
 
 
 def _usage(files: Mapping[str, File], unit: str) -> int:

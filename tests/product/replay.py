@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 
 from tests.product.clusters import HISTORY_BYTES, PATIENCE_SECONDS, SETTINGS, Login, Machine
 from tests.product.steps.backups import flip_last_byte
-from tests.product.ways import REFUSALS, WAYS, Gateway, Http
+from tests.product.ways import METHODS_WITH_CONTENT, REFUSALS, WAYS, Gateway, Http
 from tests.product.world import World
 from tests.support.clusters import program_environment
 
@@ -43,9 +43,7 @@ def replay(world: World, lines: str | None, **options: object) -> None:
 
 
 def _via(servers: str, way: str, cluster: str, user: str, method: str, *words: str) -> None:
-    content = (
-        [sys.stdin.buffer.read()] if method in {"write", "write_keeping_expiry", "append", "patch", "upload"} else []
-    )
+    content = [sys.stdin.buffer.read()] if method in METHODS_WITH_CONTENT else []
     if issubclass(WAYS[way], Gateway):
         Http(Login.read(Path(cluster), "admin", servers.split(","))).await_gateway()
     with WAYS[way](Login.read(Path(cluster), user, servers.split(","))) as opened:

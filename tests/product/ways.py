@@ -20,22 +20,33 @@ from pymemcache import MemcacheError
 
 from fileserver.client import AsyncClient, BadRequestError, ClientError, name_of
 from tests.product.clusters import PATIENCE_SECONDS, Login, eventually
+from tests.product.limits import small_limits
+from tests.product.model import DAY_SECONDS
+from tests.product.recipes import RECIPES
 from tests.support import forms
 from tests.support.s3_clients import s3_client
 
-DAY_SECONDS = 86_400
+_WRONG_VERSION = 10**12
 
 
 class Refused(Exception):
     """A server has answered with an error."""
 
 
+METHODS_WITH_CONTENT = {
+    *("write", "write_expiring", "write_keeping_expiry", "write_if_missing"),
+    *("create", "create_lock_file", "replace", "append", "prepend", "patch", "upload"),
+}
 REFUSALS = (Refused, ClientError, S3Error, MemcacheError, OSError)
 
 
 def listing(sizes: Iterable[tuple[str, int]]) -> bytes:
     """Return paths and sizes in one form, without folders."""
     return "".join(f"{path} {size}\n" for path, size in sizes if not path.endswith("/")).encode()
+
+
+def _range(offset: str, size: str) -> str:
+    return f"bytes={offset}-{int(offset) + int(size) - 1}"
 
 
 class Way(ExitStack):
@@ -60,6 +71,28 @@ class Blocking(Way):
 
     def write(self, path, content):
         self.call("write", path, content)
+
+    def read_range(self, path, offset, size):
+        return self.call("read", path, offset=int(offset), length=int(size)).content
+
+    def write_expiring(self, path, seconds, content):
+        self.call("write", path, content, expires_in_seconds=int(seconds))
+
+    def create(self, path, content):
+        self.call("cas", path, 0, content)
+
+    def create_lock_file(self, path, content):
+        self.call("cas", path, 0, content, expires_in_seconds=DAY_SECONDS, attributes={"quintet-lock": "1"})
+
+    def replace(self, path, which, content):
+        """Replace a file on the condition that it has its ``current`` version, or a ``wrong`` one."""
+        version = self.client.stat(path).version if which == "current" else _WRONG_VERSION
+        self.call("cas", path, version, content)
+
+    def write_if_missing(self, path, other_path, content):
+        with self.client.transaction() as transaction:
+            transaction.write(path, content)
+            transaction.check(other_path, 0)
 
     def append(self, path, content):
         self.call("append", path, content)
@@ -129,6 +162,10 @@ class Blocking(Way):
 
         trio.run(queue_up)
         return "".join(lines).encode()
+
+    def follow_recipe(self, path, recipe):
+        with small_limits({"recipe"}), self.login.client() as first, self.login.client() as second:
+            RECIPES[recipe](first, second, path)
 
     def mirror(self, folder):
         """Print the sizes of a mirror's files after each change."""
@@ -215,6 +252,21 @@ class Http(Gateway):
     def write(self, path, content):
         self._ask("PUT", f"/files/{quote(path)}", content)
 
+    def read_range(self, path, offset, size):
+        return self._ask("GET", f"/files/{quote(path)}", Range=_range(offset, size))
+
+    def write_expiring(self, path, seconds, content):
+        self._ask("PUT", f"/files/{quote(path)}", content, **{"Expires-In": str(seconds)})
+
+    def create(self, path, content):
+        self._ask("PUT", f"/files/{quote(path)}", content, **{"If-None-Match": "*"})
+
+    def replace(self, path, which, content):
+        version = _WRONG_VERSION
+        if which == "current":
+            version = json.loads(self._ask("GET", f"/files?prefix={quote(path)}&limit=1"))["files"][0]["version"]
+        self._ask("PUT", f"/files/{quote(path)}", content, **{"If-Match": f'"{version}"'})
+
     def append(self, path, content):
         self._ask("POST", f"/files/{quote(path)}?append", content)
 
@@ -269,6 +321,16 @@ class S3(Gateway):
 
     def write(self, path, content):
         self._s3.put_object(**self._object(path), Body=content)
+
+    def read_range(self, path, offset, size):
+        return self._s3.get_object(**self._object(path), Range=_range(offset, size))["Body"].read()
+
+    def create(self, path, content):
+        self._s3.put_object(**self._object(path), Body=content, IfNoneMatch="*")
+
+    def replace(self, path, which, content):
+        tag = self._s3.head_object(**self._object(path))["ETag"] if which == "current" else f'"{_WRONG_VERSION:032}"'
+        self._s3.put_object(**self._object(path), Body=content, IfMatch=tag)
 
     def delete(self, path):
         self._s3.delete_object(**self._object(path))
@@ -339,6 +401,22 @@ class Memcached(Way):
     def write(self, path, content):
         self._ask("set", path, content, flags=7)
 
+    def write_expiring(self, path, seconds, content):
+        self._ask("set", path, content, expire=int(seconds))
+
+    def create(self, path, content):
+        self._ask("add", path, content)
+
+    def replace(self, path, which, content):
+        version = self._ask("gets", path)[1] if which == "current" else _WRONG_VERSION
+        self._ask("cas", path, content, version)
+
+    def prepend(self, path, content):
+        self._ask("prepend", path, content)
+
+    def count(self, path, by):
+        return b"%d" % self._ask("incr" if int(by) > 0 else "decr", path, abs(int(by)))
+
     def append(self, path, content):
         self._ask("append", path, content)
 
@@ -360,6 +438,10 @@ class Mount(Way):
 
     def read(self, path):
         return self._local(path).read_bytes()
+
+    def read_range(self, path, offset, size):
+        with self._local(path).open("rb", buffering=0) as file:
+            return os.pread(file.fileno(), int(size), int(offset))
 
     def list(self, folder):
         top = self._local("")

@@ -15,8 +15,11 @@ from tests.product.world import Computed, Result, assume
 @step("users", "users change", opens=True, level=("write", "write", "read", "admin"), folder=FOLDERS)
 def work_as_anna(world, level, folder):
     assume(not world.model.lacks_room)
+    world.user = "anna"
+    if world.model.permissions.get("anna") == (level, folder):
+        return
     world.manage("users", "change", "anna", f"--{level}", world.top + folder)
-    world.model.permissions["anna"], world.user = (level, folder), "anna"
+    world.model.permissions["anna"] = level, folder
     anna = next(each for each in json_lines(world.manage("users", "--json")) if each["name"] == "anna")
     shown = [(each, prefix) for each in ("read", "write", "admin") for prefix in anna[each]]
     require(shown == [(level, world.top + folder)], f"anna has the permissions {shown}")

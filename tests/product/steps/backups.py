@@ -25,7 +25,7 @@ from tests.product.model import (
 from tests.product.steps import step
 from tests.product.steps.files import json_lines
 from tests.product.steps.folders import tree_at
-from tests.product.steps.locks import locked_in_mount
+from tests.product.steps.locks import locked_in_mount, note_lock
 from tests.product.world import assume
 
 
@@ -166,6 +166,7 @@ def replace_cluster(world, cluster, *, keeps_authority):
     cluster.erase()
     clusters.found({cluster: 1}, world.directory / "admin.token", keeps_authority=keeps_authority)
     cluster.generation += 1
+    world.notes.pop(("locks", cluster.name), None)
     cluster.model, world.user = Model(), "admin"
     if not keeps_authority and cluster.mount:  # The mount doesn't trust the new servers, but has to stay.
         world.note("sleep", 3)
@@ -184,9 +185,15 @@ def restore_everything(world, is_here, keeps_authority):
 
 def _check_restored(world, cluster, saved: Model, damaged: str = ""):
     check_outcome(saved.tree, world.adopt(cluster), 0, Intent({damaged: None} if damaged else {}))
+    for name in filter(cluster.model.tree.has_lock, cluster.model.tree.files):
+        note_lock(world, cluster, name)
     cluster.model.quotas = dict(saved.quotas)
     users = {each["name"]: each for each in json_lines(world.manage("users", "--json", on=cluster))}
     require(users.keys() == {"admin", "anna", *saved.permissions}, f"the users are {[*users]}")
+    for name, (level, folder) in saved.permissions.items():
+        require(users[name][level] == [world.top + folder], f"the restored permissions are {users[name]}")
+    quotas = {each.prefix.decode().removeprefix(world.top) for each in world.admin(cluster).users.quotas()}
+    require(quotas == saved.quotas.keys(), f"the restored quotas are those of {quotas}")
     for name in users.keys() - {"admin"}:
         world.manage("users", "remove", name, on=cluster)
     world.note("make_users", cluster.name)

@@ -42,8 +42,10 @@ def copy_once(world, folder):
     changes = {name: file for name, file in files.items() if name not in locks}
     may_fail = not reads_all or bool(locks & files.keys())
     optional = [name for name, file in files.items() if file.is_lock]
+    blocked = {name for name in locks & files.keys() if not files[name].is_lock}
+    obstacle = f"the locks {blocked} are in the way" if blocked else ""
     with world.using(world.there):
-        world.expect(result, Intent(changes, may_fail=may_fail, optional=optional, goes_on=True))
+        world.expect(result, Intent(changes, obstacle, may_fail=may_fail, optional=optional, goes_on=True))
 
 
 def _is_swapped(world, folder):

@@ -2,11 +2,11 @@
 
 import re
 
-from tests.product.model import NAMES, SIZES, File, Intent, require
+from tests.product.model import DAY_SECONDS, NAMES, SIZES, File, Intent, require
 from tests.product.steps import step
 from tests.product.steps.backups import back_up_to_file, restore_some
 from tests.product.steps.files import EMPTY
-from tests.product.ways import DAY_SECONDS, ways_to
+from tests.product.ways import ways_to
 from tests.product.world import Computed, Data, assume
 
 _RANGE = range(-(2**63), 2**63)
@@ -40,6 +40,26 @@ def increment(world, way, name, by, seconds):
         require(result.output.strip() == total, f"the result is {result.output}, not {total}")
 
 
+@step(name=NAMES, command=("incr", "decr"))
+def count_through_memcached(world, name, command):
+    """Memcached's counters have to exist, and stop at 0."""
+    old = world.model.tree.files.get(name)
+    if old and not re.fullmatch(rb"\d{1,9}", old.content):
+        data = Data(b"41", "printf 41")
+        with world.using(world.here):
+            world.expect(world.via("client", "write", world.top + name, data=data), Intent({name: File(data.content)}))
+        old = world.model.tree.files[name]
+        assume(old.content == data.content)
+    by = 1 if command == "incr" else -50
+    result = world.via("memcached", "count", world.top + name, by)
+    if old is None:
+        world.expect(result, Intent(obstacle=f"{name} doesn't exist"))
+        return
+    total = b"%d" % max(int(old.content) + by, 0)
+    world.expect(result, Intent({name: old._replace(content=total)}, needs_folder=False))
+    require(result.status or result.output == total, f"the result is {result.output}, not {total}")
+
+
 @step("write", "cas", weight=2, way=("fs", "fs cas", *ways_to("write_keeping_expiry")), name=NAMES, size=SIZES)
 def write_keeping_expiry(world, way, name, size):
     old = world.model.tree.files.get(name, EMPTY)
@@ -60,6 +80,9 @@ def write_keeping_expiry(world, way, name, size):
 def update(world, way, name, seconds):
     old = world.model.tree.files.get(name, File(b"", expires=seconds > 0))
     result = world.via(way, "replace_by_size", world.top + name, seconds)
+    if old.is_lock:
+        world.expect(result, Intent(obstacle=f"{name} is a lock"))
+        return
     new = old._replace(content=b"%d" % len(old.content))
     world.expect(result, Intent({name: new}, needs_folder=False))
 

@@ -3,9 +3,9 @@
 import json
 
 from tests.product.clusters import eventually
-from tests.product.model import FOLDERS, MAX_FILE_BYTES, NAMES, SIZES, File, Intent, have_clash, require
+from tests.product.model import DAY_SECONDS, FOLDERS, MAX_FILE_BYTES, NAMES, SIZES, File, Intent, have_clash, require
 from tests.product.steps import step
-from tests.product.ways import DAY_SECONDS, listing, ways_to
+from tests.product.ways import listing, ways_to
 from tests.product.world import Computed, assume
 
 EMPTY = File(b"")
@@ -46,6 +46,31 @@ def write(world, way, name, size):
     _change(world, way, "write", name, new=new, needs_file=False, data=data)
 
 
+@step("write", way=("fs", *ways_to("write_expiring")), name=NAMES, size=SIZES)
+def write_expiring(world, way, name, size):
+    path, data = world.top + name, world.data(size)
+    old = world.model.tree.files.get(name, EMPTY)
+    if way == "fs":
+        result = world.via(way, "write", path, "--expires", DAY_SECONDS, data=data)
+    else:
+        result = world.via(way, "write_expiring", path, DAY_SECONDS, data=data)
+    new = File(data.content, expires=True, is_private=old.is_private and way == "http")
+    world.expect(result, Intent({name: new}, needs_folder=False))
+    if not result.status:
+        _check_lives_for_a_day(world, name)
+
+
+def _check_lives_for_a_day(world, name):
+    seconds = world.admin(world.here).stat(world.top + name).expires_in_seconds
+    require(DAY_SECONDS - 600 < seconds <= DAY_SECONDS, f"{name} expires in {seconds} s instead of a day")
+
+
+@step(weight=0.3, way=ways_to("prepend"), name=NAMES)
+def prepend(world, way, name):
+    data = world.data(9)
+    _change(world, way, "prepend", name, new=lambda old: old._replace(content=data.content + old.content), data=data)
+
+
 @step("append", weight=2, way=("fs", *ways_to("append")), name=NAMES, size=(9, 9, 5000, 70_000))
 def append(world, way, name, size):
     present_bytes = len(world.model.tree.files.get(name, EMPTY).content)
@@ -82,6 +107,8 @@ def delete(world, way, name):
 @step("touch", way=("fs", *ways_to("touch")), name=NAMES, seconds=(DAY_SECONDS, 0))
 def touch(world, way, name, seconds):
     _change(world, way, "touch", name, seconds, new=lambda old: old._replace(expires=seconds > 0))
+    if seconds and not world.last.status:
+        _check_lives_for_a_day(world, name)
 
 
 @step(weight=0.5, way=ways_to("make_private"), name=NAMES)
@@ -145,6 +172,16 @@ def check_read(result, file):
 def read(world, way, name):
     check_way(world, way, name)
     check_read(world.via(way, "read", world.top + name), world.visible.files.get(name))
+
+
+@step(way=ways_to("read_range"), name=NAMES)
+def read_middle(world, way, name):
+    check_way(world, way, name)
+    file = world.visible.files.get(name)
+    assume(file is None or len(file.content) >= 3)
+    third = len(file.content) // 3 if file else 1
+    result = world.via(way, "read_range", world.top + name, third, third)
+    check_read(result, file and File(file.content[third : 2 * third]))
 
 
 @step(way=ways_to("list"), folder=FOLDERS)

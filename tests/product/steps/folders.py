@@ -1,6 +1,7 @@
 """The commands that work on many files: ``mv``, ``cp``, ``rm``, ``mkdir``, ``put`` and ``get``."""
 
 import os
+import shutil
 from pathlib import Path
 
 import attrs
@@ -96,6 +97,13 @@ def write_locally(world, name, size, mode):
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(data.content)
     path.chmod(int(mode, 8))
+
+
+@step(weight=0.3)
+def clear_locally(world):
+    world.note("find", world.local, "-mindepth", 1, "-delete")
+    shutil.rmtree(world.local)
+    world.local.mkdir()
 
 
 @step("put", weight=3, folder=FOLDERS, deletes=(True, False), pattern=PATTERNS)

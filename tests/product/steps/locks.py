@@ -10,9 +10,10 @@ from threading import Thread
 from typing import NamedTuple
 
 from tests.product.clusters import PATIENCE_SECONDS, Cluster, Login, eventually
-from tests.product.model import NAMES, File, Intent, have_clash
+from tests.product.model import DAY_SECONDS, NAMES, File, Intent, have_clash
+from tests.product.recipes import RECIPES
 from tests.product.steps import step
-from tests.product.ways import DAY_SECONDS, Blocking
+from tests.product.ways import Blocking
 from tests.product.world import OpenFile, Result, assume
 from tests.support.processes import Process
 
@@ -45,6 +46,26 @@ def take_lock(world, name, makes_room):
         version = _version(world, world.here, name)
         holder = Holder(process, output, world.here, world.here.generation, world.here.login(world.user), name, version)
         world.notes.setdefault("holders", []).append(holder)
+        note_lock(world, world.here, name)
+
+
+@step(opens=True, name=NAMES)
+def create_lock_file(world, name):
+    """Create the file that a holder would, in a twentieth of the time that it takes to start and stop one."""
+    path = world.top + name
+    if name in world.model.tree.files:
+        world.expect(world.via("client", "delete", path), Intent({name: None}))
+    assume(name not in world.model.tree.files)
+    data = world.data(9)
+    result = world.via("client", "create_lock_file", path, data=data)
+    world.expect(result, Intent({name: File(data.content, expires=True, has_lock_mark=True)}))
+    if not result.status:
+        note_lock(world, world.here, name)
+
+
+def note_lock(world, cluster, name):
+    """Remember a lock that no copy has made. It counts as held until its file changes, even if its holder is dead."""
+    world.notes.setdefault(("locks", cluster.name), set()).add((name, _version(world, cluster, name)))
 
 
 def _version(world, cluster, name):
@@ -53,9 +74,10 @@ def _version(world, cluster, name):
 
 
 def held_locks(world, cluster):
-    """Return the names of the locks that running programs hold in a cluster."""
-    holders = [each for each in world.notes.get("holders", ()) if each.cluster is cluster]
-    return {each.name for each in holders if each.version == _version(world, cluster, each.name)}
+    """Return the names of the locks that were taken or restored in a cluster, and are still held."""
+    versions = world.notes.get(("locks", cluster.name), set())
+    names = {name for name, _ in versions}
+    return {name for name in names if (name, _version(world, cluster, name)) in versions}
 
 
 @step(how=("TERM", "TERM", "HUP", "KILL"))
@@ -109,6 +131,18 @@ def open_in_mount(world, name, is_locked):
     read_open_files(world)
 
 
+@step()
+def close_in_mount(world):
+    assume(_open_files(world))
+    world.await_mount()
+    file = _open_files(world).pop(0)
+    world.note(before=f"exec {file.number}<&-")
+    if file.is_locked:
+        fcntl.flock(file.descriptor, fcntl.LOCK_UN)  # Closing would unlock too, but in the background.
+    with open(os.devnull) as nothing:  # The example's cleanup closes the descriptor, so it has to stay valid.
+        os.dup2(nothing.fileno(), file.descriptor, inheritable=False)
+
+
 def _close(descriptor):
     with suppress(OSError):  # The file may be stale.
         os.close(descriptor)
@@ -156,6 +190,16 @@ def hold_election(world, name):
             return leaders and leaders[-1] and leaders[-1].value == value.encode()
 
         eventually(is_named, f"the watch of {name} doesn't name the new leader")
+
+
+@step(how=tuple(RECIPES), name=NAMES)
+def follow_recipe(world, how, name):
+    assume(not world.model.may_refuse_content and not world.unchecked)  # A standby might keep a passing file.
+    with world.using(world.here):
+        if name in world.model.tree.files:
+            world.expect(world.via("client", "delete", world.top + name), Intent({name: None}))
+        world.model.passing_names.add(name)
+        world.expect(world.via("client", "follow_recipe", world.top + name, how), Intent())
 
 
 def _watch_leader(world, path):

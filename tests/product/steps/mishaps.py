@@ -25,7 +25,7 @@ _TUNNEL, _NOWHERE = 7, 9
 def _act(world, action, **arguments):
     if action == "put" and not tree_at(world.local).files:
         run_inside(world, "write_locally", **arguments)
-    run_inside(world, action, **arguments)
+    run_inside(world, action, target="z/", **arguments)  # A move onto its own source would do nothing.
 
 
 @step(
@@ -108,6 +108,7 @@ def _behind_tunnel(world, *, has_twin):
 
     def run(*words, data=None):
         world.note("plain_fs", *words, before=f'{data.command} | ROUTES="{shown}"' if data else f'ROUTES="{shown}"')
+        world.commands_run.add(words[0])
         command = [*PROGRAM, "fs", "--timeout", str(PATIENCE_SECONDS), *map(str, words)]
         content, variables = data.content if data else b"", environment() | {"ROUTES": routes}
         done = subprocess.run(command, env=variables, input=content, capture_output=True, check=False)
