@@ -40,7 +40,7 @@ STEPS = {
     "thorough": "also the slowest tests, with all repetitions and the check of coverage",
     "evidence": "installation, simulation, fault injection, fuzzing and the lab's own tests",
     "platforms": "Windows Python under Wine, an ARM server under qemu, and an imitation of macOS",
-    "product": "three minutes of random steps on real programs and servers",
+    "product": "every step in every situation, on real programs and servers",
     "sample": "what CI adds to the default tests: the full tier, coverage, and slower tests chosen by the commit",
 }
 COMBINED = {
@@ -109,10 +109,11 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
         steps.append(Step("pytest", pytest()))
     if "tests" in wanted:
         steps.append(Step("pytest: full", pytest("--tier=full")))
-    # The product test mostly waits, so it comes early, while the steps in the background can use that time.
     if "product" in wanted:
-        search = pytest_command(1, "tests/product/test_product.py", *pytest_options)
-        steps.append(Step("pytest: the whole product", search, {"PRODUCT_SECONDS": "180"}))
+        workers = 1 if os.environ.get("PRODUCT_SECONDS") else options.workers  # A timed search is a single test.
+        # One bug usually fails in many situations, and shortening each failure takes a minute.
+        product = ("tests/product/test_product.py", "--dist=worksteal", "--exitfirst", *pytest_options)
+        steps.append(Step("pytest: the whole product", pytest_command(workers, *product)))
     if "platforms" in wanted:
         steps.append(Step("pytest: other platforms", pytest("tests/platforms")))
     elif "sample" in wanted:

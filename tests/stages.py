@@ -21,12 +21,12 @@ STAGES = {
     "stage2": Stage("tests/stage2_statemachine", "stage 2, Raft as a state machine"),
     "stage3": Stage("tests/stage3_raftnode", "stage 3, the Raft node"),
     "stage4": Stage("tests/stage4_cluster", "stage 4, clusters of real servers"),
-    "product": Stage("tests/product", "the whole product at random"),
+    "product": Stage("tests/product", "the whole product"),
     "stage5": Stage("tests/stage5_evidence", "stage 5, simulation and other evidence"),
     "stage6": Stage("tests/stage6_speed", "stage 6, the cost of requests"),
     "project": Stage("tests/project", "the checkout and its documents"),
 }
-"""In the order in which they run. The product's tour takes half a minute, so it mustn't come last."""
+"""In the order in which they run. The product test takes a minute, so it mustn't come last."""
 _COMMANDS = {
     tiers.QUICK: "bin/test         the most valuable tests of every stage, in three minutes",
     tiers.FULL: "bin/test full    lint, types and all tests but the slowest, in about 15 minutes",

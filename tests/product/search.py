@@ -4,31 +4,25 @@ Hypothesis isn't used, because its shrinker needs hundreds of runs, and one run 
 """
 
 import math
-import pkgutil
 import time
 import traceback
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
-from importlib import import_module
+from collections.abc import Collection, Iterable, Sequence
 from itertools import takewhile
 from random import Random
 from typing import NamedTuple
 
-from tests.product import steps
+from tests.product.catalogue import STEPS
 from tests.product.clusters import PATIENCE_SECONDS
 from tests.product.known_failures import explanation_of
 from tests.product.model import NAMES, Broken
-from tests.product.steps import STEPS, Call, Step
+from tests.product.steps import Call, Step
 from tests.product.world import Skipped, World
 from tests.support.mounts import time_limit
 
-for _module in pkgutil.iter_modules(steps.__path__):
-    import_module(f"{steps.__name__}.{_module.name}")
 SUBJECTS = {each.subject for each in STEPS.values()}
 _STEPS_PER_EXAMPLE = 30
 _COSTLY_SHARE = 0.2
-_DEALS_MAX = 40
-TOUR = {name: it for name, it in STEPS.items() if not it.is_costly and it.subject not in steps.SUBJECTS_OUTSIDE_TOUR}
 
 
 class Failure(NamedTuple):
@@ -83,13 +77,6 @@ def random_example(random: Random, focus: Collection[str] = ()) -> list[Call]:
     return _opening(random, chosen, names) + body
 
 
-def _cards() -> Iterator[tuple[str, dict[str, object]]]:
-    """Yield each step of the tour, once for each way in and each command."""
-    for name, step in sorted(TOUR.items()):
-        key = next((each for each in ("way", "command") if each in step.choices), None)
-        yield from ((name, {key: value}) for value in step.choices[key]) if key else [(name, {})]
-
-
 # Running them
 
 
@@ -102,7 +89,7 @@ class Search:
         self.known: dict[str, list[int]] = {}
         """The seconds at which each known failure has ended an example."""
 
-    def run(self, example: Sequence[Call], deadline: float = math.inf) -> Failure | None:
+    def run(self, example: Iterable[Call], deadline: float = math.inf) -> Failure | None:
         """Run an example up to its first failure, or until the time is up."""
         world, done = self.world, []
         self.examples += 1
@@ -134,7 +121,7 @@ class Search:
             return failure
         return None
 
-    def new_failure(self, example: Sequence[Call], deadline: float = math.inf) -> Failure | None:
+    def new_failure(self, example: Iterable[Call], deadline: float = math.inf) -> Failure | None:
         """Run an example. Count a known failure instead of returning it."""
         failure = self.run(example, deadline)
         if failure and (name := explanation_of(failure.complaint, [each.step for each in failure.calls])):
@@ -143,33 +130,13 @@ class Search:
             return None
         return failure
 
-    def tour(self, seed: int) -> Failure | None:
-        """Run every step of `TOUR` in random order. A step that is skipped gets another place."""
-        random, cards = Random(seed), [*_cards()]
-        for _ in range(_DEALS_MAX):
-            if not cards:
-                break
-            random.shuffle(cards)
-            names, start = random.sample(NAMES, 4), len(self.done)
-            hand = cards[: 2 * _STEPS_PER_EXAMPLE]
-            subjects = {STEPS[step].subject for step, _ in hand}
-            chosen = {name: it for name, it in TOUR.items() if it.subject in subjects}
-            example = [_draw(random, step, names, **fixed) for step, fixed in hand]
-            if failure := self.new_failure(_opening(random, chosen, names) + example):
-                return failure
-            done = self.done[start:]
-            cards = [
-                (step, fixed)
-                for step, fixed in cards
-                if not any(it.step == step and fixed.items() <= it.arguments.items() for it in done)
-            ]
-        return None
-
-    def explore(self, seed: int, seconds: float, focus: Collection[str] = ()) -> Failure | None:
-        """Run random examples until one fails or the time is up."""
+    def explore(
+        self, seed: int, focus: Collection[str] = (), *, seconds: float = math.inf, count: float = math.inf
+    ) -> Failure | None:
+        """Run random examples until one fails, the time is up, or there have been ``count`` of them."""
         assert {*focus} <= {*SUBJECTS, "costly"}, f"the subjects are {sorted(SUBJECTS)}"
         random, deadline = Random(seed), time.monotonic() + seconds
-        while time.monotonic() < deadline:
+        while time.monotonic() < deadline and self.examples < count:
             if failure := self.new_failure(random_example(random, focus), deadline):
                 return failure
         return None

@@ -82,6 +82,8 @@ class World(ExitStack):
         self.main = Cluster(directory / "main", self.ports.first)
         self.other = Cluster(directory / "other", self.ports.first + 8)
         self.commands_run: set[str] = set()
+        self.excuses = 0
+        """How many commands have failed where the model allows both outcomes. Such a command proves little."""
         self.cleanups = ExitStack()
         """What to end with the example."""
         self._ways: dict[tuple[str, Login], Way] = {}
@@ -314,7 +316,7 @@ class World(ExitStack):
                 login.servers, place, options=options, program=(*PROGRAM, "fs"), env=clusters.environment()
             )
             cluster.mount.ready()
-            self.commands_run.add("mount")
+        self.commands_run.add("mount")
         if cluster.mount not in self.notes:
             self.notes[cluster.mount] = []  # The open files.
             self.note("mounted", cluster.name)
@@ -399,7 +401,9 @@ class World(ExitStack):
     def expect(self, result: Result, intent: Intent) -> None:
         """Check what a command has done to the present cluster, and bring the model up to date."""
         now = self.observe(self.here)
-        self.model.check_change(self.user, now.tree, result.status, intent)
+        had_to_fail = self.model.check_change(self.user, now.tree, result.status, intent)
+        if result.status and not had_to_fail:
+            self.excuses += 1
         self._remember(self.here, now)
 
     def adopt(self, cluster: Cluster) -> Tree:

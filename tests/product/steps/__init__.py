@@ -7,6 +7,8 @@ when other steps are taken out. A step that doesn't fit the state calls `assume`
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
+from tests.product.model import FOLDERS, NAMES
+
 
 class Step(NamedTuple):
     function: Callable[..., None]
@@ -17,16 +19,19 @@ class Step(NamedTuple):
     opens: bool
     """Whether the step sets the scene for its subject, and so often comes first."""
     is_costly: bool
-    """Whether the step takes seconds. Only a search has such steps."""
+    """Whether the step takes seconds. Most random examples leave such steps out."""
 
     @property
     def subject(self) -> str:
         return self.function.__module__.rpartition(".")[2]
 
+    @property
+    def paths(self) -> list[str]:
+        """The arguments that always name a file or a folder."""
+        return [key for key, values in self.choices.items() if {*values} <= {*NAMES, *FOLDERS}]
+
 
 STEPS: dict[str, Step] = {}
-SUBJECTS_OUTSIDE_TOUR = {"s3", "routes", "followers", "databases", "mishaps"}
-"""``bin/test`` has no time for these, so only a search has their steps."""
 COMMANDS_WITHOUT_STEP = {
     "certificates": "it only makes local files, and clusters of init make their own certificates",
     "completion": "it prints a fixed script",
