@@ -1,8 +1,11 @@
-"""Bugs that the product once had, to prove that the search finds such bugs.
+"""Planted bugs, to prove that the product test finds them.
 
-``python -m tests.product.planted_bugs`` plants each in a copy of the source, searches, and prints how long that took.
+A *broad* bug disables a function that a feature depends on, and the default run has to find it. A *past* bug undoes a
+fix, and a random search looks for it. ``python -m tests.product.planted_bugs`` plants each in a copy of the source, and
+prints how long it took to find.
 """
 
+import ast
 import os
 import re
 import shutil
@@ -17,6 +20,26 @@ import click
 from tests.support.clusters import ROOT, program_environment
 
 PACKAGES = ("fileserver", "raftnode", "statemachine")
+_PATIENCE_SECONDS = os.environ.get("PRODUCT_PATIENCE", "30")
+
+
+class BroadBug(NamedTuple):
+    situation: str
+    subjects: str
+    """With the situation, a part of the default run that finds the bug. Running only that part saves minutes."""
+    file: str
+    function: str
+    statement: str
+    """What the function does first."""
+
+    def edits(self) -> dict[str, str]:
+        """Return the new source of each file that changes."""
+        tree = ast.parse(_source_of(self.file))
+        definitions = (it for it in ast.walk(tree) if isinstance(it, ast.FunctionDef | ast.AsyncFunctionDef))
+        functions = [it for it in definitions if it.name == self.function]
+        assert len(functions) == 1, f"{self.file} has no single {self.function}: adapt planted_bugs.py to the new code"
+        functions[0].body[:0] = ast.parse(self.statement).body
+        return {self.file: ast.unparse(tree)}
 
 
 class Bug(NamedTuple):
@@ -32,6 +55,19 @@ class Bug(NamedTuple):
     also: tuple[tuple[str, str, str], ...] = ()
     """The same three for each later safeguard that would hide the bug."""
 
+    def edits(self) -> dict[str, str]:
+        """Return the new source of each file that changes."""
+        sources: dict[str, str] = {}
+        for file, right, wrong in ((self.file, self.right, self.wrong), *self.also):
+            source = sources.get(file) or _source_of(file)
+            assert source.count(right) == 1, f"{file} has no single {right!r}: adapt planted_bugs.py to the new code"
+            sources[file] = source.replace(right, wrong)
+        return sources
+
+
+def _source_of(file: str) -> str:
+    return (ROOT / "fileserver" / file).read_text()
+
 
 _ADMIN = "cli/fs_commands/admin"
 _SURVEY = "client/operating/survey.py"
@@ -39,7 +75,84 @@ _NO_CHECKS_IN_REVERTS = "store/commands/kept_handlers.py", ">= FOLDER_REVERTS_CH
 _DELETE_LOCKS = """for path in self._remote.skipped.keys() - self._local.keys() if self._rules.deletes else ():
             await transfer.client.delete(name_of(transfer.remote_path(path)))
         """
+_FILES = "store/commands/file_handlers.py"
 # fmt: off
+BROAD_BUGS = {
+    "no-file-is-a-lock": BroadBug("held-lock", "folders",
+        "model/lock_marks.py", "is_live_lock", "return False"),
+    "reverts-ignore-the-locks-of-mounts": BroadBug("open-database", "past,routes",
+        "store/commands/lock_handlers.py", "check_unlocked", "return"),
+    "locks-are-never-renewed": BroadBug("administration", "locks",
+        "client/locks/holding.py", "keep", "return"),
+    "transactions-are-not-fenced": BroadBug("administration", "locks",
+        "client/locks/fence.py", "commit", "return 0"),
+    "elections-name-no-leader": BroadBug("administration", "locks",
+        "client/locks/election.py", "read_leader", "return None"),
+    "announcers-own-every-file": BroadBug("administration", "locks",
+        "client/locks/announcer.py", "_owns", "return True"),
+    "announcements-never-come-back": BroadBug("administration", "locks",
+        "client/locks/announcer.py", "_restore", "return"),
+    "ttls-are-doubled": BroadBug("ordinary-file", "files",
+        "model/files.py", "deadline_after", "exptime *= 2"),
+    "expiries-are-never-kept": BroadBug("expiring-counter", "counters",
+        _FILES, "new_deadline_us", "file = None"),
+    "counters-start-over": BroadBug("expiring-counter", "counters",
+        _FILES, "_counter_in", "return 0"),
+    "versions-are-never-compared": BroadBug("ordinary-file", "conditions",
+        _FILES, "require_version_or_absence", "return"),
+    "rules-keep-nothing": BroadBug("large-file", "past",
+        "store/tables/kept/version_table.py", "record", "return"),
+    "rules-ignore-their-limits": BroadBug("administration", "bounds",
+        "store/tables/kept/version_table.py", "set_rule", "age_us = versions = 0"),
+    "reverts-delete-nothing": BroadBug("ordinary-file", "past",
+        "model/lock_marks.py", "after_revert", "if then is None: return now"),
+    "purges-spare-the-history": BroadBug("ordinary-file", "past",
+        "store/commands/kept_handlers.py", "_erase", "return"),
+    "quotas-admit-everything": BroadBug("full-quota", "files",
+        "model/quotas.py", "is_exceeded_by", "return False"),
+    "quotas-never-shrink": BroadBug("administration", "bounds",
+        "store/tables/quota_table.py", "add", "size, files = max(size, 0), max(files, 0)"),
+    "a-permission-covers-every-name": BroadBug("user-of-another-folder", "files",
+        "model/users.py", "is_within", "return bool(prefixes)"),
+    "secrets-are-never-revoked": BroadBug("administration", "access",
+        "store/tables/users.py", "revoke", "return"),
+    "put-deletes-nothing": BroadBug("ordinary-file", "folders",
+        "client/sync/put.py", "_extra", "return []"),
+    "get-deletes-nothing": BroadBug("deleted-file", "folders",
+        "client/sync/get.py", "_delete", "return"),
+    "patterns-exclude-nothing": BroadBug("large-file", "folders",
+        "client/selection/exclusions.py", "_matches", "return False"),
+    "s3-ignores-conditions": BroadBug("ordinary-file", "conditions",
+        "gateway/s3/api/conditions.py", "of", "return None"),
+    "s3-ignores-ranges": BroadBug("large-file", "files",
+        "gateway/s3/api/downloads.py", "_range", "return None"),
+    "lifecycles-expire-nothing": BroadBug("ordinary-file", "s3",
+        "store/queries/due.py", "has_expired", "return False"),
+    "memcached-counts-nothing": BroadBug("ordinary-file", "counters",
+        "store/commands/memcached_handlers.py", "_number", "return 0"),
+    "http-ignores-conditions": BroadBug("ordinary-file", "conditions",
+        "gateway/rest/preconditions.py", "conditions_in", "return _NONE"),
+    "http-ignores-expiries": BroadBug("ordinary-file", "files",
+        "gateway/rest/arguments.py", "expires_in", "return None"),
+    "mounts-miss-changes": BroadBug("ordinary-file", "files",
+        "mount/nodes.py", "invalidate", "return"),
+    "mounts-lock-nothing": BroadBug("open-database", "past",
+        "mount/file_system.py", "lock", "return"),
+    "backups-are-never-pruned": BroadBug("ordinary-file", "backups",
+        "backup/series.py", "prune_after", "return"),
+    "restores-take-all-files-for-equal": BroadBug("large-file", "backups",
+        "backup/partial/writing.py", "_differing", "return []"),
+    "full-restores-send-no-files": BroadBug("disasters", "backups",
+        "backup/restoring.py", "_send_files", "return"),
+    "snapshots-lose-attributes": BroadBug("faults", "servers",
+        "store/formats/snapshot.py", "_load_attributes", "return"),
+    "standbys-delete-nothing": BroadBug("ordinary-file", "copies",
+        "backup/standby/sending.py", "_deletions", "return"),
+    "members-are-never-removed": BroadBug("changes-of-members", "members",
+        "client/access/members.py", "remove", "return"),
+    "health-lets-any-server-stop": BroadBug("lost-server", "servers",
+        "client/operating/verdict.py", "judge", "without = ()"),
+}
 BUGS = {
     "restore-skips-a-file-and-succeeds": Bug("c837eeb0", "backups", "has left",
         "cli/fs_commands/backups/restore_only.py", 'if report.counts["skipped"] or ', "if "),
@@ -123,46 +236,61 @@ def copy_checkout(target: Path) -> Path:
     return target
 
 
-def search_for(bug: Bug, variables: dict[str, str]) -> str:
-    """Return the output of a search in a copy of the checkout that has this bug."""
+def _run_with(bug: Bug | BroadBug, variables: dict[str, str], *options: str) -> str:
+    """Return the output of the product test in a copy of the checkout that has this bug."""
+    variables = {"PRODUCT_SHORTEN_SECONDS": "0", "PRODUCT_PATIENCE": _PATIENCE_SECONDS} | variables
     with TemporaryDirectory() as directory:
         checkout = copy_checkout(Path(directory))
-        for name, right, wrong in ((bug.file, bug.right, bug.wrong), *bug.also):
-            file = checkout / "fileserver" / name
-            file.write_text(file.read_text().replace(right, wrong))
-        command = [sys.executable, "-m", "pytest", "-q", "tests/product/test_product.py"]
+        for name, source in bug.edits().items():
+            (checkout / "fileserver" / name).write_text(source)
+        command = [sys.executable, "-m", "pytest", "-qx", "tests/product/test_product.py", *options]
         environment = program_environment(checkout) | variables
         return subprocess.run(
             command, cwd=checkout, env=environment, capture_output=True, text=True, check=False
         ).stdout
 
 
+def _failure_in(output: str) -> tuple[str, str] | None:
+    """Return the summary and the complaint of a broken promise. Any other failure of the test doesn't count."""
+    failure = re.search(r"(?m)^(seed \d+: .*), shortened from .*\n(.*)", output)
+    return failure and failure.groups()
+
+
+def find_broad_bug(name: str, seed: str = "1") -> tuple[bool, str]:
+    """Return whether the bug's part of the default run finds it, and a report."""
+    bug = BROAD_BUGS[name]
+    variables = {"PRODUCT_SECONDS": "", "PRODUCT_SEED": seed, "PRODUCT_SUBJECTS": bug.subjects}
+    output = _run_with(bug, variables, "-k", bug.situation)
+    failure = _failure_in(output)
+    return bool(failure), "\n       ".join(failure or [output])
+
+
+def find_past_bug(name: str, seed: str, seconds: int, *, is_focused: bool) -> tuple[bool, str]:
+    """Return whether a random search finds the bug, and a report."""
+    bug = BUGS[name]
+    subjects = bug.subjects if is_focused else ""
+    output = _run_with(bug, {"PRODUCT_SECONDS": str(seconds), "PRODUCT_SEED": seed, "PRODUCT_SUBJECTS": subjects})
+    failure = _failure_in(output)
+    if failure and re.search(bug.complaint, failure[1]):
+        return True, "\n       ".join(failure)
+    return False, output
+
+
 @click.command()
-@click.argument("names", nargs=-1, type=click.Choice([*BUGS]))
-@click.option("--seconds", default=180, show_default=True, help="How long to search for each bug.")
+@click.argument("names", nargs=-1, type=click.Choice([*BROAD_BUGS, *BUGS]))
+@click.option("--seconds", default=180, show_default=True, help="How long to search for each past bug.")
 @click.option("--seed", default="1", show_default=True, help="A number, or new.")
-@click.option("--focus", is_flag=True, help="Use only the subjects that each bug needs.")
+@click.option("--focus", is_flag=True, help="Use only the subjects that each past bug needs.")
 def main(names: tuple[str, ...], seconds: int, seed: str, focus: bool) -> None:
     """Search for planted bugs, by default all. The exit status is 1 if one isn't found."""
     missed = 0
-    for name in names or BUGS:
-        variables = {
-            "PRODUCT_SECONDS": str(seconds),
-            "PRODUCT_SEED": seed,
-            "PRODUCT_SUBJECTS": BUGS[name].subjects * focus,
-            "PRODUCT_SHORTEN_SECONDS": "0",
-            "PRODUCT_PATIENCE": os.environ.get("PRODUCT_PATIENCE", "30"),
-        }
-        output = search_for(BUGS[name], variables)
-        summaries = re.findall(r"(?m)^(seed \d+: .*)\n(.*)", output)
-        if not summaries:
-            raise click.ClickException(f"the search for {name} didn't run:\n{output}")
-        summary, complaint = summaries[1] if summaries[1:] else (summaries[0][0], "")  # A failure repeats the summary.
-        is_found = bool(re.search(BUGS[name].complaint, complaint))
+    for name in names or [*BROAD_BUGS, *BUGS]:
+        if name in BROAD_BUGS:
+            is_found, report = find_broad_bug(name, seed)
+        else:
+            is_found, report = find_past_bug(name, seed, seconds, is_focused=focus)
         missed += not is_found
-        click.echo(f"{'found ' if is_found else 'missed'} {name}: {summary}")
-        if complaint:
-            click.echo(f"       {complaint}" if is_found else output)
+        click.echo(f"{'found ' if is_found else 'missed'} {name}: {report}")
     sys.exit(missed > 0)
 
 

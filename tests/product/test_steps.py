@@ -1,15 +1,14 @@
-"""The steps cover all commands, the planted bugs fit the code, and a failure can be repeated in a shell."""
+"""The steps cover all commands, and a failure can be repeated in a shell."""
 
 import click
 import pytest
 
 from fileserver.cli import fs
-from tests.product.planted_bugs import BUGS
+from tests.product.catalogue import STEPS
 from tests.product.replay import replay
 from tests.product.search import Search
-from tests.product.steps import COMMANDS_WITHOUT_STEP, STEPS, call
+from tests.product.steps import COMMANDS_WITHOUT_STEP, call
 from tests.product.world import World
-from tests.support.clusters import ROOT
 
 RARE_EXAMPLES = {
     "a signal arrives after a revert has removed its folder": [
@@ -42,13 +41,6 @@ def test_each_command_has_a_step_or_a_reason():
         "see docs/development/extending.md"
     )
     assert covered <= {*commands_in(fs.main)}
-
-
-@pytest.mark.parametrize("name", BUGS)
-def test_a_bug_can_still_be_planted(name):
-    bug = BUGS[name]
-    for file, right, _ in ((bug.file, bug.right, bug.wrong), *bug.also):
-        assert (ROOT / "fileserver" / file).read_text().count(right) == 1, "adapt planted_bugs.py to the new code"
 
 
 @pytest.mark.linux("/proc")
