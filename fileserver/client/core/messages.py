@@ -19,12 +19,12 @@ from fileserver.client.errors import (
 from fileserver.config import Address
 from fileserver.model import errors
 from fileserver.model.answers import FilePage, RulePage, Status, VersionPage
-from fileserver.model.commands import Proposal, content_in
+from fileserver.model.commands import CopyVersion, Proposal, Revert, content_in
 from fileserver.model.contents import size_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import Version
-from fileserver.model.queries import Dump, ListFiles
+from fileserver.model.queries import Dump, Info, ListFiles, Read, ReadRange
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.status import ServerStatus
 from fileserver.protocol.encoder import encode_request
@@ -118,13 +118,25 @@ def exception_for(reply: Reply, server: Address) -> ClientError | AttemptError:
 def name_file(error: ClientError, request: Request) -> ClientError:
     """Add the name of a request's file to its error. The server names the file only in transactions."""
     if isinstance(request, Proposal) and request.is_transaction:
+        if isinstance(error, NoSuchFileError):
+            own = [each for each in request.commands if getattr(each, "name", None) == error.name.encode()]
+            if len(own) == 1:
+                _blame_version(error, own[0])
         return error
     subject = request.commands[0] if isinstance(request, Proposal) else request
     name = getattr(subject, "name", b"")
     error.name = name.decode("utf-8", "replace")
     if isinstance(error, NoSuchFileError):
         error.args = (f"{error}: {error.name}",)
+        _blame_version(error, subject)
     return error
+
+
+def _blame_version(error: NoSuchFileError, subject: object) -> None:
+    """Keep the error from denying that a file exists, if only the requested version is missing."""
+    if isinstance(subject, Read | ReadRange | Info | Revert | CopyVersion) and isinstance(subject.version, int):
+        why = "that number is a deletion, a change of another file, or a version that isn't kept"
+        error.args = (f"{error.name} has no version {subject.version}: {why}",)
 
 
 def _exception_for(error: errors.Error, name: str, server: Address) -> ClientError | AttemptError:

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from fileserver.client import Client, GoneError, NoSuchFileError
-from fileserver.client.history.absence import explain_absence
 from fileserver.client.history.past import has_rule
 from fileserver.client.session import run
 
@@ -17,6 +16,8 @@ def explaining_absence(client: Client, name: bytes, version: int | None) -> Iter
     try:
         yield
     except (GoneError, NoSuchFileError) as error:
+        from fileserver.client.history.absence import explain_absence  # noqa: PLC0415 - it would slow down every start
+
         if version is None:
             raise
         if isinstance(error, GoneError) and not run(has_rule(client.session, name)):
