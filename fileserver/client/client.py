@@ -439,7 +439,8 @@ class Client:
     def revert(self, name: AnyName, version: int) -> int:
         """Give a file the content and attributes of an earlier version, and return its new version.
 
-        An existing file keeps its deadline. If a deleted file comes back without an expiry, a warning is logged.
+        An existing file keeps its deadline, and a deleted one gets the TTL of that version. A warning is logged if the
+        file may thus have gained or lost an expiry.
         Raises NoSuchFileError if the version can't be read, and BadRequestError for a lock or if a file and a
         folder would get the same name.
         """
@@ -451,7 +452,7 @@ class Client:
         """Make the files with a prefix what they were then, at one instant, and return how many have changed.
 
         Newer files are deleted. Raises UnknownPastError, and BadRequestError if over 5,000 files have changed since.
-        Existing files keep their deadlines, and files that have expired stay absent.
+        Existing files keep their deadlines. Files that have expired stay absent, unless they were permanent then.
         If files are excluded or skipped, any number of others is reverted, in transactions of 500.
         Raises LockHeldError if a mount has locked a file that would change, or its database.
         """

@@ -374,7 +374,7 @@ class Operations:
     async def revert(self, name: AnyName, version: int) -> int:
         """Give a file the content and attributes of an earlier version, and return its new version."""
         from fileserver.client.history.absence import explain_absence  # noqa: PLC0415 - few programs need it
-        from fileserver.client.reverting import log_permanent, revert_version  # noqa: PLC0415 - few programs need it
+        from fileserver.client.reverting import revert_version  # noqa: PLC0415 - few programs need it
 
         encoded = encode_name(name)
         try:
@@ -384,8 +384,7 @@ class Operations:
             missing = NoSuchFileError(str(why), encoded.decode("utf-8", "replace"))
             missing.error = error.error
             raise missing from error
-        if reverted.was_deleted and not reverted.exptime:
-            log_permanent([encoded])
+        reverted.log_warnings(encoded)
         return reverted.version
 
     async def purge(self, name: AnyName, version: int | None = None) -> int:

@@ -15,13 +15,14 @@ from typing import NamedTuple, Protocol
 from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NoSuchFileError
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.past import AnySession
-from fileserver.client.history.removals import find_removals
+from fileserver.client.history.removals import Removals, find_removals
 from fileserver.client.selection.clashes import refuse_clash
 from fileserver.client.selection.kinds import kind_of
 from fileserver.client.session import Download, Upload, expect
 from fileserver.model.answers import Details, Excerpt
-from fileserver.model.commands import KEEP_EXPTIME, Cas, Check, Command, Proposal, Revert
+from fileserver.model.commands import KEEP_EXPTIME, Cas, Check, Command, Proposal, Revert, Touch
 from fileserver.model.files import VERSION_MAX, File, Name, after_edit
+from fileserver.model.keeping.ttls import Chosen
 from fileserver.model.metadata import after_overwrite
 from fileserver.model.queries import Info, Query, ReadRange
 
@@ -40,16 +41,34 @@ class Reverted(NamedTuple):
     """The result of reverting one file."""
 
     version: int
-    was_deleted: bool
-    """Whether the user should learn the file's expiry, because a deleted file is back."""
     exptime: int
     """The file's TTL; 0 if it never expires."""
+    was_deleted: bool
+    may_have_lost_expiry: bool
+    """Whether the file is permanent, although the version had a TTL, or the deleted version may have had one."""
+    may_have_gained_expiry: bool
+    """Whether the file will expire, although the version was permanent, or may have been."""
+
+    def log_warnings(self, name: Name) -> None:
+        """Tell the user of a Python client if the file's expiry isn't that of the version."""
+        if self.may_have_lost_expiry:
+            log_permanent([name])
+        if self.may_have_gained_expiry:
+            log_expiring([name])
 
 
 async def revert_version(
-    session: Streamer, name: Name, version: int, if_version: int | None = None, conditions: Sequence[Command] = ()
+    session: Streamer,
+    name: Name,
+    version: int,
+    if_version: int | None = None,
+    conditions: Sequence[Command] = (),
+    *,
+    at: Chosen | None = None,
 ) -> Reverted:
     """Give a file the content and attributes of a version. An existing file keeps its deadline.
+
+    A deleted file gets the TTL with which the version ended, unless it was still permanent at the instant ``at``.
 
     Raises NoSuchFileError or GoneError if the version can't be read, ClashError, VersionError, and BadRequestError if
     a held lock would be replaced or a released one would come back.
@@ -58,13 +77,18 @@ async def revert_version(
     await refuse_clash(session, name, version)
     before = await _current(session, name)
     _refuse_held_lock(name, before)
-    if not before.version:
+    if before.version != version:
         await _refuse_released_lock(session, name, version)
-    loses_ttl = await _loses_ttl(session, name, version, before)
-    checks = conditions if if_version is None else (*conditions, Check(name, if_version))
-    proposal = Proposal((*checks, Revert(name, version)), is_transaction=bool(checks))
+    removals = await _removals_of(session, name, version)
+    commands = [*conditions]
+    if if_version is not None:
+        commands.append(Check(name, if_version))
+    if at is not None and not before.version and removals.has_later_deadline(name, at):
+        commands += revert_as_permanent(name, version)
+    else:
+        commands.append(Revert(name, version))
     try:
-        new_version = expect(int, await session.call(proposal))
+        new_version = expect(int, await session.call(Proposal(tuple(commands), is_transaction=len(commands) > 1)))
     except NoSuchFileError:
         new_version = await _write_again(session, name, version, if_version, conditions)
     after = before
@@ -72,8 +96,23 @@ async def revert_version(
         with suppress(ClientError):  # The revert has succeeded, and the caller must learn that.
             after = expect(Details, await session.call(Info(name))).file
     has_just_expired = bool(before.deadline_us) and not after.deadline_us
-    was_deleted = not before.version or has_just_expired or loses_ttl
-    return Reverted(new_version, was_deleted, exptime=after.exptime(0))
+    was_deleted = not before.version or has_just_expired
+    chosen = at or Chosen(version)
+    lost = gained = False
+    if after.deadline_us:
+        gained = removals.may_have_been_permanent(name, chosen)
+    elif was_deleted:
+        lost = not removals.was_permanent(name, chosen)
+    else:
+        lost = removals.may_have_had_ttl(name, chosen)
+    return Reverted(
+        new_version, after.exptime(0), was_deleted, may_have_lost_expiry=lost, may_have_gained_expiry=gained
+    )
+
+
+def revert_as_permanent(name: Name, version: int) -> tuple[Command, ...]:
+    """Return the commands that bring back a deleted file without its TTL. They never change another file's deadline."""
+    return Check(name, 0), Revert(name, version), Touch(name, 0)
 
 
 def describe_files(names: Sequence[Name]) -> str:
@@ -90,6 +129,13 @@ def log_permanent(names: Sequence[Name]) -> None:
         logging.getLogger("fileserver.client").warning("restored without an expiry: %r", describe_files(names))
 
 
+def log_expiring(names: Sequence[Name]) -> None:
+    """Tell the user of a Python client which files have a deadline that the chosen version may not have had."""
+    if names:
+        text = "will expire, although the chosen version may have been permanent: %r"
+        logging.getLogger("fileserver.client").warning(text, describe_files(names))
+
+
 async def _current(session: AnySession, name: Name) -> File:
     """Return a file without its content. A missing file has the version 0."""
     try:
@@ -98,15 +144,11 @@ async def _current(session: AnySession, name: Name) -> File:
         return File(0, 0, 0, b"")
 
 
-async def _loses_ttl(session: AnySession, name: Name, version: int, current: File) -> bool:
-    """Return whether a version was deleted with a TTL, and a permanent file has taken its name since."""
-    if not current.version or current.deadline_us:
-        return False
+async def _removals_of(session: AnySession, name: Name, version: int) -> Removals:
     try:
-        removals = await find_removals(session, name, {name: version})
+        return await find_removals(session, name, {name: version})
     except DeniedError:  # The revert itself decides whether it is allowed.
-        return False
-    return name in removals.with_ttl
+        return Removals()
 
 
 def _refuse_held_lock(name: Name, current: File) -> None:

@@ -7,9 +7,11 @@ from collections.abc import Callable
 from functools import partial
 from itertools import chain
 from operator import itemgetter
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Annotated, Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model.contents import Content
+from fileserver.model.schema import Since
+from fileserver.model.versions import KEPT_DEADLINES_SINCE
 
 Name: TypeAlias = bytes
 """The escaped path of a file, or a prefix of names. The store accepts any bytes; the protocols are stricter."""
@@ -70,6 +72,10 @@ class Origin(NamedTuple):
     """The version that made the file, if it has been renamed or edited since."""
     renamed_us: int = 0
     """When the file got its name or became current again, if that was after its content was last changed."""
+    deadline_since: Annotated[int, Since(KEPT_DEADLINES_SINCE)] = 0
+    """The first instant at which the file had a deadline, if a touch under a retention rule has given it one."""
+    deadline_set_us: Annotated[int, Since(KEPT_DEADLINES_SINCE)] = 0
+    """The date of that touch, which has no version of its own."""
 
     @property
     def packed(self) -> PackedOrigin:

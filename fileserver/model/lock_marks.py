@@ -1,7 +1,7 @@
 """The attribute that tells the files of locks, elections and their queues from data.
 
-Such a file stands for a running process, so undoing changes to data must neither bring it back nor take it away. Its
-expiry can't tell it apart, because kept versions have none, and because an expiry may be part of the damage.
+Such a file stands for a running process, so retention rules don't keep it, and undoing changes to data must neither
+bring it back nor take it away. Its expiry can't tell it apart, because an expiry may be part of the damage.
 
 Only the store uses these functions directly. Commands get their files from :mod:`fileserver.client.selection`.
 """
@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from fileserver.model.files import File
+from fileserver.model.files import File, Origin
 
 LOCK_MARK: Final = ("quintet-lock", "1")
 QUEUE_INFIX: Final = b".waiting-"
@@ -22,6 +22,11 @@ QUEUE_TOKEN_BYTES: Final = 8
 def is_live_lock(file: File) -> bool:
     """Return whether a current file is a lock or a place in its queue. A copy has the mark too, but never expires."""
     return bool(file.deadline_us) and LOCK_MARK in file.attributes
+
+
+def was_written_as_lock(file: File) -> bool:
+    """Return whether a version has been a lock from its start. Rules keep all others, also if a touch made them one."""
+    return is_live_lock(file) and not Origin(*file.origin).deadline_since
 
 
 def was_lock(file: File) -> bool:

@@ -131,3 +131,9 @@ TOMBSTONE_TTL_SINCE: Final = 7
 
 NAMED_FIELDS_SINCE: Final = 8
 """Snapshots, backups and digests follow the declarations of the records (:mod:`fileserver.model.schema`)."""
+KEPT_DEADLINES_SINCE: Final = 8
+"""A kept version records its TTL, and a file since when it has had a deadline. Reverts go by these records."""
+LOCKS_NOT_KEPT_SINCE: Final = 8
+"""Retention rules don't keep locks, and no revert turns a file into one."""
+RENAMES_FOLLOWED_SINCE: Final = 8
+"""An expiry, and the limit of versions, also affect the names that a file had before it was renamed."""

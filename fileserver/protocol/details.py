@@ -23,7 +23,7 @@ from fileserver.model.files import (
     PackedOrigin,
     attributes_bytes,
 )
-from fileserver.model.keeping.kept import Version, VersionKind
+from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Version, VersionKind, exptime_for
 from fileserver.model.names import path_of
 from fileserver.store.formats.released.origins import ORIGIN_KEY
 
@@ -168,6 +168,8 @@ def encode_version(version: Version, clock_us: int) -> bytes:
     }
     more: dict[str, object] = {"client": version.client.decode("utf-8", "replace") or None}
     more |= {key: value for key, value in optional.items() if value}
+    if version.ttl_seconds != UNRECORDED:
+        more["ttl"] = exptime_for(version.ttl_seconds)
     if version.clock_us:
         more["age"] = max(clock_us - version.clock_us, 0) // MICROSECONDS
     return b"%b, %b" % (entry[:-1], _in_one_line(_encode_json(more)).encode()[1:])
@@ -187,6 +189,9 @@ def parse_version(line: bytes) -> Version:
         clock_us = 0
         if "age" in values:
             clock_us = -int(values["age"]) * MICROSECONDS - 1  # Never 0, which means unknown.
+        ttl_seconds = UNRECORDED
+        if "ttl" in values:
+            ttl_seconds = int(values["ttl"]) or FOREVER
         return Version(
             name,
             kind,
@@ -198,6 +203,7 @@ def parse_version(line: bytes) -> Version:
             replaced_us=_microseconds(values["replaced"]) if "replaced" in values else 0,
             clock_us=clock_us,
             since_us=_microseconds(values["since"]) if "since" in values else 0,
+            ttl_seconds=ttl_seconds,
         )
     except _MALFORMED as error:
         raise ValueError(f"not the description of a version: {error}") from error

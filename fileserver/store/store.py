@@ -256,6 +256,9 @@ class Store(State):
 
     def _keep_expiring(self, files: int) -> None:
         deadlines, _, names = zip(*self.table.deadlines.first(files), strict=True)
+        if self.kept.former_names.renamed.versions:  # A file may have been renamed away from its rule.
+            for name in names:
+                self.kept.note_expiry(as_file(self.table.files[name]))
         for at in self.kept.rules.covered(names):
             name = names[at]
             deadline_us = deadlines[at]
@@ -278,6 +281,7 @@ class Store(State):
             forget_removed_blobs(self.history)
         self.cluster_version = cluster_version
         self.history.replaced.records_details = cluster_version >= HISTORY_DETAILS_SINCE
+        self.kept.upgrade(cluster_version)
         self.meter.is_enforced = cluster_version >= METERED_WORK_SINCE
         if cluster_version >= NAMED_FIELDS_SINCE:
             self.users.use_fingerprint(fingerprint_of)

@@ -6,7 +6,7 @@ from fileserver.client.errors import NotAppliedError, UnsupportedError
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import status_in
 from fileserver.model.queries import GetStatus, ListFiles
-from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
+from fileserver.model.versions import FIRST_RELEASES, KEPT_DEADLINES_SINCE, PREVIOUS_VERSION
 
 
 async def require_upgraded(
@@ -27,3 +27,8 @@ async def require_upgraded(
         f"this needs cluster version {needed}, and the cluster uses {status.cluster_version}: "
         f"start all of its servers with release {release} or later"
     )
+
+
+async def records_deadlines(session: AnySession) -> bool:
+    """Return whether a deleted file comes back with only its own TTL. Read first, so that the server has caught up."""
+    return status_in(await session.call(GetStatus())).cluster_version >= KEPT_DEADLINES_SINCE

@@ -78,6 +78,16 @@ async def version_at(session: AnySession, name: Name, at: When, *, is_prefix: bo
     return instant.version
 
 
+async def cluster_date_us(session: AnySession, at: When) -> int:
+    """Return the date on the cluster's calendar that a date or an age stands for; 0 for a version."""
+    when = check_when(at)
+    if isinstance(when, int):
+        return 0
+    if isinstance(when, DateOfAge):
+        when -= await _own_skew(session)
+    return max((when - _EPOCH) // timedelta(microseconds=1), 0)
+
+
 async def _own_skew(session: AnySession) -> timedelta:
     """Return how far this machine's clock is ahead of the cluster's date, if it is clearly wrong."""
     from fileserver.model.skew import TOLERANCE_US  # noqa: PLC0415 - few programs need it
@@ -93,14 +103,12 @@ async def _own_skew(session: AnySession) -> timedelta:
 async def _ask(
     session: AnySession, name: Name, when: int | datetime, *, is_prefix: bool, partly: bool = False
 ) -> Instant:
-    if isinstance(when, DateOfAge):
-        when -= await _own_skew(session)
-    elif isinstance(when, datetime):
+    if isinstance(when, datetime) and not isinstance(when, DateOfAge):
         from fileserver.client.history.stale_dates import refuse_stale_date  # noqa: PLC0415 - few programs need it
 
         status = status_in(await session.call(GetStatus()))
         refuse_stale_date(when, status, datetime.now(UTC))
-    number = when if isinstance(when, int) else max((when - _EPOCH) // timedelta(microseconds=1), 0)
+    number = when if isinstance(when, int) else await cluster_date_us(session, when)
     query = FindInstant(Partly(number) if partly else number, isinstance(when, datetime), is_prefix, name)
     found = expect(FoundInstant, await session.call(query))
     return Instant(found.instant.version, date_of(found.instant.date_us), found.unknown or Unknown())

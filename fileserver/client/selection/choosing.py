@@ -15,7 +15,7 @@ from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.selection.paths import parent_of
 from fileserver.client.session import expect, files_in
 from fileserver.model.answers import Details
-from fileserver.model.files import File, Name
+from fileserver.model.files import File, Name, Origin
 from fileserver.model.keeping.kept import At, Unknown
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import Info, ListFiles, ListRules
@@ -62,6 +62,11 @@ class Selection:
         if self._kind_of(name) is not None:
             return True
         return bool(self._exclusions.patterns) and self.relative(name) in self._exclusions
+
+    def touched(self) -> dict[Name, File]:
+        """Return the chosen files that a touch has given their deadlines under a rule."""
+        candidates = ((name, file) for name, file in self._listing.items() if file.deadline_us and file.origin)
+        return {name: file for name, file in candidates if Origin(*file.origin).deadline_since and self.get(name)}
 
     def relative(self, name: Name) -> bytes:
         """Return a path as the patterns see it."""

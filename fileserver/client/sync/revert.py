@@ -13,12 +13,12 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from fileserver.client.arguments import When
-from fileserver.client.errors import ClientError, GoneError, NoSuchFileError, OutcomeUnknownError
-from fileserver.client.history.cluster_version import require_upgraded
+from fileserver.client.errors import ClientError, GoneError, NoSuchFileError, OutcomeUnknownError, VersionError
+from fileserver.client.history.cluster_version import records_deadlines, require_upgraded
 from fileserver.client.history.mount_locks import patiently, refuse_locked
-from fileserver.client.history.past import AnySession, explaining_gaps, find_instant
-from fileserver.client.history.removals import find_removals
-from fileserver.client.reverting import describe_files, log_permanent
+from fileserver.client.history.past import AnySession, cluster_date_us, explaining_gaps, find_instant
+from fileserver.client.history.removals import Removals, find_removals
+from fileserver.client.reverting import describe_files, log_expiring, log_permanent, revert_as_permanent
 from fileserver.client.selection.choosing import Selection, select
 from fileserver.client.selection.clashes import ClashError, existing, namesakes_in, obstacles_among, refuse_clash
 from fileserver.client.selection.exclusions import Exclusions
@@ -40,10 +40,12 @@ from fileserver.model.commands import (
 from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.file_locks import database_of
-from fileserver.model.files import File, Name
-from fileserver.model.keeping.kept import At, Unknown
+from fileserver.model.files import File, Name, Origin
+from fileserver.model.keeping.kept import UNRECORDED, At, Unknown
+from fileserver.model.keeping.ttls import Chosen, was_permanent
 from fileserver.model.names import path_of
 from fileserver.model.queries import Info, MayWrite, Read
+from fileserver.protocol.details import format_date
 
 TRANSACTION_FILES: Final = TRANSACTION_COMMANDS_MAX // 2
 _COMPARED_BYTES_MAX: Final = 128 * 1024
@@ -56,6 +58,8 @@ class Difference(NamedTuple):
     name: Name
     old: File | None
     new: File | None
+    drops_ttl: bool = False
+    """Whether the missing file was permanent at the chosen instant, but its version has ended with a TTL."""
 
 
 class Plan(NamedTuple):
@@ -67,34 +71,50 @@ class Plan(NamedTuple):
     expired: list[Name]
     """The files that aren't restored because they have expired. A later file of the same name stays as it is."""
     permanent: list[Name]
-    """The deleted files that come back without an expiry."""
+    """The deleted files that come back without an expiry, although they had one, or may have."""
+    expiring: list[Name]
+    """The files that will expire, although they were permanent, or may have been."""
     suits_store: bool
     """Whether `RevertAll` would treat every expiry and every kind of file correctly."""
+
+    def undo_date(self, before: int) -> str | None:
+        """Return the date at which to undo the revert, if the last version before it doesn't suffice.
+
+        A file that was touched after that version would otherwise count as permanent, and come back so.
+        """
+        origins = [Origin(*each.new.origin) for each in self.changed if each.old is None and each.new is not None]
+        dates_us = [origin.deadline_set_us for origin in origins if origin.deadline_since > before]
+        return format_date(max(dates_us, default=0))
 
     def log_warnings(self) -> None:
         """Tell the user of a Python client what the number of reverted files doesn't."""
         log_permanent(self.permanent)
+        log_expiring(self.expiring)
         if self.expired:
             logging.getLogger("fileserver.client").warning("expired, so not restored: %r", describe_files(self.expired))
 
 
 async def revert_all(
-    session: AnySession, prefix: Name, at: When, exclude: str | Iterable[str], *, skips_unknown: bool
+    session: AnySession, prefix: Name, at: When, exclude: str | Iterable[str], *, skips_unknown: bool, date_us: int = 0
 ) -> tuple[int, Plan]:
-    """Revert the files with a prefix. Return how many have changed, and the plan."""
+    """Revert the files with a prefix. Return how many have changed, and the plan.
+
+    If the caller has turned a date into the version ``at``, then ``date_us`` is that date.
+    """
     exclusions = Exclusions(exclude)
     is_partial = skips_unknown or bool(exclusions.patterns)
     instant = await find_instant(session, prefix, at, is_prefix=True, partly=is_partial)
     await refuse_clash(session, prefix[: prefix.rfind(b"/") + 1], instant.version)
     is_whole = not (exclusions.patterns or instant.unknown)
-    plan = await compare(session, prefix, instant.version, exclusions, skips_unknown=skips_unknown)
+    chosen = Chosen(instant.version, date_us or await cluster_date_us(session, at))
+    plan = await compare(session, prefix, chosen, exclusions, skips_unknown=skips_unknown)
     if is_whole and plan.suits_store:
         try:
             return await revert_at_once(session, prefix, instant.version), plan
         except GoneError:
             if not skips_unknown:
                 raise
-        plan = await compare(session, prefix, instant.version, exclusions, skips_unknown=True)
+        plan = await compare(session, prefix, chosen, exclusions, skips_unknown=True)
     return await revert_files(session, prefix, await differences_in(session, plan)), plan
 
 
@@ -108,7 +128,7 @@ async def revert_at_once(session: AnySession, prefix: Name, version: int) -> int
 async def compare(
     session: AnySession,
     prefix: Name,
-    version: int,
+    at: Chosen,
     exclusions: Exclusions,
     *,
     skips_unknown: bool,
@@ -116,6 +136,7 @@ async def compare(
 ) -> Plan:
     """Compare a folder with its past. Raises ClientError, and ValueError for a mistaken pattern."""
     await require_upgraded(session)
+    version = at.version
     folder = path_of(prefix[: prefix.rfind(b"/") + 1])
 
     async def list_paths() -> set[bytes]:
@@ -141,17 +162,51 @@ async def compare(
             differences.append(difference)
     old_versions = {each.name: each.old.version for each in differences if each.old}
     removals = await find_removals(session, prefix, old_versions)
-    changed = [each for each in differences if each.name not in removals.expired]
+    expired = {name for name in removals.expired if not removals.was_permanent(name, at)}
+    changed = []
+    for each in differences:
+        if each.name not in expired:
+            drops_ttl = each.new is None and removals.has_later_deadline(each.name, at)
+            changed.append(each._replace(drops_ttl=True) if drops_ttl else each)
     _refuse_clashes(then, now, changed)
-    permanent = {each.name for each in changed if not each.new} - removals.with_ttl
-    for each in changed:  # A file that was deleted with a TTL takes the deadline of its successor, even "never".
-        loses_ttl = each.name in removals.with_ttl and each.new is not None and not each.new.deadline_us
-        if loses_ttl and not await _is_same(session, each):
-            permanent.add(each.name)
-    suits_store = removals.expired <= removals.with_ttl  # Otherwise some expired before the upgrade.
-    if KINDS != (LOCK,):  # The store skips no other kind.
-        suits_store = False
-    return Plan(changed, then.unknown, sorted(removals.expired), sorted(permanent), suits_store)
+    permanent, expiring = await _unexpected_expiries(session, changed, removals, at)
+    for name, file in now.touched().items():  # A touch is no change, so these may be missing above.
+        old = then.get(name)
+        if old is not None and old.version == file.version and was_permanent(file, UNRECORDED, at):
+            expiring.append(name)
+    # The store knows only the version, so it would bring back what a touch has doomed before the chosen date.
+    depends_on_date = any(
+        removals.was_permanent(name, at) != removals.was_permanent(name, Chosen(version)) for name in old_versions
+    )
+    skips_same_kinds = KINDS == (LOCK,)
+    suits_store = skips_same_kinds and not removals.unmarked and not depends_on_date
+    return Plan(changed, then.unknown, sorted(expired), permanent, sorted(expiring), suits_store)
+
+
+async def _unexpected_expiries(
+    session: AnySession, changed: Sequence[Difference], removals: Removals, at: Chosen
+) -> tuple[list[Name], list[Name]]:
+    """Return the files that may lose an expiry that they had at an instant, and those that may gain one."""
+    permanent = []
+    expiring = []
+    takes_later_ttls = not await records_deadlines(session)
+    for each in changed:
+        name = each.name
+        if each.old is None:
+            continue
+        if each.new is None:
+            if removals.ttl_of(name) != UNRECORDED:
+                continue
+            if removals.had_ttl(name, at) or (takes_later_ttls and removals.was_removed_with_ttl(name)):
+                expiring.append(name)  # The deadline may have been set after the instant.
+            else:
+                permanent.append(name)
+        elif each.new.deadline_us:
+            if removals.may_have_been_permanent(name, at):
+                expiring.append(name)
+        elif removals.may_have_had_ttl(name, at) and not await _is_same(session, each):
+            permanent.append(name)
+    return permanent, expiring
 
 
 async def differences_in(session: AnySession, plan: Plan) -> list[Difference]:
@@ -169,7 +224,7 @@ async def _was_absent(session: AnySession, name: Name, version: int) -> bool:
 
 async def _is_same(session: AnySession, difference: Difference) -> bool:
     """Return whether a file is small and has changed back. A stored checksum could be forged."""
-    name, old, new = difference
+    name, old, new, _ = difference
     if old is None or new is None:
         return False
     if old.attributes == new.attributes and old.size == new.size <= _COMPARED_BYTES_MAX:
@@ -209,12 +264,18 @@ async def revert_files(session: AnySession, prefix: Name, differences: Sequence[
         if len(part) > TRANSACTION_FILES:
             parts += _cut(part, TRANSACTION_FILES)
             continue
+        commands = [command for each in part for command in _commands_for(each)]
+        if len(commands) > TRANSACTION_COMMANDS_MAX:
+            parts += _cut(part, len(part) // 2)
+            continue
         try:
             checks = (CheckUnlocked(each.name) for each in part)
-            commands = (*checks, *(command for each in part for command in _commands_for(each)))
-            await session.call(Proposal(commands, is_transaction=True))
+            await session.call(Proposal((*checks, *commands), is_transaction=True))
             done += len(part)
         except ClientError as error:
+            if isinstance(error, VersionError) and any(each.drops_ttl for each in part):
+                parts.append(await _sparing_new_files(session, part))
+                continue
             is_missing = isinstance(error, NoSuchFileError)
             remaining = await _without_vanished(session, part) if is_missing else part
             if not remaining:
@@ -242,15 +303,23 @@ def _cut(part: list[Difference], at: int) -> tuple[list[Difference], list[Differ
 
 async def _without_vanished(session: AnySession, part: list[Difference]) -> list[Difference]:
     """Leave out the files that have expired, or are deleted already. Bisecting would take log entries for each."""
-    may_vanish = {name for name, old, new in part if old is None or new is not None}
+    may_vanish = {name for name, old, new, _ in part if old is None or new is not None}
     present = await existing(session, sorted(may_vanish))
     return [each for each in part if each.name in present or each.name not in may_vanish]
 
 
+async def _sparing_new_files(session: AnySession, part: list[Difference]) -> list[Difference]:
+    """Let the files that were created since the comparison keep their deadlines."""
+    present = await existing(session, sorted(each.name for each in part if each.drops_ttl))
+    return [each._replace(drops_ttl=False) if each.name in present else each for each in part]
+
+
 def _commands_for(difference: Difference) -> tuple[Command, ...]:
-    name, old, new = difference
+    name, old, new, drops_ttl = difference
     if old is None:
         return (Delete(name),)
+    if drops_ttl:
+        return revert_as_permanent(name, old.version)
     if new is not None:  # Even a permanent file can be touched and expire before the commit. It must then stay absent.
         return Check(name, ANY_VERSION), Revert(name, old.version)
     return (Revert(name, old.version),)

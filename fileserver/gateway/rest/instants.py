@@ -48,6 +48,14 @@ def skips_unknown(given: Mapping[str, bytes]) -> bool:
     return given.get("skip_unknown") == b"true"
 
 
+def date_us_in(given: Mapping[str, bytes]) -> int:
+    """Return the parameter ``at`` as a date; 0 if it is a version. Raises Problem."""
+    text = given.get("at", b"")
+    if text.isdigit():
+        return 0
+    return max(0, (_date(text) - _EPOCH) // timedelta(microseconds=1))
+
+
 def headers_for(instant: Instant) -> dict[str, str]:
     """Return the headers that say which instant was chosen."""
     headers = {"At-Version": str(instant.version)}
@@ -91,7 +99,7 @@ class Past:
         if is_date:
             date = _date(text)
             refuse_stale_date(date, status_in(await self._upstream.call(GetStatus())))
-            when = max(0, (date - _EPOCH) // timedelta(microseconds=1))
+            when = date_us_in(given)
         else:
             when = number(given, "at") or 0
         async with self.explaining():

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from fileserver.model.files import MAX_EXPTIME_SECONDS, MICROSECONDS, File, Name
+from fileserver.model.files import MAX_EXPTIME_SECONDS, MICROSECONDS, Exptime, File, Name
 from fileserver.model.schema import Derived
 from fileserver.model.values import value
 
@@ -23,6 +23,10 @@ NULL_ID: Final = 0
 """Asks for S3's null version: the one that was written while no rule kept versions."""
 LATEST_ID: Final = -1
 """Asks for the current version, or else for the tombstone of the deletion."""
+UNRECORDED: Final = 0
+"""The TTL of a version that an earlier cluster version has kept, or that only the history has."""
+FOREVER: Final = MAX_EXPTIME_SECONDS + 1
+"""The TTL of a version that had no deadline."""
 
 
 class Instant(NamedTuple):
@@ -120,6 +124,11 @@ def rule_in_force(by_prefix: Mapping[Name, KeepRule], lengths: Iterable[int], na
     return shortest
 
 
+def exptime_for(ttl_seconds: int) -> Exptime:
+    """Return a recorded TTL as commands and replies have it, where 0 means never."""
+    return ttl_seconds if ttl_seconds < FOREVER else 0
+
+
 class VersionKind(IntEnum):
     """What an entry in a list of versions is."""
 
@@ -154,6 +163,8 @@ class Version(NamedTuple):
     """For what only the history has: when the change was made; 0 if that isn't known."""
     since_us: int = 0
     """When the name first had this version, if that was after the content was written."""
+    ttl_seconds: int = UNRECORDED
+    """What a kept version has recorded about its deadline (:mod:`fileserver.model.keeping.ttls`)."""
 
     @property
     def dated_file(self) -> File:

@@ -39,6 +39,7 @@ from fileserver.model.files import (
     Exptime,
     File,
     Name,
+    Origin,
     PackedOrigin,
     after_edit,
     as_file,
@@ -47,7 +48,8 @@ from fileserver.model.files import (
 )
 from fileserver.model.keeping import tombstones
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.lock_marks import after_revert
+from fileserver.model.keeping.ttls import Chosen, was_permanent
+from fileserver.model.lock_marks import after_revert, is_live_lock, was_lock
 from fileserver.model.metadata import after_overwrite
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
 from fileserver.model.users import GET, NO_RIGHTS, Rights
@@ -58,7 +60,9 @@ from fileserver.model.versions import (
     FOLDER_ADMIN_LIMITS_SINCE,
     FOLDER_REVERTS_SKIP_LOCKS_SINCE,
     HOLES_SINCE,
+    KEPT_DEADLINES_SINCE,
     KEPT_TAGS_NEED_ADMIN_SINCE,
+    LOCKS_NOT_KEPT_SINCE,
     ORIGINS_SINCE,
     RANGE_REBUILDS_SINCE,
     REVERTS_KEEP_EXPIRY_SINCE,
@@ -350,8 +354,19 @@ class Changes:
         """Change the deadline and attributes of a file, which must exist. It keeps its version."""
         old = self.open(name)
         assert old is not None, "the handler has checked this"
-        effect = self._add(None, name, old, old._replace(deadline_us=deadline_us, attributes=attributes))
+        new = old._replace(deadline_us=deadline_us, attributes=attributes)
+        if bool(deadline_us) != bool(old.deadline_us) and self.records_deadlines:
+            new = new._replace(origin=self._origin_after_touch(name, new))
+        effect = self._add(None, name, old, new)
         effect.new_layout = effect.old_layout
+
+    def _origin_after_touch(self, name: Name, touched: File) -> PackedOrigin:
+        """Return the origin of a file that has just gained or lost its deadline. Only rules need the record."""
+        state = self._state
+        origin = Origin(*touched.origin)
+        if touched.deadline_us and state.kept.rules.in_force(name) is not None:
+            return origin._replace(deadline_since=state.version + 1, deadline_set_us=state.date_us).packed
+        return origin._replace(deadline_since=0, deadline_set_us=0).packed
 
     def delete(self, name: Name) -> None:
         """Delete a file, which must exist."""
@@ -399,7 +414,8 @@ class Changes:
     def differences(self, prefix: Name, at: int) -> Work[list[tuple[Name, File | None]]]:
         """Return the files with a prefix that were different at a version, as they were then.
 
-        Locks are left out. So are files that have expired, even if another file has taken the name since.
+        Locks are left out. So are files that had a deadline then and have expired, even if another file has taken the
+        name since.
         """
         self._authorize(prefix, self.rights.write)
         past = Past(self._state)
@@ -416,10 +432,16 @@ class Changes:
             reverted = after_revert(then, now)
             if reverted is now:
                 continue
-            has_expired = reverted is not None and tombstones.EXPIRED_MARK in self._removal_of(name, reverted)
-            if not has_expired:
+            if reverted is None or not self._stays_expired(name, reverted, at):
                 changed.append((name, reverted))
         return changed
+
+    def _stays_expired(self, name: Name, file: File, at: int) -> bool:
+        return tombstones.EXPIRED_MARK in self._removal_of(name, file) and not self._was_permanent(name, file, at)
+
+    def _was_permanent(self, name: Name, file: File, at: int) -> bool:
+        row = self._state.kept.find(name, file.version)
+        return row is not None and was_permanent(file, row.ttl_seconds, Chosen(at))
 
     def copy_version(self, name: Name, file: File, target: Name, attributes: Attributes, deadline_us: int = 0) -> File:
         """Create or replace a file with the content of a current or kept version, and return it."""
@@ -432,14 +454,36 @@ class Changes:
             self._layouts[new.version] = layout
         return new
 
-    def deadline_after_revert(self, name: Name, file: File) -> int:
-        """Return the deadline for a version that comes back: the current file's, or else one from its tombstone."""
+    def deadline_after_revert(self, name: Name, file: File, at: int | None = None) -> int:
+        """Return the deadline for a version that comes back: the current file's, or else one from its own TTL.
+
+        That is the TTL at the version's end. With ``at``, it doesn't count if a touch has only set it since then.
+        """
         current = self._lookup(name)
-        if current is None and self.reverts_keep_expiry:
-            current = self._deleted.get(name)
         if current is not None:
             return current.deadline_us
-        return self.deadline_us(tombstones.recorded_ttl(self._removal_of(name, file)))
+        deleted = self._deleted.get(name)
+        if deleted is not None and self.reverts_keep_expiry and not (self.records_deadlines and is_live_lock(deleted)):
+            return deleted.deadline_us
+        if not self.records_deadlines:
+            return self.deadline_us(tombstones.recorded_ttl(self._removal_of(name, file)))
+        if at is not None and self._was_permanent(name, file, at):
+            return 0
+        row = self._state.kept.find(name, file.version)
+        if row is None or not row.until:  # The version was current until this proposal.
+            return file.deadline_us
+        return self.deadline_us(self._state.kept.exptime_of(row))
+
+    def refuse_lock(self, name: Name, file: File) -> None:
+        """Refuse to bring back a version if it was a lock, or if that would replace a held lock."""
+        current = self._lookup(name)
+        if current is None:
+            is_lock = was_lock(file)
+        else:
+            is_other_version = current.version != file.version
+            is_lock = is_live_lock(current) or (self.all_reverts_spare_locks and is_other_version and was_lock(file))
+        if is_lock:
+            raise Refused(Invalid(Reason.REVERT_OF_LOCK))
 
     def _removal_of(self, name: Name, file: File) -> Attributes:
         if self._state.cluster_version < TOMBSTONE_TTL_SINCE:
@@ -455,6 +499,16 @@ class Changes:
     def file_reverts_spare_locks(self) -> bool:
         """Whether `Revert` leaves locks alone, and not just `RevertAll`."""
         return self._state.cluster_version >= FILE_REVERTS_SPARE_LOCKS_SINCE
+
+    @property
+    def all_reverts_spare_locks(self) -> bool:
+        """Whether no version of a lock comes back, not even in place of data, or as a copy onto its own name."""
+        return self._state.cluster_version >= LOCKS_NOT_KEPT_SINCE
+
+    @property
+    def records_deadlines(self) -> bool:
+        """Whether versions record their deadlines, and come back with their own."""
+        return self._state.cluster_version >= KEPT_DEADLINES_SINCE
 
     def revert(self, name: Name, file: File, deadline_us: int) -> File:
         """Bring back a kept version."""

@@ -14,14 +14,16 @@ from fileserver.model.contents import pieces_of
 from fileserver.model.events import Amendment, EventKind
 from fileserver.model.files import File, Name, without_times
 from fileserver.model.keeping import tombstones
+from fileserver.model.lock_marks import was_written_as_lock
 from fileserver.model.users import Rights
-from fileserver.model.versions import KEPT_RENAMES_SINCE, TOMBSTONE_TTL_SINCE
+from fileserver.model.versions import KEPT_RENAMES_SINCE, RENAMES_FOLLOWED_SINCE, TOMBSTONE_TTL_SINCE
 from fileserver.store.content.layout import STEPS_PER_PIECE, Layout
 from fileserver.store.content.undo import Range, undo_record
 from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.tables.kept.file_change import FileChange
+from fileserver.store.tables.kept.row import RENAMED_AWAY, RENAMED_OVER
 from fileserver.store.tables.multipart_table import UploadChange, growth_of, unused_growth_of
 
 # Looking up a member of an enum takes as long as two calls.
@@ -80,11 +82,14 @@ class Commit:
         """Record all effects, or raise `Refused` and change nothing."""
         state = self._state
         kept: Sequence[FileChange] = ()
+        former_locks: dict[Name, File] = {}
         if state.kept.rules.by_prefix:
-            kept = yield from self._kept_changes(effects)
+            kept = yield from self._kept_changes(effects, former_locks)
         if state.table.quotas.by_prefix:
             yield from self._check_quotas(effects, kept, upload)
         # Nothing may be refused from here on.
+        for name, lock in former_locks.items():
+            state.kept.adopt(name, lock, state.clock_us)
         if kept:
             yield from state.meter.for_each(kept, state.kept.record)
         if upload is not None:
@@ -130,20 +135,24 @@ class Commit:
 
     # Kept versions
 
-    def _kept_changes(self, effects: Sequence[Effect]) -> Work[list[FileChange]]:
+    def _kept_changes(self, effects: Sequence[Effect], former_locks: dict[Name, File]) -> Work[list[FileChange]]:
         """Return the effects that take a version. Call this before the table changes.
 
         A patch is merged into the preceding change of its file, so that no rule keeps a half-committed database.
+        Older locks that the effects make permanent are added to ``former_locks``.
         """
         state = self._state
         common = state.version + 1, state.date_us, state.clock_us, self._client
         changes: dict[int, FileChange] = {}
         edits: dict[int, list[Effect] | None] = {}  # All that make up a change; None if it includes a write.
         renames: dict[int, SharedFile] = {}
+        moves: dict[int, Effect] = {}  # The write of each rename, by the version that it has moved.
         for count, effect in enumerate(effects, 1):
             if not count % state.meter.slice_files:
                 yield
             if effect.kind is None:
+                if state.kept.skips_locks:
+                    _note_former_lock(effect, changes, former_locks)
                 continue
             version = effect.version
             old = effect.old
@@ -157,6 +166,7 @@ class Commit:
             if source and source.is_moved and state.cluster_version >= KEPT_RENAMES_SINCE:
                 if source.name != effect.name:
                     renames[version] = source
+                    moves[source.file.version] = effect
                 elif old and new and old.identity == new.identity:  # Even an equal copy is a new file.
                     change.only_times = without_times(old.attributes) == without_times(new.attributes)
                     change.is_append = True
@@ -171,9 +181,17 @@ class Commit:
             changes[version] = change
         if edits:
             yield from self._add_undo_records(changes, edits)
+        if moves and state.cluster_version >= RENAMES_FOLLOWED_SINCE:
+            yield from state.meter.for_each(changes.values(), lambda change: self._note_rename(change, moves))
         if renames:
             return (yield from self._with_renames(changes, renames))
         return [*changes.values()]
+
+    def _note_rename(self, change: FileChange, moves: dict[int, Effect]) -> None:
+        write = None if change.old is None else moves.get(change.old.version)
+        if write is not None:
+            is_used = write.old is not None or self._state.kept.index.last_of(write.name) is not None
+            change.rename = RENAMED_OVER if is_used else RENAMED_AWAY
 
     def _add_undo_records(self, changes: dict[int, FileChange], edits: dict[int, list[Effect] | None]) -> Work[None]:
         """Add an undo record to each change that consists only of edits, so that only overwritten bytes are kept."""
@@ -195,7 +213,8 @@ class Commit:
         for count, (version, source) in enumerate(renames.items(), 1):
             if not count % state.meter.slice_files:
                 yield
-            if state.kept.can_pass_charge(source.name, changes[version].name):
+            is_unkept = state.kept.skips_locks and was_written_as_lock(source.file)
+            if not is_unkept and state.kept.can_pass_charge(source.name, changes[version].name):
                 renamed.add(source.file.version)
         for change in changes.values():
             change.is_renamed = change.old is not None and change.old.version in renamed
@@ -282,6 +301,18 @@ class Commit:
             lineage = self._state.history.detach(name, file)
             moved[name, file.version] = lineage
         return lineage
+
+
+def _note_former_lock(touch: Effect, changes: dict[int, FileChange], former_locks: dict[Name, File]) -> None:
+    """Have a lock treated as data if a touch makes it permanent."""
+    old = touch.old
+    new = touch.new
+    if old is None or new is None or new.deadline_us or not was_written_as_lock(old):
+        return
+    if old.version in changes:
+        changes[old.version].new = new
+    else:
+        former_locks[touch.name] = old
 
 
 def _unused_in(layout: Layout | None) -> int:

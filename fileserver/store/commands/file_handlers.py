@@ -169,6 +169,8 @@ def copy(command: commands.Copy | commands.CopyVersion, changes: Changes) -> int
         return changes.copy(name, file, target, attributes).version
     deadline_us = 0
     if target == name and changes.reverts_keep_expiry:  # This is how S3 clients revert a file.
+        if changes.all_reverts_spare_locks:
+            changes.refuse_lock(name, file)
         deadline_us = changes.deadline_after_revert(name, file)
     return changes.copy_version(name, file, target, attributes, deadline_us).version
 

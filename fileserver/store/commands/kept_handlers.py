@@ -9,10 +9,19 @@ from typing import Final
 from fileserver.model import commands
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
 from fileserver.model.files import File, Name, Origin
-from fileserver.model.keeping.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Instant, KeepRule, RuleState
+from fileserver.model.keeping.kept import (
+    AGE_US_MAX,
+    PURGED_AT_ONCE,
+    RULES_MAX,
+    UNRECORDED,
+    Instant,
+    KeepRule,
+    RuleState,
+    exptime_for,
+)
 from fileserver.model.keeping.lifecycle import parse_lifecycle, text_bytes
 from fileserver.model.keeping.tombstones import recorded_ttl
-from fileserver.model.lock_marks import is_live_lock, was_lock
+from fileserver.model.lock_marks import is_live_lock
 from fileserver.model.s3.buckets import is_bucket
 from fileserver.model.settings import RULE_TEXT_BYTES_MAX
 from fileserver.model.versions import (
@@ -51,13 +60,12 @@ _TRANSACTION_VERSIONS_MAX: Final = 2 * (commands.BY_PREFIX_FILES_MAX + commands.
 
 def revert_file(command: commands.Revert, changes: Changes) -> int:
     """Bring back a current or kept version of one file."""
-    current = changes.open(command.name)  # A missing permission takes precedence over a missing version.
+    changes.open(command.name)  # A missing permission takes precedence over a missing version.
     file = changes.read_version(command.name, command.version)
     if file is None:
         raise Refused(NOT_FOUND)
-    is_lock = was_lock(file) if current is None else is_live_lock(current)
-    if is_lock and changes.file_reverts_spare_locks:
-        raise Refused(Invalid(Reason.REVERT_OF_LOCK))
+    if changes.file_reverts_spare_locks:
+        changes.refuse_lock(command.name, file)
     deadline_us = changes.deadline_after_revert(command.name, file)
     return changes.revert(command.name, file, deadline_us).version
 
@@ -73,7 +81,7 @@ def revert_all(command: commands.RevertAll, changes: Changes) -> Work[int]:
         if file is None:
             changes.delete(name)
         elif changes.reverts_keep_expiry:
-            changes.revert(name, file, changes.deadline_after_revert(name, file))
+            changes.revert(name, file, changes.deadline_after_revert(name, file, command.at))
         else:
             changes.revert(name, file, 0)
 
@@ -268,7 +276,8 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
     previous = kept.index.last_of(name)
     if previous is not None and previous.flags & KEPT:
         start = Instant(previous.until, previous.until_us) if previous.id == previous.version else previous.began
-        uncovered = kept.file_of(previous)._replace(deadline_us=_uncovered_deadline_us(file, row, changes))
+        deadline_us = _uncovered_deadline_us(previous, file, row, changes)
+        uncovered = kept.file_of(previous)._replace(deadline_us=deadline_us)
         version = _replace_unkept(name, uncovered, changes)
         # The row goes on holding its content, which older versions may need.
         flags = previous.flags & (NULL | HAS_CONTENT) | CURRENT
@@ -286,13 +295,16 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
         kept.rules.add_gap(name, (*start, state.version, state.date_us))
 
 
-def _uncovered_deadline_us(current: File | None, removed: Row | None, changes: Changes) -> int:
+def _uncovered_deadline_us(uncovered: Row, current: File | None, removed: Row | None, changes: Changes) -> int:
     """Return the deadline of the version that takes the place of the current file or of a tombstone."""
     if not changes.reverts_keep_expiry:
         return 0
-    if current is not None:
+    if current is not None and not (changes.records_deadlines and is_live_lock(current)):
         return current.deadline_us
-    assert removed is not None, "without a file, a tombstone was removed"
+    if uncovered.ttl_seconds != UNRECORDED:
+        return changes.deadline_us(exptime_for(uncovered.ttl_seconds))
+    if removed is None or (changes.records_deadlines and removed.since != uncovered.until):
+        return 0  # What was removed says nothing about this version.
     return changes.deadline_us(recorded_ttl(removed.attributes))
 
 
@@ -355,6 +367,9 @@ def _remove_if_due(name: Name, version: int, state: State, due: Due) -> None:
         place, row = found
         is_first = row.flags & TOMBSTONE != 0 and index.last_before(place, name) is None
         if version in (row.id, row.version) and due.removes(row, is_first=is_first):
+            rule = due.exceeded_limit(row) if state.kept.former_names.renamed.versions else None
+            if rule is not None:
+                place = state.kept.remove_temporary_versions(place, rule)
             state.kept.remove_at(place)
 
 

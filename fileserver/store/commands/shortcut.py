@@ -57,14 +57,16 @@ def write_all(state: State, writes: Writes) -> Work[range | None]:
 
     deadlines = tuple(map(deadline_after, writes.exptimes, repeat(clock_us))) if writes.exptimes else ()
     if state.kept.rules.by_prefix:
-        yield from state.meter.for_each(_with_rules(state, writes, authors), state.kept.record)
+        yield from state.meter.for_each(_with_rules(state, writes, authors, deadlines), state.kept.record)
     replaced = state.table.put_all(names, last_version, deadlines, writes.contents, writes.attributes, state.date_us)
     state.version += len(names)
     state.history.add_writes((names, writes.contents, writes.sizes, clock_us, deadlines, authors), *replaced)
     return versions
 
 
-def _with_rules(state: State, writes: Writes, authors: Sequence[bytes]) -> Iterator[FileChange]:
+def _with_rules(
+    state: State, writes: Writes, authors: Sequence[bytes], deadlines: Sequence[int]
+) -> Iterator[FileChange]:
     """Yield the writes that have a rule, before the table changes. The others of the run keep their shortcut."""
     written: dict[Name, File] = {}
     table = state.table
@@ -81,7 +83,8 @@ def _with_rules(state: State, writes: Writes, authors: Sequence[bytes]) -> Itera
             old = table.get(name)
             unused = table.unused.get(name, 0)
         attributes = writes.attributes[at] if writes.attributes else ()
-        new = as_file((version, 0, writes.sizes[at], writes.contents[at], attributes, date_us, ()))
+        deadline_us = deadlines[at] if deadlines else 0
+        new = as_file((version, deadline_us, writes.sizes[at], writes.contents[at], attributes, date_us, ()))
         written[name] = new
         client = authors[at] if authors else b""
         is_append = False  # A keyword argument would allocate a dictionary for each write.

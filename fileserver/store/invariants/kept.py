@@ -10,6 +10,7 @@ from fileserver.store.invariants.content import check_sealable
 from fileserver.store.invariants.violation import require, require_equal, require_same_entries, require_same_order
 from fileserver.store.tables.kept import version_table
 from fileserver.store.tables.kept.chains import Chains
+from fileserver.store.tables.kept.renamed import RenamedVersions
 from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT, Row
 from fileserver.store.tables.kept.row_index import RowIndex
 from fileserver.store.tables.kept.rule_table import RuleTable
@@ -64,13 +65,24 @@ def _check_totals(table: VersionTable) -> None:
 
 
 def _check_renamed(table: VersionTable) -> None:
-    renamed: dict[int, list[tuple[int, Name]]] = {}
+    free = []
+    ended_by_rename = []
     for row in table.index.rows_with(b"", KEPT):
         if row.flags & HAS_CONTENT and row.size and not row.charged_bytes:
-            renamed.setdefault(row.file().identity, []).append((row.id, row.name))
-    in_order = {identity: sorted(keys) for identity, keys in renamed.items()}
-    require_same_entries("the index of renamed versions", table._renamed.by_identity, in_order)
-    require_equal("the number of renamed versions", table._renamed.versions, sum(map(len, renamed.values())))
+            free.append(row)
+        if row.rename:
+            ended_by_rename.append(row)
+    _check_by_identity("renamed versions", table._renamed, free)
+    _check_by_identity("former names", table.former_names.renamed, ended_by_rename)
+
+
+def _check_by_identity(what: str, index: RenamedVersions, rows: list[Row]) -> None:
+    expected: dict[int, list[tuple[int, Name]]] = {}
+    for row in rows:
+        expected.setdefault(row.file().identity, []).append((row.id, row.name))
+    in_order = {identity: sorted(keys) for identity, keys in expected.items()}
+    require_same_entries(f"the index of {what}", index.by_identity, in_order)
+    require_equal(f"the number of {what}", index.versions, len(rows))
 
 
 def _check_rules(rules: RuleTable) -> None:

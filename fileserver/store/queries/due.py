@@ -109,6 +109,13 @@ class Due:
             return True
         return self._is_older(row, rule.age_us, rule.prefix)
 
+    def exceeded_limit(self, row: Row) -> KeepRule | None:
+        """Return the rule of a kept version if its file has as many newer ones as that allows."""
+        rule = self._state.kept.rules.limiting(row.name, row.until)
+        if rule is not None and row.flags & KEPT and 0 < rule.versions <= self._newer(row):
+            return rule
+        return None
+
     def ends_lifecycle(self, row: Row, *, is_first: bool) -> bool:
         """Return whether a lifecycle rule removes a row."""
         bucket = bucket_of(row.name)

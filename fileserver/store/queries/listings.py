@@ -44,7 +44,18 @@ def _version_of(row: Row, current: File | None = None) -> Version:
     since_us = row.since_us if row.since_us > file.modified_us else 0
     is_null = bool(row.flags & NULL)
     is_latest = not row.until
-    return Version(row.name, kind, file, row.id, row.client, is_null, is_latest, row.until_us, since_us=since_us)
+    return Version(
+        row.name,
+        kind,
+        file,
+        row.id,
+        row.client,
+        is_null,
+        is_latest,
+        row.until_us,
+        since_us=since_us,
+        ttl_seconds=row.ttl_seconds,
+    )
 
 
 def _versions_of(index: RowIndex, name: Name, current: File | None, last: int) -> Iterator[Version]:
@@ -53,7 +64,11 @@ def _versions_of(index: RowIndex, name: Name, current: File | None, last: int) -
         row = index.row_of(name, current)
         if row.id <= last:
             yield _version_of(row, current)
-    yield from map(_version_of, index.rows_of(name, last=last, mask=PAST, reverse=True))
+    for row in index.rows_of(name, last=last, mask=PAST, reverse=True):
+        version = _version_of(row)
+        if current is not None and version.is_latest:  # A lock has no row, so it doesn't end the tombstone.
+            version = version._replace(is_latest=False)
+        yield version
 
 
 def find_version(state: State, name: Name, wanted: int) -> Version | None:

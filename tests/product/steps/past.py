@@ -27,9 +27,33 @@ def change_rule(world, folder, options):
     world.model.known_since = None
 
 
+def _is_touched(model, name, old):
+    """Return whether a version may have been both permanent and expiring. Instants can't date a touch exactly."""
+    states = (it.tree.files.get(name, old) for it in model.instants)
+    return any(file.content == old.content and file.expires != old.expires for file in states)
+
+
+def _as_kept(model, then):
+    """Return an instant without the locks that have been released since. No rule keeps those."""
+    files = dict(then.tree.files)
+    later = model.instants[model.instants.index(then) :]
+    for name, file in then.tree.files.items():
+        if file.is_lock and any(it.tree.files.get(name) != file for it in later):
+            del files[name]
+    return then._replace(tree=then.tree._replace(files=files))
+
+
+def _has_touched_lock(model, then):
+    """Return whether a marked file may be kept or not, because it has been both permanent and expiring."""
+    permanent = (file for it in model.instants for file in it.tree.files.values() if not file.expires)
+    marked = {file.content for file in permanent if file.has_lock_mark}
+    return any(file.is_lock and file.content in marked for file in then.tree.files.values())
+
+
 @step(name=NAMES, age=AGES)
 def read_earlier_file(world, name, age):
-    then = world.model.instant(age)
+    assume(not _has_touched_lock(world.model, world.model.instant(age)))
+    then = _as_kept(world.model, world.model.instant(age))
     result = world.fs("read", "--at", world.version_of(then), world.top + name)
     if world.model.knows(then) or not result.status:
         check_read(result, world.model.seen_by(world.user, then.tree).files.get(name))
@@ -37,7 +61,8 @@ def read_earlier_file(world, name, age):
 
 @step(folder=FOLDERS, age=AGES, deletes=(True, False), pattern=PATTERNS)
 def get_earlier_folder(world, folder, age, deletes, pattern):
-    then = world.model.instant(age)
+    assume(not _has_touched_lock(world.model, world.model.instant(age)))
+    then = _as_kept(world.model, world.model.instant(age))
     tree = world.model.seen_by(world.user, then.tree)
     check_get(
         world, tree, folder, deletes, pattern, "--at", world.version_of(then), may_fail=not world.model.knows(then)
@@ -45,10 +70,10 @@ def get_earlier_folder(world, folder, age, deletes, pattern):
 
 
 def _reverted(model, name, old):
-    """An existing file keeps its expiry. A deleted one gets that which its tombstone has recorded, if any."""
+    """An existing file keeps its expiry. A deleted one gets that of the version, if a rule has recorded it."""
     if name in model.tree.files:
         expires = model.tree.files[name].expires
-    elif any(it.tree.files.get(name, old).expires for it in model.instants):
+    elif old.expires or _is_touched(model, name, old):
         expires = None
     else:
         expires = False
@@ -60,6 +85,10 @@ def file_revert(model, name, old, may_fail):
         return Intent(obstacle=f"{name} is a lock")
     if old.has_lock_mark and name not in model.tree.files:
         return Intent(obstacle=f"{name} was a lock")
+    if old.has_lock_mark:  # Only the current version can be chosen, and the model can't tell it from an equal one.
+        if old.content != model.tree.files[name].content:
+            return Intent(obstacle=f"{name} was a lock")
+        may_fail = True
     return Intent({name: _reverted(model, name, old)}, may_fail=may_fail, may_exceed_quota=True)
 
 
@@ -74,7 +103,7 @@ def revert_file(world, name, age, is_recursive):
     if is_recursive:  # The name then has to be that of a file only, and locks of both kinds are respected.
         assume(not any(each.tree.has_folder(f"{name}/") for each in model.instants))
         if old.has_lock_mark or now.is_lock:
-            intent = Intent(may_fail=may_fail)
+            intent = Intent(may_fail=may_fail or old.is_lock)
         elif locked := locked_in_mount(world, {name}):
             intent = Intent(obstacle=f"a mount has locked {locked}")
     world.expect(world.fs("revert", *["-r"] * is_recursive, "--at", world.version_of(then), world.top + name), intent)
@@ -103,9 +132,12 @@ def check_revert(world, folder, age, pattern, run):
             continue
         changes[name] = _reverted(model, name, file)
         expired = model.file_before_expiry(name, then)
+        if not file.expires and not _is_touched(model, name, file):
+            continue  # No later deadline keeps a permanent file from coming back.
         if expired is None:
-            continue
-        if expired.content == file.content:
+            if any(version > then.version for version, _ in model.expiries):  # It may have been renamed first.
+                doubtful.add(name)
+        elif expired.content == file.content and not _is_touched(model, name, file):
             del changes[name]
         else:  # The step that changed it may have deleted it first, and then the expiry was that of another file.
             doubtful.add(name)
@@ -115,6 +147,7 @@ def check_revert(world, folder, age, pattern, run):
     same |= {name for name in changes if _is_former_lock(old.files.get(name), now.files.get(name))}
     locked = locked_in_mount(world, changes.keys() - same - doubtful)
     may_fail = not model.knows(then) or not old.has_folder(folder) or have_clash(old.names() | now.names(), near=folder)
+    may_fail |= not model.seen_by(world.user, _as_kept(model, then).tree).has_folder(folder)
     may_fail |= bool(locked_in_mount(world, changes))  # Equal content may still be another version.
     result = run(world.version_of(then))
     if locked:
@@ -125,11 +158,12 @@ def check_revert(world, folder, age, pattern, run):
 
 @step("versions", name=NAMES)
 def read_versions(world, name):
-    """A rule keeps every version."""
+    """A rule keeps every version, except for locks."""
     model, path = world.model, world.top + name
     assume(model.may(world.user, "read", name))
     sizes = {each["size"] for each in json_lines(world.fs("versions", "--json", path)) if not each.get("deleted")}
-    kept = {len(it.tree.files[name].content) for it in model.instants if name in it.tree.files and model.knows(it)}
+    known = [it.tree.files[name] for it in model.instants if name in it.tree.files and model.knows(it)]
+    kept = {len(file.content) for file in known if not file.is_lock}
     require(kept <= sizes, f"the list lacks versions with {kept - sizes} bytes")
 
 
@@ -173,6 +207,7 @@ def _former_names(world, names):
     for before, after in zip(model.instants, model.instants[1:], strict=False):
         for name in model.tree.files.keys() & names if model.knows(before) else ():
             file, later = model.tree.files[name], [it for it in model.instants if it.version >= after.version]
-            if file.content and name not in before.tree.files and all(it.tree.files.get(name) == file for it in later):
+            is_data = file.content and not file.has_lock_mark
+            if is_data and name not in before.tree.files and all(it.tree.files.get(name) == file for it in later):
                 former |= {it for it, old in before.tree.files.items() if old == file and it not in after.tree.files}
     return former

@@ -73,7 +73,8 @@ def revert_through_http(world, name):
     assume(old and old.content == world.admin(world.here).read(world.top + name, version=versions[-1]).content)
     lookup = f"$(fs {world.here.name} admin versions '{world.top + name}' | tail -1 | awk '{{print $1}}')"
     target = Computed(f"/revert/{path}?version={versions[-1]}", f"/revert/{path}?version={lookup}")
-    new = File(old.content, has_lock_mark=old.has_lock_mark)
+    may_expire = old.expires or bool(world.model.expiries)  # A version comes back with the TTL that it ended with.
+    new = File(old.content, may_expire, old.has_lock_mark)
     may_fail = have_clash(world.model.tree.names(), near=name)
     world.expect(_request(world, "POST", target), file_revert(world.model, name, new, may_fail))
 

@@ -12,10 +12,11 @@ from fileserver.backup.restoring import restore
 from fileserver.backup.saving import save
 from fileserver.client import Client
 from fileserver.client.core.driver import run as run_call
-from fileserver.model.commands import DeleteVersion, ImportFile, Patch, SetAttributes, SetRule
+from fileserver.model.commands import DeleteVersion, ImportFileWithOrigin, Patch, SetAttributes, SetRule
 from fileserver.model.files import File, Origin
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.details import encode_entry, parse_entry
+from fileserver.store.formats.dumped_origins import encode_origin
 from fileserver.store.formats.released.origins import fold_origin
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
@@ -44,8 +45,9 @@ KEEP = propose(SetRule(b"", 1))
 
 
 def import_of(file: File):
-    attributes = fold_origin(file.attributes, file.origin)
-    command = ImportFile(b"a", file.content, file.version, file.exptime(0), attributes, file.modified_us)
+    origin = encode_origin(file.origin, 0, SUPPORTED_VERSION)
+    fields = file.content, file.version, file.exptime(0), file.attributes, file.modified_us
+    command = ImportFileWithOrigin(b"a", *fields, origin=origin)
     return begin_import(b"backup", file.version), propose(command), end_import(b"backup"), KEEP
 
 

@@ -8,6 +8,7 @@ import shlex
 import socket
 import time
 from contextlib import closing, contextmanager
+from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -29,7 +30,7 @@ _numbers = itertools.count()
 
 
 class Scene:
-    """A folder with one expiring file and an earlier, permanent version of it. Texts can name its fields in braces."""
+    """A folder with one expiring file and an earlier, permanent version. Texts can name its fields in braces."""
 
     def __init__(self, cluster, client, s3, directory):
         self.cluster = cluster
@@ -259,9 +260,114 @@ def test_a_revert_keeps_the_deadline(scene, way):
 
 @pytest.mark.parametrize("way", REVERTS)
 def test_a_deleted_file_resumes_its_countdown(scene, way):
+    scene.old = scene.now
     scene.client.delete(scene.a)
+    if way is copy_earlier_version:
+        scene.client.purge(scene.a, scene.now - 1)
     scene.do(way)
     scene.assert_ttl(scene.a, TTL)
+
+
+def notices(output, caplog):
+    """Return all that a front end has said about a revert."""
+    if isinstance(output, tuple):
+        headers, content = output
+        return f"{headers.get('Expires-In') and 'expires'} {content.decode()}"
+    return f"{output}{caplog.text}"
+
+
+@pytest.mark.parametrize("way", [way for way in REVERTS if way is not delete_latest_version])
+def test_a_permanent_version_comes_back_permanent_and_without_a_notice(scene, way, caplog):
+    scene.client.delete(scene.a)
+    assert "expir" not in notices(scene.do(way), caplog)
+    scene.assert_ttl(scene.a, 0)
+
+
+@pytest.mark.parametrize("way", [*FILE_REVERTS, *FOLDER_REVERTS, "fs revert {a} --at {old}"])
+@pytest.mark.parametrize("is_touched", [False, True])
+def test_every_revert_says_when_a_permanent_version_is_left_with_a_deadline(scene, way, is_touched, caplog):
+    if is_touched:
+        scene.old = scene.client.write(scene.a, "permanent")
+        scene.client.touch(scene.a, TTL)
+    assert re.search(r'expires|will expire|"expiring":1', notices(scene.do(way), caplog))
+    scene.assert_ttl(scene.a, TTL)
+
+
+@pytest.mark.parametrize("way", [FILE_REVERTS[0], FOLDER_REVERTS[0], FOLDER_REVERTS[-1]])
+def test_a_deadline_that_the_version_had_too_is_no_news(scene, way, caplog):
+    scene.old = scene.now
+    scene.client.write(scene.a, "3", keep_expiry=True)
+    assert "expir" not in notices(scene.do(way), caplog)
+
+
+def test_files_that_a_writer_has_let_expire_come_back(scene, caplog):
+    scene.client.write(scene.a, "permanent")
+    scene.old = scene.client.write(scene.b, "permanent")
+    for way in [*FOLDER_REVERTS, "line revert-all {old} {folder}"]:
+        scene.client.write(scene.b, "doomed", expires_in_seconds=1)
+        scene.let_expire(scene.a)
+        assert "expir" not in notices(scene.do(way), caplog)
+        for name in (scene.a, scene.b):
+            assert scene.client.read(name).content == b"permanent"
+            scene.assert_ttl(name, 0)
+    scene.client.delete(scene.a)
+    scene.do("fs revert {a} --at {old}")
+    scene.assert_ttl(scene.a, 0)
+
+
+def test_a_touch_before_the_chosen_date_counts(scene):
+    scene.client.write(scene.a, "session")
+    before_touch = datetime.now(UTC)
+    time.sleep(0.3)
+    scene.client.touch(scene.a, TTL)
+    time.sleep(0.3)
+    after_touch = datetime.now(UTC)
+    scene.date = after_touch.strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+    scene.let_expire(scene.a)
+    for way in [
+        lambda it: it.client.revert_all(it.folder, after_touch),
+        "fs revert -r {folder} --at {date}",
+        "http POST /revert?prefix={folder}&at={date}",
+    ]:
+        scene.do(way)
+        assert not scene.client.exists(scene.a)
+    assert scene.client.revert_all(scene.folder, before_touch + timedelta(seconds=0.15)) == 1
+    scene.assert_ttl(scene.a, 0)
+
+
+def test_a_file_that_is_created_during_a_revert_keeps_its_deadline(scene, monkeypatch):
+    async def create(_session, _names):
+        scene.client.write(scene.a, "successor", expires_in_seconds=GIVEN)
+
+    scene.old = scene.client.write(scene.a, "permanent")
+    scene.client.touch(scene.a, TTL)
+    scene.client.delete(scene.a)
+    monkeypatch.setattr(revert, "refuse_locked", create)
+    assert scene.client.revert_all(scene.folder, scene.old, exclude="*.tmp") == 1
+    scene.assert_ttl(scene.a, GIVEN)
+
+
+def test_more_touched_files_come_back_than_fit_into_a_transaction(scene):
+    names = [f"{scene.folder}{number}" for number in range(400)]
+    with scene.client.transaction() as writing:
+        for name in names:
+            writing.write(name, "permanent")
+    with scene.client.transaction() as damage:
+        for name in names:
+            damage.touch(name, TTL)
+            damage.delete(name)
+    assert scene.client.revert_all(scene.folder, writing.version, exclude="*.tmp") == len(names)
+    assert [file.name.decode() for file in scene.client.list(scene.folder) if file.expires_in_seconds] == [scene.a]
+
+
+def test_no_folder_revert_resurrects_a_file_that_expired_under_another_name(scene):
+    scene.old = scene.now
+    scene.client.rename(scene.a, scene.b)
+    scene.let_expire(scene.b)
+    assert f"expired, so not restored: {scene.a}" in scene.do("fs revert -r {folder} --at {old} --dry-run")
+    for way in FOLDER_REVERTS:
+        scene.do(way)
+        assert not scene.client.exists(scene.a)
 
 
 def assert_told_of_permanence(output, caplog):
@@ -312,6 +418,7 @@ def test_no_folder_revert_replaces_a_file_with_its_expired_predecessor(scene, mo
 
 @pytest.mark.parametrize("way", FILE_REVERTS + FOLDER_REVERTS)
 def test_every_revert_says_when_a_deleted_file_inherits_permanence(scene, way, caplog):
+    scene.old = scene.now
     scene.client.delete(scene.a)
     scene.client.write(scene.a, "permanent successor")
     output = scene.do(way)
@@ -351,11 +458,36 @@ def test_the_printed_undo_keeps_the_deadline(scene):
     scene.assert_ttl(scene.a, TTL)
 
 
+def test_an_undo_keeps_a_deadline_that_no_version_dates(scene):
+    scene.client.write(scene.b, "session")
+    scene.client.touch(scene.b, GIVEN)
+    output = scene.do("fs revert -r {folder} --at {old}")
+    scene.fs(re.search(r"to undo that, run .*?(revert .*)", output)[1])
+    scene.assert_ttl(scene.b, GIVEN)
+
+    scene.client.write(scene.b, "session")
+    scene.client.touch(scene.b, GIVEN)
+    _, content = scene.do("http POST /revert?prefix={folder}&at={old}")
+    scene.http(f"POST /revert?prefix={scene.folder}&at={json.loads(content)['undo_at']}")
+    scene.assert_ttl(scene.b, GIVEN)
+
+
 def test_a_released_lock_does_not_come_back(scene):
     with scene.client.lock(scene.b):
         version = scene.client.stat(scene.b).version
     with pytest.raises(BadRequestError, match="lock"):
         scene.client.revert(scene.b, version)
+    scene.client.write(scene.b, "data", expires_in_seconds=TTL)
+    with pytest.raises(BadRequestError, match="lock"):
+        scene.client.revert(scene.b, version)
+
+
+def test_locks_and_announcements_are_not_kept(scene):
+    (before,) = scene.client.rules(scene.folder)
+    with scene.client.lock(scene.b), scene.client.announce(f"{scene.folder}service", "address"):
+        pass
+    (after,) = scene.client.rules(scene.folder)
+    assert after.kept_versions == before.kept_versions
 
 
 @pytest.mark.parametrize("prefix", ["", "no-rule/"])
@@ -387,9 +519,27 @@ def test_a_backup_carries_the_ttls_of_present_and_deleted_files(scene, suffix):
     scene.fs(f"backup {scene.backup}{suffix}")
     with connected() as (scene.cluster, scene.client, _):
         scene.do("fs restore {backup}")
-        scene.client.revert(scene.a, scene.old)
+        scene.client.revert(scene.a, scene.now)
         scene.assert_ttl(scene.a, TTL)
         scene.assert_ttl(scene.b, TTL)
+        scene.client.delete(scene.a)
+        scene.client.revert(scene.a, scene.old)
+        scene.assert_ttl(scene.a, 0)
+
+
+@pytest.mark.parametrize("suffix", ["", "/"])
+def test_a_backup_carries_touches_and_renames(scene, suffix):
+    scene.old = scene.client.write(scene.b, "permanent")
+    scene.client.touch(scene.b, TTL)
+    scene.client.rename(scene.a, f"{scene.folder}moved")
+    scene.fs(f"backup {scene.backup}{suffix}")
+    with connected() as (scene.cluster, scene.client, _):
+        scene.do("fs restore {backup}")
+        scene.client.touch(scene.b, 1)
+        scene.let_expire(f"{scene.folder}moved")
+        assert scene.client.revert_all(scene.folder, scene.old) == 1
+        assert not scene.client.exists(scene.a)
+        scene.assert_ttl(scene.b, 0)
 
 
 def test_a_copy_in_another_cluster_expires_too(scene):

@@ -78,11 +78,12 @@ def test_a_selection_sorts_out_patterns_and_locks_now_and_in_the_past(client):
     with client.lock("t/s/lock"):
         present = run(select(client.session, b"t/s/", Exclusions(["*.tmp", "/sub/my file"])))
         version = client.write("t/s/a.tmp", b"")
-    past = run(select(client.session, b"t/s/", Exclusions(["*.tmp", "/sub/my file"]), at=version))
+        past = run(select(client.session, b"t/s/", Exclusions(["*.tmp", "/sub/my file"]), at=version))
     for each in present, past:
         assert [*each.files] == [b"t/s/my%20file"]
         assert each.excluded.keys() == {b"t/s/a.tmp", b"t/s/sub/my%20file"}
         assert [*each.skipped] == [b"t/s/lock"]
+    assert b"t/s/lock" not in run(select(client.session, b"t/s/", at=version)).names
     assert not run(select(client.session, b"t/s/", at=datetime.now(UTC))).skipped
     assert not run(select(client.session, b"t/nothing/")).names
 
@@ -159,7 +160,8 @@ def test_a_recursive_revert_spares_a_lock_that_it_names(fs, client):
     with client.lock("t/job") as lock:
         assert b"left alone" in fs("revert", "-r", "t/job", "--at", str(as_data)).stderr
         assert client.stat("t/job").version == lock.version
-    assert b"left alone" in fs("revert", "-r", "t/job", "--at", str(lock.version)).stderr
+        assert b"left alone" in fs("revert", "-r", "t/job", "--at", str(lock.version)).stderr
+    assert b"there was no such file" in fs("revert", "-r", "t/job", "--at", str(lock.version)).stderr
     assert paths(client) == []
     assert fs("revert", "-r", "t/job", "--at", str(as_data)).returncode == 0
     assert client.read("t/job").content == b"data"

@@ -11,6 +11,7 @@ from fileserver.gateway.s3.api.buckets import list_buckets
 from fileserver.model.answers import FilePage, FoundInstant, Status
 from fileserver.model.files import FOLDER, File
 from fileserver.model.keeping.kept import Instant
+from fileserver.model.keeping.ttls import Chosen
 from fileserver.model.queries import GetStatus, ListFiles
 from tests.stage6_speed.counting import lines_run
 
@@ -44,7 +45,7 @@ def test_a_revert_spends_little_on_unchanged_files() -> None:
                 return Status({"cluster_version": 7})
             return [page] if isinstance(request, ListFiles) else FoundInstant(Instant(1, 1))
 
-        comparison = compare(SimpleNamespace(call=call), b"a/", 1, Exclusions(["*.tmp"]), skips_unknown=False)
+        comparison = compare(SimpleNamespace(call=call), b"a/", Chosen(1), Exclusions(["*.tmp"]), skips_unknown=False)
         return lines_run(lambda: asyncio.run(comparison))
 
     lines_with(0)  # The first run compiles regular expressions.

@@ -9,7 +9,7 @@ import pytest
 from fileserver.model.answers import Details
 from fileserver.model.commands import Proposal, Write
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX, VERSION_MAX, File, Origin, is_changed_since
-from fileserver.model.keeping.kept import Version, VersionKind
+from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Version, VersionKind
 from fileserver.model.queries import Read
 from fileserver.protocol.details import (
     JSON_BYTES_MAX,
@@ -117,6 +117,14 @@ def test_a_date_and_its_text_agree():
 def test_the_current_version_survives_a_round_trip() -> None:
     version = Version(b"a", VersionKind.CURRENT, File(3, 0, 0, b""), 3, is_latest=True)
     assert parse_version(encode_version(version, 0)) == version
+
+
+@pytest.mark.parametrize(("ttl_seconds", "shown"), [(UNRECORDED, None), (FOREVER, 0), (7, 7)])
+def test_a_recorded_ttl_survives_a_round_trip(ttl_seconds: int, shown: int | None) -> None:
+    version = Version(b"a", VersionKind.KEPT, File(3, 0, 0, b""), 3, ttl_seconds=ttl_seconds)
+    line = encode_version(version, 0)
+    assert json.loads(line).get("ttl") == shown
+    assert parse_version(line) == version
 
 
 def test_an_age_of_zero_is_not_taken_for_an_unknown_age() -> None:

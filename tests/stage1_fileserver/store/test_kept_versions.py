@@ -755,8 +755,10 @@ def test_a_damaged_snapshot_of_format_4_is_refused(kind, damage):
 
 
 def test_a_backup_has_the_versions_and_the_past(varied):
-    new = from_backup(varied)
-    assert rows_of(new) == [row._replace(origin=()) for row in rows_of(varied)]
+    named = from_backup(varied, imports_of(varied, dump_format=SUPPORTED_VERSION))
+    assert rows_of(named) == [row._replace(origin=()) for row in rows_of(varied)]
+    new = from_backup(varied)  # The oldest format has no field for the TTL.
+    assert rows_of(new) == [row._replace(origin=(), ttl_seconds=0) for row in rows_of(varied)]
     assert [state_at(new, b"s/", at) for at in (0, 1, 7)] == [state_at(varied, b"s/", at) for at in (0, 1, 7)]
 
 

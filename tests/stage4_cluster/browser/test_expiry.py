@@ -160,7 +160,7 @@ def test_a_folder_revert_and_its_undo_leave_deadlines_alone(page: Page, client: 
         page.goto(f"/#/past/shop/?{good}")
         press(page, "Revert the folder to this")
         press(page.get_by_role("dialog"), "Revert")
-        expect_notice(page, "Reverted 2 files. 1 file came back with no expiry")
+        expect_notice(page, "Reverted 2 files. 1 file will expire")
         assert ttl(web, "shop/cart") > 4000
         assert client.exists("shop/lock")
     press(page, "Undo")

@@ -83,7 +83,8 @@ class FolderRevertResurrectsFiles(BuggyServer):
 
         async def without_expiries(*arguments: Any) -> object:
             removals = await find_removals(*arguments)
-            return removals._replace(expired=set())
+            removals.expired.clear()
+            return removals
 
         return patch.object(revert, "find_removals", without_expiries)
 

@@ -10,9 +10,12 @@ import attrs
 
 from fileserver.model.rule_set import RuleSet
 from fileserver.store.commands import shortcut
+from fileserver.store.commands.changes import Changes
 from fileserver.store.queries.due import Due
 from fileserver.store.queries.past import Past
+from fileserver.store.tables.kept import version_table
 from fileserver.store.tables.kept.file_change import FileChange
+from fileserver.store.tables.kept.former_names import FormerNames
 from fileserver.store.tables.kept.row import Row
 from fileserver.store.tables.kept.rule_table import RuleTable
 from fileserver.store.tables.kept.version_table import VersionTable
@@ -46,7 +49,7 @@ class FastPathKeepsNothing(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Forget the rules in the shortcut for writes."""
-        return patch.object(shortcut, "_with_rules", lambda _state, _writes, _authors: ())
+        return patch.object(shortcut, "_with_rules", lambda *_arguments: ())
 
 
 class PastShowsHalfATransaction(BuggyServer):
@@ -124,3 +127,33 @@ class KeptVersionsTakeNoQuota(BuggyServer):
     def patched(self) -> AbstractContextManager[object]:
         """Accept a change if its new file alone fits."""
         return patch.object(VersionTable, "growth", lambda _table, _changes: [])
+
+
+class TouchLeavesNoRecord(BuggyServer):
+    """A stolen key puts permanent files beyond the reach of a folder revert by letting them expire."""
+
+    conditions = f"{_CALM} updaters=2 released-only=no old-servers=0"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Leave the origin as it is."""
+        return patch.object(Changes, "_origin_after_touch", lambda _changes, _name, touched: touched.origin)
+
+
+class LocksAreKept(BuggyServer):
+    """A busy lock uses up the quota, and evicts the versions of the file that had its name."""
+
+    conditions = f"{_CALM} lockers=2 released-only=no old-servers=0"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Record every change as it is."""
+        return patch.object(version_table, "without_locks", lambda change, _rule, _index: change)
+
+
+class TemporaryFilesStay(BuggyServer):
+    """A program that saves atomically fills the servers' memory in spite of its limit of versions."""
+
+    conditions = f"{_CALM} folders=0.5 released-only=no old-servers=0"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Find no temporary file."""
+        return patch.object(FormerNames, "temporary_versions", lambda _names, _saved, _rule: [])

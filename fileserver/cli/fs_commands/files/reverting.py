@@ -23,7 +23,7 @@ from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, Client, ClientError, GoneError, NoSuchFileError
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import refuse_locked
-from fileserver.client.history.past import Located, is_folder_name, locate
+from fileserver.client.history.past import Located, cluster_date_us, is_folder_name, locate
 from fileserver.client.reverting import Reverted, describe_files, revert_version
 from fileserver.client.selection.choosing import Selection, select, select_file
 from fileserver.client.selection.clashes import refuse_clash
@@ -42,6 +42,7 @@ from fileserver.client.sync.revert import (
 from fileserver.model.answers import Details
 from fileserver.model.commands import CheckUnlocked
 from fileserver.model.errors import Reason
+from fileserver.model.keeping.ttls import Chosen
 from fileserver.model.queries import Info
 
 _END_OF_TIME: Final = datetime(9999, 1, 1, tzinfo=UTC)
@@ -78,11 +79,12 @@ def revert(
     """Roll a file or folder back to an earlier version.
 
     The earlier content and attributes are written as a new version, which is printed. An existing file keeps its
-    expiry. A note is printed if a deleted file is restored without an expiry.
+    expiry, and a deleted one gets the TTL of that version. A note is printed if a file may gain or lose an expiry.
 
-    With -r, files that didn't exist at that time are deleted. Locks are left alone, and expired files aren't restored.
-    Up to 5,000 changed files are reverted atomically (500 if others are excluded or skipped), and more in batches. If a
-    mount has locked one of them, or its database, nothing changes and the exit status is 3.
+    With -r, files that didn't exist at that time are deleted. Locks are left alone, and expired files are restored only
+    if they were permanent at that time. Up to 5,000 changed files are reverted atomically (at most 500 if others are
+    excluded or skipped), and more in batches. If a mount has locked one of them, or its database, nothing changes and
+    the exit status is 3.
 
     A version that exists only in the history is uploaded again. The exit status is then 3 if another client changes the
     file concurrently.
@@ -126,8 +128,9 @@ def _revert_to_instant(client: Client, name: bytes, at: int | datetime, options:
     if is_tree and not recursive:
         raise BadRequestError(f"{name.decode()} is a folder: add -r to include all its files")
     run(refuse_clash(client.session, then.name, then.instant.version))
+    chosen = Chosen(then.instant.version, run(cluster_date_us(client.session, at)))
     if is_tree:
-        _revert_folder(client, then, options)
+        _revert_folder(client, then, chosen, options)
         return
     if options.exclusions.patterns:
         raise click.UsageError(f"--exclude is for folders, but {_shown(name)} was a file")
@@ -138,10 +141,10 @@ def _revert_to_instant(client: Client, name: bytes, at: int | datetime, options:
     if options.is_dry_run:
         print_line(f"revert {shown(then.name.decode())}")
     else:
-        _revert_file(client, then.name, then.instant.version, respects_locks=recursive)
+        _revert_file(client, then.name, chosen, respects_locks=recursive)
 
 
-def _revert_file(client: Client, name: bytes, at: int, *, respects_locks: bool) -> None:
+def _revert_file(client: Client, name: bytes, at: Chosen, *, respects_locks: bool) -> None:
     if respects_locks:
         run(require_upgraded(client.session))
         run(refuse_locked(client.session, [name]))
@@ -150,18 +153,16 @@ def _revert_file(client: Client, name: bytes, at: int, *, respects_locks: bool) 
         undo = _undo("revert", name, "--version", str(client.stat(name).version))
     except NoSuchFileError:
         undo = _undo("rm", name)
-    version = client.info(name, at=at).version
-    _report_file(name, run(revert_version(client.session, name, version, conditions=conditions)))
+    version = client.info(name, at=at.version).version
+    _report_file(name, run(revert_version(client.session, name, version, conditions=conditions, at=at)))
     warn(undo)
 
 
 def _report_file(name: bytes, reverted: Reverted) -> None:
     print(reverted.version)
-    if not reverted.was_deleted:
-        return
-    if reverted.exptime:
+    if reverted.may_have_gained_expiry or (reverted.was_deleted and reverted.exptime):
         warn(f"{_shown(name)} expires in {reverted.exptime:,} s; use touch to change that")
-    else:
+    elif reverted.may_have_lost_expiry:
         _report_permanent([name], "restored")
 
 
@@ -170,23 +171,30 @@ def _report_permanent(names: Sequence[bytes], verb: str) -> None:
         warn(f"{verb} without an expiry: {shown(describe_files(names), sys.stderr)}; use touch to set one")
 
 
+def _report_deadlines(names: Sequence[bytes]) -> None:
+    if names:
+        files = shown(describe_files(names), sys.stderr)
+        warn(f"will expire, but may have been permanent then: {files}; use touch to change that")
+
+
 def _undo(command: str, name: bytes, *options: str) -> str:
     """Return the advice to run a command that undoes a revert."""
     words = (*options, "--", _shown(name)) if name.startswith(b"-") else (_shown(name), *options)
     return f"to undo that, run {command_line(*command.split(), *words)}"
 
 
-def _revert_folder(client: Client, then: Located, options: _Options) -> None:
+def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Options) -> None:
     folder = then.name
     patterns = options.exclusions.patterns
     is_whole = not (options.is_dry_run or patterns or then.instant.unknown)
-    plan = _plan(client, then, options)
+    plan = _plan(client, then.name, chosen, options)
     announce(then.instant)
     if plan.expired:
         expired = shown(describe_files(plan.expired), sys.stderr)
         warn(f"expired, so not restored: {expired}; to recover such a file, revert it by name or use get --at")
     if options.is_dry_run:
         _report_permanent(plan.permanent, "would be restored")
+        _report_deadlines(plan.expiring)
         for each in run(differences_in(client.session, plan)):
             print_line(f"{'revert' if each.old else 'delete'} {shown(each.name.decode())}")
         return
@@ -194,7 +202,7 @@ def _revert_folder(client: Client, then: Located, options: _Options) -> None:
     selection = [f"--exclude={each}" for each in patterns]
     if options.skips_unknown:
         selection.append("--skip-unknown")
-    undo = _undo("revert -r", folder, *selection, "--at", str(before))
+    undo = _undo("revert -r", folder, *selection, "--at", plan.undo_date(before) or str(before))
     count = None
     differences: list[Difference] = []
     tries_at_once = is_whole and plan.suits_store
@@ -202,7 +210,7 @@ def _revert_folder(client: Client, then: Located, options: _Options) -> None:
         try:
             count = _revert_at_once(client, then)
         except GoneError:  # A version has been removed since the comparison.
-            plan = _plan(client, then, options)
+            plan = _plan(client, then.name, chosen, options)
     if count is None:
         differences = run(differences_in(client.session, plan))
         # This comes first, because an interruption leaves only a part done.
@@ -212,6 +220,7 @@ def _revert_folder(client: Client, then: Located, options: _Options) -> None:
     _report_permanent(plan.permanent, "restored")
     with suppress(ClientError):
         _report_expiring(client, folder)
+    _report_deadlines(plan.expiring)
     if not count:
         which = "files" if is_whole and not plan.expired else "other files"
         warn(f"nothing was changed: the {which} are as they were then")
@@ -249,12 +258,11 @@ def _revert_at_once(client: Client, then: Located) -> int | None:
         raise
 
 
-def _plan(client: Client, then: Located, options: _Options) -> Plan:
+def _plan(client: Client, folder: bytes, at: Chosen, options: _Options) -> Plan:
     """Compare the folder with its past, and name the unknown files."""
-    version = then.instant.version
     skips = options.skips_unknown
     try:
-        plan = run(compare(client.session, then.name, version, options.exclusions, skips_unknown=skips, warn=warn))
+        plan = run(compare(client.session, folder, at, options.exclusions, skips_unknown=skips, warn=warn))
     except MistakenPatternError as error:
         raise click.UsageError(str(error)) from None
     report_skipped(plan.unknown)

@@ -26,17 +26,19 @@ export function expiryButton(page, path) {
   };
 }
 
-/** Report that a deleted file is back. If it has no expiry, say so and offer to set one. */
-export function notifyRestored(page, path, text, hasExpiry) {
-  if (hasExpiry) return notify(text);
+/** Report that a version is back. Say so if the file will expire, or may have lost its expiry. */
+export function notifyRestored(page, path, text, { hasExpiry, isBackPermanent }) {
+  if (hasExpiry) return notify(`${text}. It will expire.`);
+  if (!isBackPermanent) return notify(text);
   const action = { text: "Set an expiry", run: () => changeExpiry(page, path, null) };
   notify(`${text}. It has no expiry.`, { action });
 }
 
-/** Add to a notice how many files came back without an expiry, and how many stay absent because they have expired. */
-export function withExpiryNotes(text, { withoutExpiry, expired = 0 }) {
+/** Add to a notice how many files may have lost or gained an expiry, and how many stay absent because they expired. */
+export function withExpiryNotes(text, { withoutExpiry, expiring = 0, expired = 0 }) {
   const notes = [];
   if (withoutExpiry > 0) notes.push(`${plural(withoutExpiry, "file")} came back with no expiry.`);
+  if (expiring > 0) notes.push(`${plural(expiring, "file")} will expire.`);
   if (expired > 0) notes.push(`Skipped ${plural(expired, "expired file")}.`);
   return notes.length === 0 ? text : `${text}. ${notes.join(" ")}`;
 }

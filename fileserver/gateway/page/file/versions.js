@@ -2,7 +2,7 @@
 
 import { shownPath } from "../files/paths.js";
 import { SHOWN_BYTES_MAX } from "../files/requests.js";
-import { attempt, notify } from "../parts/dialogs.js";
+import { attempt } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, date, exactTime, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
@@ -183,8 +183,7 @@ export class Versions {
       const reverted = await kept.revert(this.#path, change.version, present);
       if (reverted === null) throw new Error("The content of this version is no longer kept.");
       const text = `${shownPath(this.#path)} is as it was in version ${change.version}`;
-      if (present === null || reverted.isBackPermanent) notifyRestored(this.#page, this.#path, text, reverted.hasExpiry);
-      else notify(text);
+      notifyRestored(this.#page, this.#path, text, reverted);
     });
   }
 }

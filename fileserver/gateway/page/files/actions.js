@@ -69,7 +69,7 @@ export async function deleteFile(page, { path, version, size: bytes }) {
         // If the cluster has no history, only this page still has the content.
         const reverted = await kept.revert(path, version, null);
         if (reverted === null) await files.write(path, before.bytes, null, mode);
-        notifyRestored(page, path, `Restored ${shownPath(path)}`, reverted?.hasExpiry);
+        notifyRestored(page, path, `Restored ${shownPath(path)}`, reverted ?? { isBackPermanent: true });
       });
     notify(`Deleted ${shownPath(path)}`, { action: before && { text: "Undo", run: undo } });
   });

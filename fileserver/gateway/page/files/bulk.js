@@ -94,8 +94,9 @@ export async function restore({ files, kept }, deleted) {
   complain("Not restored, because there are new files with these names", left);
   complain("Not restored, because the history no longer has their content", lost);
   if (restored.length === 0) return;
-  const withoutExpiry = countFiles(restored.filter(({ hasExpiry }) => !hasExpiry));
-  notify(withExpiryNotes(`Restored ${plural(countFiles(restored), "file")}`, { withoutExpiry }));
+  const withoutExpiry = countFiles(restored.filter(({ isBackPermanent }) => isBackPermanent));
+  const expiring = countFiles(restored.filter(({ hasExpiry }) => hasExpiry));
+  notify(withExpiryNotes(`Restored ${plural(countFiles(restored), "file")}`, { withoutExpiry, expiring }));
 }
 
 async function lastKept(kept, path) {

@@ -127,7 +127,7 @@ export class Kept {
   /**
    * Bring back a version of a file if it still has the `present` one, or with null doesn't exist.
    *
-   * @returns `{hasExpiry}`, and `isBackPermanent` if a deleted file is back without one; null if neither a rule nor the
+   * @returns `{hasExpiry}`, and `isBackPermanent` if the file may have lost one; null if neither a rule nor the
    *   history still has the version
    * @throws {Conflict}
    */
@@ -142,20 +142,24 @@ export class Kept {
     // A first try may have succeeded although its answer got lost.
     const content = await this.#files.readBlob(path, version);
     const current = await this.#files.info(path);
-    if (content !== null && (await this.#files.has(path, content))) return { hasExpiry: Boolean(current?.expiresAtMs) };
+    if (content !== null && (await this.#files.has(path, content))) {
+      const hasExpiry = Boolean(current?.expiresAtMs);
+      return { hasExpiry, isBackPermanent: present === null && !hasExpiry };
+    }
     throw new Conflict(current?.version ?? null);
   }
 
   /**
    * Revert a folder to a version.
    *
-   * @returns the version `before`, and how many files have `changed`, are back `withoutExpiry`, or stay `expired`
+   * @returns the instant `before`, and how many files have `changed`, are back `withoutExpiry`, are `expiring`, or
+   *   stay `expired`
    */
   async revertFolder(prefix, at, skipsUnknown) {
     const query = queryOf({ prefix, at, skip_unknown: skipsUnknown || null });
     const { body } = await this.#change("POST", `revert${query}`, { as: "json" });
-    const { changed, expired = 0, without_expiry: withoutExpiry = 0 } = body;
-    return { changed, expired, withoutExpiry, before: body.before.version };
+    const { changed, expired = 0, expiring = 0, without_expiry: withoutExpiry = 0 } = body;
+    return { changed, expired, expiring, withoutExpiry, before: body.undo_at ?? body.before.version };
   }
 
   #change(method, target, options = {}) {

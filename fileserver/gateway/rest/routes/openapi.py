@@ -315,8 +315,10 @@ _REVERTED: Final = _object(
         "before": {**_INSTANT, "description": "revert to this version to undo the revert"},
         "changed": {**_WHOLE, "description": "how many files were written or deleted"},
     },
+    undo_at={"type": "string", "description": "undo at this date instead, because a touch followed that version"},
     expired={**_WHOLE, "description": "how many files aren't restored because they have expired"},
-    without_expiry={**_WHOLE, "description": "how many deleted files are back without an expiry"},
+    without_expiry={**_WHOLE, "description": "how many files are back without an expiry that they may have had"},
+    expiring={**_WHOLE, "description": "how many files will expire, although they may have been permanent"},
     unknown=_UNKNOWN,
 )
 _PURGED: Final[Json] = {"204": _empty("Removed for good.", "Version-Count")}

@@ -30,7 +30,7 @@ from fileserver.gateway.rest.arguments import (
     parameters,
     refuse_body,
 )
-from fileserver.gateway.rest.instants import Past, describe, describe_unknown, skips_unknown
+from fileserver.gateway.rest.instants import Past, date_us_in, describe, describe_unknown, skips_unknown
 from fileserver.gateway.rest.long_work import in_thread
 from fileserver.gateway.rest.preconditions import has_conditions, refuse_conditions
 from fileserver.gateway.rest.responses import json_response
@@ -107,7 +107,7 @@ async def revert_file(request: Request, upstream: Upstream) -> Response:
         why = f"{cause}; /versions/<path> lists the versions that can be read"
         raise Problem(HTTPStatus.NOT_FOUND, why) from None
     headers = {"ETag": f'"{reverted.version}"'}
-    if reverted.exptime or reverted.was_deleted:  # 0 tells the caller that a deleted file is back without an expiry.
+    if reverted.exptime or reverted.may_have_lost_expiry:  # 0 tells the caller that the file has become permanent.
         headers["Expires-In"] = str(reverted.exptime)
     return Response(HTTPStatus.NO_CONTENT, headers)
 
@@ -124,7 +124,9 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
     exclude = _patterns(given)
     instant = (await past.find(given, partly=skips or bool(exclude))).instant
     before = await past.latest()
-    revert = partial(revert_all, prefix=folder, at=instant.version, exclude=exclude, skips_unknown=skips)
+    revert = partial(
+        revert_all, prefix=folder, at=instant.version, exclude=exclude, skips_unknown=skips, date_us=date_us_in(given)
+    )
     async with past.explaining():
         try:
             if exclude:  # Matching patterns would block the event loop.
@@ -136,10 +138,15 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
         except ValueError as error:
             raise Problem(HTTPStatus.BAD_REQUEST, f"exclude: {error}") from None
     result = {"at": describe(instant), "before": describe(before), "changed": count}
+    undo_date = plan.undo_date(before.version)
+    if undo_date:
+        result["undo_at"] = undo_date
     if plan.expired:
         result["expired"] = len(plan.expired)
     if plan.permanent:
         result["without_expiry"] = len(plan.permanent)
+    if plan.expiring:
+        result["expiring"] = len(plan.expiring)
     return json_response(result | describe_unknown(plan.unknown), "no-store")
 
 

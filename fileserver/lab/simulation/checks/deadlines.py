@@ -116,7 +116,16 @@ class DeadlineChecker:
             for version, change in self._model.changes.items()
             if change.name == name and self._intent.version < version < step.after.version and not change.left.version
         ]
-        return not step.before.version and ends == [EventKind.EXPIRE]
+        return not step.before.version and ends == [EventKind.EXPIRE] and not self._was_permanent(name)
+
+    def _was_permanent(self, name: bytes) -> bool:
+        """Return whether a file had no deadline at some time while the store was at the chosen version."""
+        then = self._model.files_at(name, self._intent.version).get(name)
+        if then is None:
+            return False
+        last = self._model.last_states.get(then.version, then)
+        first_with_deadline, _ = last.touched
+        return not then.deadline_us or not last.deadline_us or self._intent.version < first_with_deadline
 
     def _has_right_content(self, name: bytes, step: Step) -> bool:
         intent = self._intent

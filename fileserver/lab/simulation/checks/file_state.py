@@ -30,6 +30,8 @@ class FileState:
     renamed_us: int = 0
     made_by: int = 0
     """The version that made the file, if it has been renamed or edited since."""
+    touched: tuple[int, int] = (0, 0)
+    """If a touch under a rule has given the file its deadline: the first instant after that, and the date."""
 
     @property
     def identity(self) -> int:
@@ -39,7 +41,9 @@ class FileState:
     @property
     def details(self) -> tuple[Attributes, PackedOrigin]:
         """The attributes and the origin, as the store has them."""
-        return with_flags(self.flags, self.attributes), Origin(self.made_by, self.renamed_us).packed
+        since, date_us = self.touched
+        origin = Origin(self.made_by, self.renamed_us, deadline_since=since, deadline_set_us=date_us)
+        return with_flags(self.flags, self.attributes), origin.packed
 
     @property
     def seconds_left(self) -> int:
@@ -50,6 +54,11 @@ class FileState:
     def is_held_lock(self) -> bool:
         """Whether it is a lock or a place in its queue, and no copy of one."""
         return bool(self.deadline_us) and LOCK_MARK in self.attributes
+
+    @property
+    def began_as_lock(self) -> bool:
+        """Whether it is a lock, and not merely a marked file that a touch has given a deadline."""
+        return self.is_held_lock and self.touched == (0, 0)
 
     @property
     def is_number(self) -> bool:

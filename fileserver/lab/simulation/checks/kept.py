@@ -16,6 +16,7 @@ from fileserver.lab.simulation.checks.file_state import FileState
 from fileserver.lab.simulation.checks.requests import unescaped
 from fileserver.model.commands import SAME_LIMIT, SetRule
 from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState, VersionKind
+from fileserver.model.lock_marks import LOCK_MARK
 
 
 class Rule(NamedTuple):
@@ -49,6 +50,12 @@ class Entry(NamedTuple):
     """Whether quotas ignore its bytes, because the next entry begins with them."""
     is_renamed: bool = False
     """Whether quotas ignore its bytes, because they are charged under the file's new name."""
+    ttl: int | None = None
+    """The seconds that a kept version gets if it comes back, 0 for ever; None if it hasn't recorded them."""
+    has_moved: bool = False
+    """Whether a rename has ended the version."""
+    has_saved: bool = False
+    """Whether the name to which it moved was in use."""
 
     @property
     def charged_bytes(self) -> int:
@@ -68,11 +75,17 @@ class Effect(NamedTuple):
     """Also true of a change of attributes."""
     only_times: bool = False
     is_renamed: bool = False
+    ttl: int | None = None
+    has_moved: bool = False
+    has_saved: bool = False
+    has_no_entry: bool = False
+    """Whether it writes a lock."""
+    follows_lock: bool = False
 
     @property
     def is_bare(self) -> bool:
         """Whether it deletes a file that doesn't exist."""
-        return not self.old.version and not self.new.version
+        return not self.old.version and not self.new.version and not self.follows_lock
 
 
 @attrs.define
@@ -89,6 +102,8 @@ class KeptModel:
 
     skipped: tuple[range, ...] = ()
     """The versions that a new cluster has jumped over while there were rules."""
+    gone_locks: frozenset[int] = frozenset()
+    """The versions that the past lacks without any gap, because they were locks."""
 
     def copy(self) -> KeptModel:
         """Return the present state, which later changes don't affect."""
@@ -118,6 +133,13 @@ class KeptModel:
                 version = entry.id if at < entry.version else entry.version
                 return attrs.evolve(file, version=version, attributes=changed(entry.version).attributes)
         return file
+
+    def hides(self, name: bytes, file: FileState, at: int) -> bool:
+        """Return whether the past lacks a lock. Even while it is held, only its own version dates it."""
+        if file.version in self.gone_locks:
+            return True
+        entry = self.find(name, file.version)
+        return LOCK_MARK in file.attributes and at < (entry.since if entry else file.version)
 
     def share_rule(self, name: bytes, other: bytes) -> bool:
         """Return whether one rule keeps the versions of two files."""
@@ -210,6 +232,40 @@ class KeptModel:
             return None
         return kept[0] if self._limiting(name, kept[0].until) == prefix else None
 
+    def is_unkept_lock(self, name: bytes, file: FileState) -> bool:
+        """Return whether a file is a lock that has no entry."""
+        return file.began_as_lock and self.find(name, file.version) is None
+
+    def without_locks(self, effect: Effect) -> Effect | None:
+        """Return what rules see of a change if they don't keep locks; None for nothing."""
+        nothing = FileState(0, 0, b"", 0, 0)
+        was_lock = self.is_unkept_lock(effect.name, effect.old)
+        is_lock = effect.new.began_as_lock and (was_lock or not effect.only_times)
+        if not was_lock and not is_lock:
+            return effect
+        seen = effect._replace(is_append=False, only_times=False, follows_lock=was_lock, has_no_entry=is_lock)
+        if is_lock:
+            return seen._replace(new=nothing) if effect.old.version and not was_lock else None
+        entries = self.of(effect.name)
+        needs_tombstone = entries and entries[-1].file and self.state_for(effect.name) is RuleState.KEEPING
+        return seen._replace(old=nothing) if effect.new.version or needs_tombstone else None
+
+    def note_lock_gone(self, name: bytes, version: int) -> None:
+        """Note that a lock without an entry has been replaced or removed."""
+        if self._covering(name):
+            self.gone_locks |= {version}
+
+    def adopt(self, name: bytes, lock: FileState, clock_us: int) -> None:
+        """Give a lock an entry, since a touch has made it permanent."""
+        if self.state_for(name) is RuleState.KEEPING and self.is_unkept_lock(name, lock):
+            entries = [*self.of(name)]
+            if entries and not entries[-1].until:
+                entries[-1] = entries[-1]._replace(until=lock.version, until_clock_us=clock_us)
+            self.entries[name] = (
+                *entries,
+                Entry(VersionKind.CURRENT, lock.version, lock.version, lock.version, is_null=False),
+            )
+
     def growth(self, effects: Sequence[Effect]) -> tuple[int, int]:
         """Return the bytes and files that a proposal needs room for. Each file gets credit for one that leaves."""
         keeping = [effect for effect in effects if self._keeps(effect) and not effect.only_times]
@@ -222,7 +278,7 @@ class KeptModel:
 
     def record(self, effect: Effect, since: int, clock_us: int) -> None:
         """Note a change that belongs to the transaction which begins with the version ``since``."""
-        name, old, new, version, client, is_append, only_times, is_renamed = effect
+        name, old, new, version, client, is_append, only_times, is_renamed, *_ = effect
         if not self._covering(name):
             return
         state = self.state_for(name)
@@ -245,10 +301,11 @@ class KeptModel:
             self.add_gap(name, replaced.since, since)
         entries = [entry for entry in self.of(name) if entry.kind is not VersionKind.CURRENT]
         if is_kept:
-            entries.append(replaced._replace(kind=VersionKind.KEPT, file=old, is_free=is_append, is_renamed=is_renamed))
+            kept = replaced._replace(kind=VersionKind.KEPT, file=old, is_free=is_append, is_renamed=is_renamed)
+            entries.append(kept._replace(ttl=effect.ttl, has_moved=effect.has_moved, has_saved=effect.has_saved))
         if entries and not entries[-1].until:
             entries[-1] = entries[-1]._replace(until=since, until_clock_us=clock_us)
-        if state is not RuleState.ENDED:
+        if state is not RuleState.ENDED and not effect.has_no_entry:
             kind = VersionKind.CURRENT if new.version else VersionKind.TOMBSTONE
             is_null = state is RuleState.SUSPENDED
             entries.append(Entry(kind, version, version, since, is_null, client, is_bare=effect.is_bare))
@@ -272,10 +329,69 @@ class KeptModel:
 
     def _remove_surplus(self, name: bytes) -> None:
         if oldest := self._surplus(name, 0):
+            self.remove_temporary_files(name, oldest)
             self.remove(name, oldest)
             first = self.of(name)[0]
             if first.kind is VersionKind.TOMBSTONE and first.since == oldest.until:
                 self.remove(name, first)
+
+    def former_names(self, file: FileState) -> list[tuple[bytes, Entry]]:
+        """Return the earlier versions of a file that renames have ended, newest first."""
+        moved = [(name, it) for name, own in self.entries.items() for it in own if it.has_moved]
+        own = [(name, it) for name, it in moved if it.file and it.file.identity == file.identity]
+        return sorted(((name, it) for name, it in own if it.id < file.version), key=lambda pair: -pair[1].id)
+
+    def tombstone_of(self, name: bytes, entry: Entry) -> Entry | None:
+        """Return the tombstone with which a version has ended."""
+        following = next((it for it in self.of(name) if it.id > entry.id), None)
+        if following and following.kind is VersionKind.TOMBSTONE and following.since == entry.until:
+            return following
+        return None
+
+    def _moved_from(self, entry: Entry) -> list[tuple[bytes, Entry]]:
+        if entry.file is None:
+            return []
+        last = self.former_names(attrs.evolve(entry.file, version=entry.id))[:1]
+        return [(name, it) for name, it in last if it.until == entry.since]
+
+    def _versions_max(self, name: bytes, entry: Entry, *, counts_ended: bool = False) -> int:
+        prefix = self._limiting(name, entry.until)
+        if prefix is None or (self.rules[prefix].state is RuleState.ENDED and not counts_ended):
+            return 0
+        return self.rules[prefix].versions
+
+    def remove_temporary_files(self, name: bytes, saved: Entry) -> None:
+        """Remove what was renamed over a file to make a version, if the file has too many newer ones."""
+        limit = self._versions_max(name, saved, counts_ended=True)
+        if not 0 < limit <= sum(each.id > saved.id for each in self._kept_of(name)):
+            return
+        doomed: dict[int, tuple[bytes, Entry]] = {}
+
+        def collect(former: bytes, last: Entry) -> None:
+            for entry in reversed([it for it in self.of(former) if it.id <= last.id]):
+                if entry.file is None or not 0 < self._versions_max(former, entry) <= limit:
+                    return
+                doomed[entry.id] = former, entry
+                for source in self._moved_from(entry):
+                    collect(*source)
+
+        for former, last in self._moved_from(saved):
+            if last.has_saved:
+                collect(former, last)
+        for _, (former, entry) in sorted(doomed.items()):
+            tombstone = self.tombstone_of(former, entry)
+            self.remove(former, entry)
+            if tombstone:
+                self._merge_tombstone(former, tombstone)
+
+    def _merge_tombstone(self, name: bytes, tombstone: Entry) -> None:
+        earlier = [it for it in self.of(name) if it.id < tombstone.id]
+        later = [it for it in self.of(name) if it.id > tombstone.id]
+        if earlier and earlier[-1].kind is not VersionKind.TOMBSTONE:
+            return
+        if earlier:
+            earlier[-1] = earlier[-1]._replace(until=tombstone.until, until_clock_us=tombstone.until_clock_us)
+        self.entries[name] = *earlier, *later
 
     def remove(self, name: bytes, entry: Entry) -> None:
         """Remove an entry. If it is a kept version, the file is no longer known for that version's time."""

@@ -8,9 +8,9 @@ from itertools import zip_longest
 from fileserver.lab.simulation.checks.blobs import BlobBytes
 from fileserver.lab.simulation.checks.kept import Entry, KeptModel, Rule
 from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.model.keeping.kept import VersionKind
+from fileserver.model.keeping.kept import UNRECORDED, VersionKind, exptime_for
 from fileserver.store.store import Store
-from fileserver.store.tables.kept.row import BARE, KEPT, NULL, PAST, TOMBSTONE, Row
+from fileserver.store.tables.kept.row import BARE, KEPT, NULL, PAST, RENAMED_OVER, TOMBSTONE, Row
 
 
 def _unknown(gaps: Iterable[tuple[bytes, int, int]]) -> list[tuple[bytes, int, int]]:
@@ -55,7 +55,9 @@ def _found(row: Row, store: Store, blob_bytes: BlobBytes) -> tuple[object, ...]:
     if kind is not VersionKind.KEPT:
         return row.name, kind, *numbers
     file = store.kept.file_of(row)
-    return row.name, kind, *numbers, file.modified_us, file.attributes, file.origin, blob_bytes.of(file.content)
+    ttl = None if row.ttl_seconds == UNRECORDED else exptime_for(row.ttl_seconds)
+    end = ttl, bool(row.rename), row.rename == RENAMED_OVER
+    return row.name, kind, *numbers, *end, file.modified_us, file.attributes, file.origin, blob_bytes.of(file.content)
 
 
 def _expected(name: bytes, entry: Entry) -> tuple[object, ...]:
@@ -63,4 +65,4 @@ def _expected(name: bytes, entry: Entry) -> tuple[object, ...]:
     file = entry.file
     if file is None:
         return head
-    return *head, file.modified_us, *file.details, file.content
+    return *head, entry.ttl, entry.has_moved, entry.has_saved, file.modified_us, *file.details, file.content

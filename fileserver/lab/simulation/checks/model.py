@@ -57,7 +57,13 @@ from fileserver.model.keeping.lifecycle import LifecycleRule, parse_lifecycle
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.users import ANONYMOUS
 from fileserver.model.values import replace
-from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
+from fileserver.model.versions import (
+    KEPT_DEADLINES_SINCE,
+    LOCKS_NOT_KEPT_SINCE,
+    PREVIOUS_VERSION,
+    RENAMES_FOLLOWED_SINCE,
+    SUPPORTED_VERSION,
+)
 from fileserver.store.commands.changes import LOOSE_ZEROS_MAX
 from fileserver.store.formats.batches import decode_batch
 
@@ -126,6 +132,7 @@ ABANDONED_SECONDS = 4
 """When simulated servers let a multipart upload expire. Real ones wait for longer than a run lasts."""
 IDLE_SECONDS = 20
 """The same for a staging that gets no further piece."""
+RENAMES_FOLLOWED = 16
 CLIENT_REMEMBERED_US = 3_600_000_000
 NEVER_WAS = FileState(0, 0, b"", 0, 0)
 
@@ -181,6 +188,12 @@ class FilesModel:
         self.cluster_version = PREVIOUS_VERSION
         self._ttls: dict[int, int] = {}
         """For each removal of an expiring file, by version: the seconds that the file gets if it comes back."""
+        self._expired_elsewhere: set[int] = set()
+        """The deletions by which files were renamed that have expired since."""
+        self._former_locks: dict[bytes, FileState] = {}
+        """The older locks that the current proposal makes permanent."""
+        self._proposal_version = 0
+        """The version with which the current proposal begins."""
         self.clock_us = 0
         self.last_backup_us = 0
         self.first_date_us = self.first_date_index = 0
@@ -263,10 +276,24 @@ class FilesModel:
             self._record(index, EventKind.EXPIRE, name, NEVER_WAS, b"")
             self.transactions.append(range(self.version, self.version + 1))
             effect = self._effects.pop()
-            self.kept.record(effect, self.version, effect.old.deadline_us)
             self._move_date(effect.old.deadline_us)
+            if effect.ttl is not None:
+                effect = effect._replace(ttl=_whole_seconds(self._date_us - effect.old.modified_us))
+            for former, entry in self.kept.former_names(effect.old)[:RENAMES_FOLLOWED]:
+                if tombstone := self.kept.tombstone_of(former, entry):
+                    self._expired_elsewhere.add(tombstone.id)
+            self._keep(effect, self.version, effect.old.deadline_us)
             self._note_ttl(self._date_us - effect.old.modified_us)
         self._note_moment(index)
+
+    def _seen_by_rules(self, effect: Effect) -> Effect | None:
+        return self.kept.without_locks(effect) if self.cluster_version >= LOCKS_NOT_KEPT_SINCE else effect
+
+    def _keep(self, effect: Effect, since: int, clock_us: int) -> None:
+        if self.cluster_version >= LOCKS_NOT_KEPT_SINCE and self.kept.is_unkept_lock(effect.name, effect.old):
+            self.kept.note_lock_gone(effect.name, effect.old.version)
+        if seen := self._seen_by_rules(effect):
+            self.kept.record(seen, since, clock_us)
 
     def apply(self, index: int, clock_us: int, session: int, payload: bytes, count: int | None = None) -> list[Applied]:
         """Execute a batch, and return the outcome of each proposal. Those after ``count`` are postponed."""
@@ -329,7 +356,7 @@ class FilesModel:
         return {
             name: kept.shown(name, file, at, lambda version: self.changes[version].left)
             for name, file in files.items()
-            if file.version and name.startswith(prefix)
+            if file.version and name.startswith(prefix) and not kept.hides(name, file, at)
         }
 
     def uploads_since(self, index: int) -> list[tuple[int, Uploads]]:
@@ -402,6 +429,8 @@ class FilesModel:
         if proposal.staged is not None:
             return STAGING_LOST
         version = self.version
+        self._proposal_version = version + 1
+        self._former_locks = {}
         expiring = {*self._expiring}
         uploads = self.uploads
         used = {prefix: self._used(prefix) for prefix in self._quotas}
@@ -419,8 +448,10 @@ class FilesModel:
         effects, self._effects = self._effects, []
         self._exempt = []
         if isinstance(outcome, int):
+            for name, lock in self._former_locks.items():
+                self.kept.adopt(name, lock, self.clock_us)
             for effect in effects:
-                self.kept.record(effect, version + 1, self.clock_us)
+                self._keep(effect, version + 1, self.clock_us)
             if versions := range(version + 1, self.version + 1):
                 self.transactions.append(versions)
             if not proposal.is_transaction:
@@ -438,7 +469,8 @@ class FilesModel:
 
     def _exceeds_quota(self, prefix: bytes, earlier: tuple[int, int], *, is_admin: bool) -> bool:
         """Return whether the current proposal grows a prefix beyond its quota. ``earlier`` is its usage before."""
-        growth = self.kept.growth([it for it in self._effects if it.name.startswith(prefix)])
+        seen = [self._seen_by_rules(it) for it in self._effects if it.name.startswith(prefix)]
+        growth = self.kept.growth([it for it in seen if it is not None])
         columns = zip(earlier, self._used(prefix), growth, self.kept.charges(prefix), self._quotas[prefix], strict=True)
         was_exceeded = False
         grows_beyond = False
@@ -481,7 +513,10 @@ class FilesModel:
         if what is EventKind.EXPIRE:
             left = attrs.evolve(left, clock_us=old.deadline_us)
         self.changes[self.version] = PastChange(what, name, written, self._client, left)
-        self._effects.append(Effect(name, old, left, self.version, self._client, what is EventKind.APPEND))
+        ttl = None
+        if self.cluster_version >= KEPT_DEADLINES_SINCE:
+            ttl = _whole_seconds(old.deadline_us - self.clock_us) if old.deadline_us else 0
+        self._effects.append(Effect(name, old, left, self.version, self._client, what is EventKind.APPEND, ttl=ttl))
         return self.version
 
     def _link(self, index: int, name: bytes, new: FileState, *, is_moved: bool) -> int:
@@ -619,7 +654,7 @@ class FilesModel:
         match command:
             case c.Touch() | c.Fetch():
                 touched = attrs.evolve(old, deadline_us=deadline_us, flags=flags)
-                return self._become(index, name, touched, old.version).version
+                return self._touch(index, name, touched)
             case c.Delete():
                 self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
                 return 0
@@ -633,8 +668,21 @@ class FilesModel:
         appends = isinstance(command, (c.Append, c.Extend))
         new = FileState(0, 0, old.content + content if appends else content, deadline_us, 0, flags, kept, self._date_us)
         if not isinstance(command, c.Write | c.Cas):
-            new = attrs.evolve(new, made_by=old.identity)
+            new = attrs.evolve(new, made_by=old.identity, touched=old.touched)
         return self._record(index, EventKind.APPEND if appends else EventKind.WRITE, name, new, content)
+
+    def _touch(self, index: int, name: bytes, new: FileState) -> int:
+        old = self.past[name][-1]
+        if not new.deadline_us:
+            new = attrs.evolve(new, touched=(0, 0))
+        elif not old.deadline_us and self.cluster_version >= KEPT_DEADLINES_SINCE:
+            has_rule = self.kept.unknown(name, is_prefix=False) is not None
+            new = attrs.evolve(new, touched=(self._proposal_version, self._date_us) if has_rule else (0, 0))
+        if old.began_as_lock and not new.deadline_us and self.cluster_version >= LOCKS_NOT_KEPT_SINCE:
+            if old.version < self._proposal_version:
+                self._former_locks[name] = old
+            self._effects = [it._replace(new=new) if it.version == old.version else it for it in self._effects]
+        return self._become(index, name, new, old.version).version
 
     def _add_to_counter(self, index: int, command: c.AddToCounter) -> int | Error:
         old = self.past[command.name][-1]
@@ -647,7 +695,7 @@ class FilesModel:
         deadline_us = old.deadline_us if old.version else self._deadline(command.exptime)
         attributes = _after_edit(old.attributes)
         new = FileState(0, 0, content, deadline_us, 0, old.flags, attributes, self._date_us, made_by=old.identity)
-        return self._record(index, EventKind.WRITE, command.name, new, content)
+        return self._record(index, EventKind.WRITE, command.name, attrs.evolve(new, touched=old.touched), content)
 
     def _edit(self, index: int, command: c.Patch | c.Truncate) -> int | Error:
         old = self.past[command.name][-1]
@@ -661,6 +709,7 @@ class FilesModel:
         content = old.content[:offset].ljust(offset, b"\0") + data + rest
         attributes = _merged(_after_edit(old.attributes), command.attributes)
         new = FileState(0, 0, content, old.deadline_us, 0, old.flags, attributes, self._date_us, made_by=old.identity)
+        new = attrs.evolve(new, touched=old.touched)
         is_large = max(len(old.content), len(content)) > PIECE_BYTES
         leaves_large_gap = offset - len(old.content) > LOOSE_ZEROS_MAX
         if content and (is_large or leaves_large_gap or old.content.startswith(tuple(self.assembled))):
@@ -675,7 +724,10 @@ class FilesModel:
         if earlier := next((it for it in self._effects if it.version == old.version), None):
             self._effects.remove(earlier)
             last = self._effects.pop()
-            self._effects.append(last._replace(old=earlier.old, is_append=earlier.is_append and last.is_append))
+            is_append = earlier.is_append and last.is_append
+            self._effects.append(
+                earlier._replace(new=last.new, version=last.version, is_append=is_append, only_times=False)
+            )
         return self.version
 
     def _use_identity(self, index: int, command: c.CheckIdentity | c.SetAttributes) -> int | Error:
@@ -769,7 +821,7 @@ class FilesModel:
         if not command.keeps_attributes:
             file = attrs.evolve(file, flags=flags_of(command.attributes), attributes=attributes_in(command))
         file = attrs.evolve(file, attributes=self._overwriting(command.target, file.attributes))
-        copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0, made_by=0)
+        copy = self._rewritten(file, deadline_us=0)
         old = self.past[command.target][-1]
         if old.version and old.content == file.content:
             version = self._link(index, command.target, attrs.evolve(copy, version=old.version), is_moved=True)
@@ -879,6 +931,7 @@ class FilesModel:
     def _remove_if_due(self, name: bytes, version: int) -> None:
         entry = self.kept.find(name, version)
         if entry and self.kept.is_due(name, entry, self.clock_us):
+            self.kept.remove_temporary_files(name, entry)
             self.kept.remove(name, entry)
 
     def _copy_version(self, index: int, command: c.Revert | c.CopyVersion) -> int | Error:
@@ -889,20 +942,28 @@ class FilesModel:
         file = self.kept.version_of(name, command.version, current)
         if file is None:
             return NOT_FOUND
+        now = self.past[name][-1]
+        is_revert = isinstance(command, c.Revert) or command.target == name
+        is_past_lock = LOCK_MARK in file.attributes and file.version != now.version
+        if is_revert and (now.is_held_lock or is_past_lock) and self.cluster_version >= LOCKS_NOT_KEPT_SINCE:
+            return Invalid(Reason.REVERT_OF_LOCK)
         if isinstance(command, c.Revert):
-            now = self.past[name][-1]
             revives_lock = not now.version and LOCK_MARK in file.attributes
             if now.is_held_lock or revives_lock:
                 return Invalid(Reason.REVERT_OF_LOCK)
             return self._revert(index, name, file, self._reverted_deadline(name, file))
         file = attrs.evolve(file, attributes=self._overwriting(command.target, file.attributes))
-        copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0, made_by=0)
+        copy = self._rewritten(file, deadline_us=0)
         if command.target == name:
             copy = attrs.evolve(copy, deadline_us=self._reverted_deadline(name, file))
         return self._link(index, command.target, copy, is_moved=False)
 
+    def _rewritten(self, file: FileState, deadline_us: int) -> FileState:
+        """Return a new file with the content and attributes of another."""
+        return FileState(0, file.version, file.content, deadline_us, 0, file.flags, file.attributes, self._date_us)
+
     def _note_ttl(self, duration_us: int) -> None:
-        self._ttls[self.version] = max(-(-duration_us // 1_000_000), 1)
+        self._ttls[self.version] = _whole_seconds(duration_us)
 
     def _removal_of(self, name: bytes, file: FileState) -> int:
         """Return the first tombstone after a version; 0 if there is none."""
@@ -911,19 +972,39 @@ class FilesModel:
 
     def _has_expired(self, name: bytes, file: FileState) -> bool:
         removal = self._removal_of(name, file)
-        return removal in self._ttls and self.changes[removal].what is EventKind.EXPIRE
+        is_expiry = removal in self._ttls and self.changes[removal].what is EventKind.EXPIRE
+        return is_expiry or removal in self._expired_elsewhere
+
+    def was_permanent(self, name: bytes, file: FileState, at: int) -> bool:
+        """Return whether a kept version has recorded that it had no deadline at an instant."""
+        entry = self.kept.find(name, file.version)
+        if entry is None or entry.file is None:
+            return False
+        first_with_deadline, _ = entry.file.touched
+        return entry.ttl == 0 or at < first_with_deadline
+
+    def _own_ttl(self, name: bytes, entry: Entry) -> int:
+        if entry.ttl is not None:
+            return entry.ttl
+        tombstone = self.kept.tombstone_of(name, entry)
+        return self._ttls.get(tombstone.id, 0) if tombstone else 0
 
     def _reverted_deadline(self, name: bytes, file: FileState) -> int:
         current = self.past[name][-1]
         if not current.version:
             just_removed = (it.old for it in reversed(self._effects) if it.name == name and it.old.version)
             current = next(just_removed, current)
+            if current.is_held_lock and self.cluster_version >= KEPT_DEADLINES_SINCE:
+                current = NEVER_WAS
         if current.version:
             return current.deadline_us
+        if self.cluster_version >= KEPT_DEADLINES_SINCE:
+            entry = self.kept.find(name, file.version)
+            return self._deadline(self._own_ttl(name, entry)) if entry and entry.file else file.deadline_us
         return self._deadline(self._ttls.get(self._removal_of(name, file), 0))
 
     def _revert(self, index: int, name: bytes, file: FileState, deadline_us: int) -> int:
-        new = attrs.evolve(file, deadline_us=deadline_us, modified_us=self._date_us, renamed_us=0, made_by=0)
+        new = self._rewritten(file, deadline_us)
         version = self._link(index, name, new, is_moved=False)
         self._exempt.append(self._effects[-1])
         return version
@@ -946,7 +1027,7 @@ class FilesModel:
             if is_unchanged or now.is_held_lock:
                 continue
             if then is not None and LOCK_MARK not in then.attributes:
-                if not self._has_expired(name, then):
+                if not self._has_expired(name, then) or self.was_permanent(name, then, command.at):
                     changed[name] = then
             elif now.version:
                 changed[name] = None
@@ -956,6 +1037,8 @@ class FilesModel:
         for name, then in changed.items():
             if then is None:
                 self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
+            elif not self.past[name][-1].version and self.was_permanent(name, then, command.at):
+                self._revert(index, name, then, 0)
             else:
                 self._revert(index, name, then, self._reverted_deadline(name, then))
         return self.version - before
@@ -1017,7 +1100,7 @@ class FilesModel:
         file = self.past[command.name][-1]
         if entry := kept.find(name, command.id):
             kept.purge(name, entry)
-            if entry.until:
+            if entry.until or (file.version and entry.kind is VersionKind.TOMBSTONE):  # A lock ends no tombstone.
                 return 0
         elif not file.version or file.version != command.id:
             return NOT_FOUND
@@ -1026,7 +1109,12 @@ class FilesModel:
         previous = remaining[-1].file if remaining else None
         if previous:
             deadline_us = self._deadline(self._ttls.get(command.id, 0))
-            if file.version:
+            has_records = self.cluster_version >= KEPT_DEADLINES_SINCE
+            if remaining[-1].ttl is not None:
+                deadline_us = self._deadline(remaining[-1].ttl)
+            elif has_records and (entry is None or entry.since != remaining[-1].until):
+                deadline_us = 0
+            if file.version and not (has_records and file.is_held_lock):
                 deadline_us = file.deadline_us
             restored = attrs.evolve(previous, deadline_us=deadline_us, renamed_us=self._date_us, made_by=0)
             self._link(index, name, restored, is_moved=False)
@@ -1046,6 +1134,7 @@ class FilesModel:
     def _move(self, index: int, moves: dict[bytes, bytes]) -> None:
         """Give files new names, or none, all at once. The writes come before the deletes."""
         arriving = {new: self.past[old][-1] for old, new in moves.items() if new not in (old, b"")}
+        saving = {it.version for name, it in arriving.items() if self.past[name][-1].version or self.kept.of(name)}
         for name, file in arriving.items():
             moved = attrs.evolve(file, renamed_us=self._date_us, made_by=file.identity)
             self._link(index, name, moved, is_moved=True)
@@ -1057,6 +1146,13 @@ class FilesModel:
             for old, new in moves.items()
             if new in arriving and self.kept.share_rule(old, new) and self._stays_under_quotas(old, new)
         }
+        if self.cluster_version >= LOCKS_NOT_KEPT_SINCE:
+            free -= {it.version for it in arriving.values() if it.began_as_lock}
+        if self.cluster_version >= RENAMES_FOLLOWED_SINCE:
+            moving = {it.version for it in arriving.values()}
+            for place, effect in enumerate(self._effects):
+                if effect.old.version in moving:
+                    self._effects[place] = effect._replace(has_moved=True, has_saved=effect.old.version in saving)
         self._effects = [it._replace(is_renamed=True) if it.old.version in free else it for it in self._effects]
 
     def _stays_under_quotas(self, old: bytes, new: bytes) -> bool:
@@ -1072,7 +1168,7 @@ class FilesModel:
         self._undo.setdefault(name, (len(past), past[-1]))
         if past[-1].index == index:
             past.pop()  # States within an entry are invisible.
-        details = like.flags, like.attributes, like.modified_us, like.renamed_us, like.made_by
+        details = like.flags, like.attributes, like.modified_us, like.renamed_us, like.made_by, like.touched
         past.append(FileState(index, version, like.content, like.deadline_us, self.clock_us, *details))
         if like.deadline_us:
             self._expiring.add(name)
@@ -1097,6 +1193,10 @@ def batch_in(payload: bytes) -> tuple[list[Proposal], int]:
 
 def _staged_bytes(steps: tuple[c.StagePiece | c.StageBlob, ...]) -> int:
     return sum(step.size if isinstance(step, c.StageBlob) else len(bytes_in(step)) for step in steps)
+
+
+def _whole_seconds(duration_us: int) -> int:
+    return max(-(-duration_us // 1_000_000), 1)
 
 
 def _after_edit(attributes: Attributes) -> Attributes:

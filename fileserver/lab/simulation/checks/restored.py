@@ -33,7 +33,7 @@ def check_restored(new: Store, old: Store, model: FilesModel, clocks_us: range, 
 
     def saved(file: FileState) -> FileState:
         file = attrs.evolve(file, modified_us=file.modified_us or model.first_date_us)
-        return file if has_origins else attrs.evolve(file, made_by=0, renamed_us=0)
+        return file if has_origins else attrs.evolve(file, made_by=0, renamed_us=0, touched=(0, 0))
 
     _check_files(new, {name: saved(file) for name, file in model.present().items()})
     check_rules(_RESTORED, new, model.kept)
@@ -97,7 +97,7 @@ def _check_instants(new: Store, model: FilesModel) -> None:
         changed = {change.name: change.left for change in map(model.changes.__getitem__, versions)}
         for name, state in changed.items():
             check(name, versions[0] - 1)
-            files[name] = state
+            files[name] = NEVER_WAS if state.version in model.kept.gone_locks else state
             check(name, versions[-1])
 
 

@@ -31,6 +31,12 @@ class FileChange:
     """Whether the old content is charged under another name from now on."""
     only_times: bool = False
     tombstone_attributes: Attributes = ()
+    rename: int = 0
+    """How a rename has taken the old file away, if one has (:attr:`Row.rename`)."""
+    writes_lock: bool = False
+    """Whether a lock takes the place of the old file. It gets no row, so `new` is None."""
+    releases_lock: bool = False
+    """Whether a lock is removed that took the place of a kept version. It has no row, so `old` is None."""
 
     def kept_bytes(self) -> int:
         """Return what keeping the old version is charged."""

@@ -20,7 +20,7 @@ from fileserver.model.contents import Content
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Instant
 from fileserver.store.tables.kept.file_change import FileChange
-from fileserver.store.tables.kept.row import CURRENT, KEPT, NUMBERS, Row, as_row
+from fileserver.store.tables.kept.row import CURRENT, KEPT, NUMBERS, OTHERS, Row, as_row
 
 _COLUMNS: Final = Row._fields[NUMBERS]
 WIDTH: Final = len(_COLUMNS)
@@ -28,17 +28,27 @@ WIDTH: Final = len(_COLUMNS)
 ID: Final = _COLUMNS.index("id")
 VERSION: Final = _COLUMNS.index("version")
 SINCE: Final = _COLUMNS.index("since")
+SINCE_US: Final = _COLUMNS.index("since_us")
 UNTIL: Final = _COLUMNS.index("until")
+UNTIL_US: Final = _COLUMNS.index("until_us")
 SIZE: Final = _COLUMNS.index("size")
 CHARGED_BYTES: Final = _COLUMNS.index("charged_bytes")
-OTHERS_WIDTH: Final = 4
-"""The other fields per row, of which the content comes first."""
+RENAME: Final = _COLUMNS.index("rename")
+_OTHER_COLUMNS: Final = Row._fields[OTHERS]
+OTHERS_WIDTH: Final = len(_OTHER_COLUMNS)
+"""The other fields per row. For example, its content is ``leaf.others[at * OTHERS_WIDTH + CONTENT]``."""
+CONTENT: Final = _OTHER_COLUMNS.index("content")
+ATTRIBUTES: Final = _OTHER_COLUMNS.index("attributes")
+ORIGIN: Final = _OTHER_COLUMNS.index("origin")
 PERCENT: Final = ord("%")
 
 _NUMBER_BYTES: Final = 8
 _ROW_BYTES: Final = WIDTH * _NUMBER_BYTES
 _ALL_NUMBERS: Final = Struct(f"={WIDTH}q")
-_NUMBERS_FROM_UNTIL: Final = Struct(f"={WIDTH - UNTIL}q")
+_NUMBERS_AT_END: Final = Struct(f"={RENAME + 1 - UNTIL}q")
+"""The numbers that a row gets when its version is kept."""
+LATER_NUMBERS: Final = (0,) * (WIDTH - SIZE - 1)
+"""The numbers after the size, as a new row has them."""
 
 
 @cache
@@ -102,7 +112,7 @@ class Leaf:
     @property
     def contents(self) -> list[Content]:
         """The content of each row."""
-        return self.others[::OTHERS_WIDTH]
+        return self.others[CONTENT::OTHERS_WIDTH]
 
     def column(self, field: str) -> array[int]:
         """Return one of the numbers of each row."""
@@ -166,20 +176,31 @@ class Leaf:
         if numbers[UNTIL] > self.newest:
             self.newest = numbers[UNTIL]
 
-    def keep(self, at: int, flags: int, change: FileChange, content: Content, charged_bytes: int) -> None:
+    def keep(
+        self, at: int, flags: int, change: FileChange, content: Content, charged_bytes: int, ttl_seconds: int
+    ) -> None:
         """Turn a current row into a kept version of the file that a change replaces."""
         old = change.old
         assert old is not None, "the row is that of a current file"
         until = change.since
         self.flags[at] = flags
         offset = (at * WIDTH + UNTIL) * _NUMBER_BYTES
-        _NUMBERS_FROM_UNTIL.pack_into(
-            self.numbers, offset, until, change.date_us, change.clock_us, old.size, old.modified_us, charged_bytes
+        _NUMBERS_AT_END.pack_into(
+            self.numbers,
+            offset,
+            until,
+            change.date_us,
+            change.clock_us,
+            old.size,
+            old.modified_us,
+            charged_bytes,
+            ttl_seconds,
+            change.rename,
         )
         start = at * OTHERS_WIDTH
-        self.others[start] = content
-        self.others[start + 1] = old.attributes
-        self.others[start + 3] = old.origin  # The client in between stays.
+        self.others[start + CONTENT] = content
+        self.others[start + ATTRIBUTES] = old.attributes
+        self.others[start + ORIGIN] = old.origin
         if until > self.newest:
             self.newest = until
         self.kept += 1

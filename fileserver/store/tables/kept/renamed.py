@@ -1,7 +1,8 @@
-"""The kept versions that cost nothing, because a rename has passed their content on to another name.
+"""An index of kept versions by the identity of their file, which finds them from the file's later names.
 
-The content is charged under its new name. When that name gives it up, the old name's version has to be charged instead,
-or renames could fill the disks beyond any quota. Both have the same identity, by which this index finds the old one.
+The store has one for all versions that a rename has ended (:mod:`fileserver.store.tables.kept.former_names`), and one
+for those that cost nothing, because their content is charged under its new name. When that name gives the content up,
+the old name's version has to be charged instead, or renames could fill the disks beyond any quota.
 """
 
 from __future__ import annotations

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Annotated, Any, Final, NamedTuple
 
 from fileserver.model.contents import Content
 from fileserver.model.files import Attributes, File, Name, PackedOrigin
 from fileserver.model.keeping.kept import Instant
-from fileserver.model.schema import ClockUs
+from fileserver.model.schema import ClockUs, Since
+from fileserver.model.versions import KEPT_DEADLINES_SINCE, RENAMES_FOLLOWED_SINCE
 
 # A row has exactly one of the first three flags.
 CURRENT: Final = 1
@@ -25,6 +26,11 @@ EDITED: Final = 64
 """The content of the kept version is only how it differs from the next (:mod:`fileserver.store.content.undo`)."""
 PAST: Final = KEPT | TOMBSTONE
 ANY_ROW: Final = CURRENT | PAST
+
+RENAMED_AWAY: Final = 1
+"""The file has moved to an unused name."""
+RENAMED_OVER: Final = 2
+"""The file has moved to a name that had a file or a past, as the temporary file of an atomic save does."""
 
 
 class Row(NamedTuple):
@@ -51,6 +57,10 @@ class Row(NamedTuple):
     modified_us: int = 0
     charged_bytes: int = 0
     """What counts for quotas. Content that the next row, the file or its new name has is charged there."""
+    ttl_seconds: Annotated[int, Since(KEPT_DEADLINES_SINCE)] = 0
+    """The TTL with which a kept version comes back (:mod:`fileserver.model.keeping.ttls`)."""
+    rename: Annotated[int, Since(RENAMES_FOLLOWED_SINCE)] = 0
+    """`RENAMED_AWAY` or `RENAMED_OVER`, if a rename has ended the kept version."""
     content: Content = b""
     attributes: Attributes = ()
     client: bytes = b""

@@ -14,10 +14,15 @@ Theory of operation
     row. What a rename leaves behind is free while the new name has the content
     (:mod:`fileserver.store.tables.kept.renamed`).
 
+    Since cluster version 8, a kept version records its TTL (:mod:`fileserver.model.keeping.ttls`), locks get no rows
+    (:mod:`fileserver.store.tables.kept.locks`), and the limit of versions includes the temporary files of atomic saves
+    (:mod:`fileserver.store.tables.kept.former_names`).
+
 Invariants
     The rows of a name are in order of id, and also of ``version`` and ``since``. Only the last can be current.
     A kept version without content is directly followed by a row of its name that has, or leads to, that content.
     Whatever removes a version or fails to keep one adds a gap (:mod:`fileserver.store.tables.kept.rule_table`).
+    A lock leaves none: the past has no file in its place.
 """
 
 from __future__ import annotations
@@ -30,16 +35,46 @@ import attrs
 
 from fileserver.model.contents import Content, memory_of, pieces_of, slice_from_end, unused_bytes
 from fileserver.model.files import VERSION_MAX, Attributes, File, Name
-from fileserver.model.keeping.kept import BEGINNING, PURGED_AT_ONCE, Instant, KeepRule, RuleState
+from fileserver.model.keeping.kept import (
+    BEGINNING,
+    FOREVER,
+    PURGED_AT_ONCE,
+    UNRECORDED,
+    Instant,
+    KeepRule,
+    RuleState,
+    exptime_for,
+)
+from fileserver.model.keeping.tombstones import EXPIRED_MARK, recorded_ttl
+from fileserver.model.keeping.ttls import ttl_at_end
+from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.names import path_ranges, stem_of
 from fileserver.model.quotas import Growth
+from fileserver.model.versions import KEPT_DEADLINES_SINCE, LOCKS_NOT_KEPT_SINCE
 from fileserver.store.content.layout import STEPS_PER_PIECE
 from fileserver.store.content.medium import LOOSE_BYTES_MAX, SealableIndex
 from fileserver.store.content.undo import rebuilt
 from fileserver.store.meter import Meter
 from fileserver.store.tables.kept.chains import Chains
 from fileserver.store.tables.kept.file_change import FileChange
-from fileserver.store.tables.kept.leaf import CHARGED_BYTES, ID, OTHERS_WIDTH, SIZE, UNTIL, VERSION, WIDTH, Leaf
+from fileserver.store.tables.kept.former_names import FormerNames
+from fileserver.store.tables.kept.leaf import (
+    CHARGED_BYTES,
+    CONTENT,
+    ID,
+    LATER_NUMBERS,
+    OTHERS_WIDTH,
+    RENAME,
+    SINCE,
+    SINCE_US,
+    SIZE,
+    UNTIL,
+    UNTIL_US,
+    VERSION,
+    WIDTH,
+    Leaf,
+)
+from fileserver.store.tables.kept.locks import is_unkept_lock, without_locks
 from fileserver.store.tables.kept.renamed import RenamedVersions
 from fileserver.store.tables.kept.row import (
     BARE,
@@ -67,6 +102,7 @@ RECORDS_MAX: Final = 4096
 RANGES_MAX: Final = 8192
 """Since cluster version 4, records in a row also end at this many ranges, so that a revert fits into one budget."""
 _ROWS_PER_STEP: Final = 4
+_STEPS_PER_REMOVAL: Final = 200
 
 
 def _memory_of(content: Content) -> int:
@@ -98,6 +134,19 @@ class VersionTable:
     """How many rows this server has removed since it loaded the store."""
     _chains: Chains = attrs.field(factory=Chains, init=False)
     _renamed: RenamedVersions = attrs.field(factory=RenamedVersions, init=False)
+    """The kept versions whose content is charged under a new name."""
+    former_names: FormerNames = attrs.field(init=False)
+    records_ttls: bool = attrs.field(default=False, init=False)
+    skips_locks: bool = attrs.field(default=False, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        """Create the index of renames."""
+        self.former_names = FormerNames(self.index, self.rules)
+
+    def upgrade(self, cluster_version: int) -> None:
+        """Behave as a cluster version demands."""
+        self.records_ttls = cluster_version >= KEPT_DEADLINES_SINCE
+        self.skips_locks = cluster_version >= LOCKS_NOT_KEPT_SINCE
 
     # Reading
 
@@ -115,6 +164,16 @@ class VersionTable:
         """Return the attributes of a file's first tombstone after a version, if there is one."""
         tombstone = self.index.next_of(name, version, TOMBSTONE)
         return () if tombstone is None else tombstone.attributes
+
+    def exptime_of(self, row: Row) -> int:
+        """Return the TTL with which a version comes back; 0 for none.
+
+        A version without a record has only its own tombstone to go by. A later one describes another version.
+        """
+        if row.ttl_seconds != UNRECORDED:
+            return exptime_for(row.ttl_seconds)
+        tombstone = self.former_names.tombstone_after(row)
+        return 0 if tombstone is None else recorded_ttl(tombstone.attributes)
 
     def file_of(self, row: Row) -> File:
         """Return a kept version with its content. It never expires."""
@@ -172,10 +231,15 @@ class VersionTable:
     def growth(self, changes: Iterable[FileChange]) -> Iterator[Growth]:
         """Yield what `record` would add to the quotas, or a little more."""
         seen = set()
-        for change in changes:
-            name = change.name
-            old = change.old
+        for given in changes:
+            name = given.name
             rule = self.rules.in_force(name)
+            change: FileChange | None = given
+            if rule is not None and self.skips_locks:
+                change = without_locks(given, rule, self.index)
+            if change is None or change.releases_lock:
+                continue
+            old = change.old
             if old is None and change.new is None:
                 yield name, 0, 1
             if rule is None or old is None or change.only_times:
@@ -196,11 +260,36 @@ class VersionTable:
         rule = self.rules.in_force(name)
         if rule is None:
             return
+        old = change.old
+        new = change.new
+        is_marked = (old is not None and LOCK_MARK in old.attributes) or (
+            new is not None and LOCK_MARK in new.attributes
+        )
+        if is_marked and self.skips_locks:
+            visible = without_locks(change, rule, self.index)
+            if visible is None:
+                return
+            change = visible
         leaf_number = self._add_change(rule, change)
         if rule.versions:
             oldest = self._oldest_beyond(rule, name, rule.versions, leaf_number)
             if oldest is not None:
+                if self.former_names.renamed.versions:
+                    oldest = self.remove_temporary_versions(oldest, rule)
                 self._remove_with_tombstone(name, oldest)
+
+    def adopt(self, name: Name, lock: File, clock_us: int) -> None:
+        """Give a lock its row, because a touch makes it permanent. It is data from then on, which reverts must find."""
+        rule = self.rules.in_force(name)
+        if rule is not None and rule.state is _KEEPING and is_unkept_lock(self.index, name, lock):
+            date_us = max(lock.modified_us, lock.renamed_us)
+            self._add_change(rule, FileChange(name, None, lock, lock.version, lock.version, date_us, clock_us))
+
+    def note_expiry(self, file: File) -> None:
+        """Mark the tombstones under the former names of a file that expires."""
+        for tombstone in self.former_names.tombstones_of(file):
+            attributes = tuple(sorted({*tombstone.attributes, EXPIRED_MARK}))
+            self.put(tombstone._replace(attributes=attributes))
 
     def _add_change(self, rule: KeepRule, change: FileChange) -> int:
         """End the last row of a file, and add the next one to the same leaf. Return the number of that leaf."""
@@ -229,7 +318,7 @@ class VersionTable:
             if follows_row:
                 name = leaf.names[end - 1]  # All rows of a file share one object.
                 ended_flags = self._end_row(leaf, end - 1, change)
-            if state is not _ENDED:
+            if state is not _ENDED and not change.writes_lock:
                 self._begin_row(leaf, end, name, change, state, ended_flags)
                 if not follows_row and change.new is None:
                     self.rules.revision += 1  # No version precedes the tombstone.
@@ -277,7 +366,12 @@ class VersionTable:
             flags |= HAS_CONTENT
             content = change.old.content
         charged_bytes = change.kept_bytes()
-        leaf.keep(at, flags, change, content, charged_bytes)
+        ttl_seconds = UNRECORDED
+        if self.records_ttls:
+            ttl_seconds = FOREVER
+            if change.old.deadline_us:
+                ttl_seconds = ttl_at_end(change.old, change.clock_us, change.date_us)
+        leaf.keep(at, flags, change, content, charged_bytes, ttl_seconds)
         self._count_kept(leaf, at, charged_bytes, 1)
         self._sum_of_flags += flags - old_flags
         self._sum_of_untils += change.since - old_until
@@ -295,7 +389,7 @@ class VersionTable:
         if new is None:
             flags = TOMBSTONE
             attributes = change.tombstone_attributes
-            if change.old is None:
+            if change.old is None and not change.releases_lock:
                 flags |= BARE
                 self._quotas.add(name, 0, 1)
         else:
@@ -306,7 +400,7 @@ class VersionTable:
                 content = new.content
         if state is not _KEEPING:
             flags |= NULL
-        numbers = version, version, change.since, change.date_us, 0, 0, 0, size, 0, 0
+        numbers = (version, version, change.since, change.date_us, 0, 0, 0, size) + LATER_NUMBERS  # noqa: RUF005 - faster
         leaf.insert(at, name, flags, numbers, (content, attributes, change.client, ()))
         self.rows += 1
         self._sum_of_flags += flags
@@ -378,19 +472,18 @@ class VersionTable:
         name = leaf.names[at]
         flags = leaf.flags[at]
         numbers = leaf.numbers_of(at)
-        row_id, _, since, since_us, until, until_us, _, _, _, charged_bytes = numbers
         previous = None
         if at == 0 or leaf.flags[at - 1] & _WHOLE == KEPT:  # Only then can it depend on this row.
-            previous = self.index.last_of(name, row_id - 1)
+            previous = self.index.last_of(name, numbers[ID] - 1)
         if previous and previous.flags & _WHOLE == KEPT and flags & (HAS_CONTENT | EDITED):
             self._make_whole(previous)
-        elif charged_bytes and self._renamed.versions:
+        elif numbers[CHARGED_BYTES] and self._renamed.versions:
             self.charge_old_name(leaf.row(at).file())
         self._count(leaf, at, numbers, -1)
         leaf.delete(at)
         self.index.rebalance(number, at)
         if flags & KEPT:  # A tombstone says nothing that the version before it doesn't.
-            self.rules.add_gap(name, (since, since_us, until, until_us))
+            self.rules.add_gap(name, (numbers[SINCE], numbers[SINCE_US], numbers[UNTIL], numbers[UNTIL_US]))
         self.removed += 1
 
     def _make_whole(self, row: Row) -> None:
@@ -419,6 +512,29 @@ class VersionTable:
         earlier = next(self.index.rows_of(name, 0, row.id - 1, EDITED | HAS_CONTENT, reverse=True), None)
         if earlier is not None and earlier.flags & EDITED:
             self.put(earlier._replace(charged_bytes=earlier.charged_bytes + freed_bytes))
+
+    def remove_temporary_versions(self, place: Place, rule: KeepRule) -> Place:
+        """Remove what an atomic save has left behind, because its version exceeds a limit. Return that one's place."""
+        saved = self.index.row_at(place)
+        rows = self.former_names.temporary_versions(saved, rule)
+        if not rows:
+            return place
+        self._meter.charge(_STEPS_PER_REMOVAL * len(rows))
+        for row in rows:
+            tombstone = self.former_names.tombstone_after(row)
+            self.remove_at(self.index.place_of(row.name, row.id))
+            if tombstone is not None:
+                self._remove_if_redundant(tombstone)
+        return self.index.place_of(saved.name, saved.id)
+
+    def _remove_if_redundant(self, tombstone: Row) -> None:
+        """Remove a tombstone unless it follows a kept version. An earlier tombstone then lasts in its place."""
+        previous = self.index.last_of(tombstone.name, tombstone.id - 1)
+        if previous is not None and not previous.flags & TOMBSTONE:
+            return
+        self.remove_at(self.index.place_of(tombstone.name, tombstone.id))
+        if previous is not None:
+            self.put(previous.ended(tombstone.until, tombstone.until_us, tombstone.until_clock_us))
 
     def _remove_with_tombstone(self, name: Name, place: Place) -> None:
         """Remove a file's oldest kept version, and the tombstone of its deletion if no older row is left."""
@@ -462,7 +578,7 @@ class VersionTable:
     def _count_kept(self, leaf: Leaf, at: int, charged_bytes: int, sign: int) -> None:
         """Update the totals and indexes that cover only kept versions."""
         name = leaf.names[at]
-        content = leaf.others[at * OTHERS_WIDTH]
+        content = leaf.others[at * OTHERS_WIDTH + CONTENT]
         self.versions += sign
         self.charged_bytes += sign * charged_bytes
         if type(content) is bytes and len(content) <= LOOSE_BYTES_MAX:
@@ -475,6 +591,8 @@ class VersionTable:
             self._quotas.add(name, sign * charged_bytes, sign)
         if not charged_bytes and leaf.flags[at] & HAS_CONTENT and leaf.numbers[at * WIDTH + SIZE]:
             self._renamed.count(leaf.row(at), sign)
+        if leaf.numbers[at * WIDTH + RENAME]:
+            self.former_names.renamed.count(leaf.row(at), sign)
         if name in self._chains.by_name:
             self._chains.count(leaf.row(at), sign)
 

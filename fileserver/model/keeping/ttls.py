@@ -1,0 +1,38 @@
+"""What a kept version records about its deadline, since cluster version 8.
+
+The record is the time that was left when the version ended, because a revert resumes that countdown. A touch changes
+the deadline without creating a version, so the file's `Origin` also says from which instant on there was one.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from fileserver.model.files import MAX_EXPTIME_SECONDS, File, Origin, remaining_seconds
+from fileserver.model.keeping.kept import FOREVER
+
+
+class Chosen(NamedTuple):
+    """The instant that a revert returns to."""
+
+    version: int
+    date_us: int = 0
+    """Set if the user has given a date. A touch may lie between the last version and that date."""
+
+
+def ttl_at_end(file: File, clock_us: int, date_us: int) -> int:
+    """Return the TTL to record for an expiring file. One that has just expired gets the lifetime of its content."""
+    if file.deadline_us > clock_us:
+        seconds = remaining_seconds(file.deadline_us, clock_us)
+    else:
+        seconds = remaining_seconds(date_us, file.modified_us)
+    return min(max(seconds, 1), MAX_EXPTIME_SECONDS)
+
+
+def was_permanent(file: File, ttl_seconds: int, at: Chosen) -> bool:
+    """Return whether a version with a recorded TTL is known to have had no deadline at an instant of its life."""
+    if ttl_seconds >= FOREVER:
+        return True
+    origin = Origin(*file.origin)
+    was_set_by_date = 0 < origin.deadline_set_us <= at.date_us
+    return origin.deadline_since > at.version and not was_set_by_date
