@@ -27,7 +27,7 @@ from fileserver.backup.progress import Progress
 from fileserver.backup.sources import OpenBackup, Place, opened
 from fileserver.client import Client, DeniedError, NoSuchFileError, OutcomeUnknownError, ProtocolError, VersionError
 from fileserver.client.errors import UnsupportedError
-from fileserver.client.history.cluster_version import require_upgraded
+from fileserver.client.history.cluster_version import cluster_version_of
 from fileserver.client.session import expect, run
 from fileserver.model.commands import (
     BeginImport,
@@ -39,16 +39,20 @@ from fileserver.model.commands import (
     SetRule,
 )
 from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.dump_formats import WITHOUT_ORIGINS, has_named_fields
+from fileserver.model.dump_formats import WITHOUT_ORIGINS, agreed_format, has_named_fields
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import Instant
+from fileserver.model.metadata_table import Origin
+from fileserver.model.queries import GetRights
 from fileserver.model.rule_set import SKIPPED, skipped_between
+from fileserver.model.schema import schema_of
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.status import ServerStatus
 from fileserver.model.users import BACKUP_LEVELS
 from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
 from fileserver.store.formats.dumped_origins import encode_origin
-from fileserver.store.formats.dumped_rows import as_unbroken, gap_without, row_named
+from fileserver.store.formats.dumped_rows import as_unbroken, details_for, gap_without, row_fits_into, row_named
+from fileserver.store.formats.record_kinds import records_of
 from fileserver.store.formats.released.origins import fold_origin
 from fileserver.store.formats.settings import settings_lines
 from fileserver.store.tables.imports import SKIPPED_VERSIONS, last_skipped_version
@@ -223,7 +227,7 @@ def restore(client: Client, place: Place, progress: Progress, *, salvages: bool 
 def _restore(client: Client, source: OpenBackup, progress: Progress) -> Backup:
     backup = _check(source)
     settings = backup.settings
-    _require_upgraded(client, backup)
+    import_format = _import_format(client, source, backup)
     limit_bytes = status_of(client).max_file_bytes
     if limit_bytes and backup.tally.needed_file_bytes > limit_bytes:
         raise FileTooLarge(backup.tally.largest, backup.tally.needed_file_bytes, limit_bytes)
@@ -238,27 +242,47 @@ def _restore(client: Client, source: OpenBackup, progress: Progress) -> Backup:
                 run(client.session.call_idempotent(rules))
         progress.start(backup.files + backup.settings.rows)
         for is_wanted in _passes(backup, {*backup.lost_versions}):
-            _send_files(Sender(client, progress), source, is_wanted)
+            _send_files(Sender(client, progress), source, is_wanted, import_format)
         files, versions = _missing(client, backup.tally)
         backup = _without_passed_dates(backup, time.time_ns() // 1000)
-        _end(client, name, _with_jump(backup, resumed_at), backup.dump_format)
+        _end(client, name, _with_jump(backup, resumed_at), import_format)
     except (NoSuchFileError, VersionError) as error:
         raise NotEmpty from error
     return attrs.evolve(backup, missing_files=files, missing_versions=versions)
 
 
-def _require_upgraded(client: Client, backup: Backup) -> None:
-    """Raise ClusterTooOld unless the cluster can store everything that the backup has."""
-    if has_named_fields(backup.dump_format):
-        needed = ClusterTooOld(backup.dump_format, backup.release)
-    elif backup.dump_format != WITHOUT_ORIGINS or _has_recent_settings(backup.settings):
-        needed = ClusterTooOld(PREVIOUS_VERSION, FIRST_RELEASES[PREVIOUS_VERSION])
-    else:
-        return
+def _import_format(client: Client, source: OpenBackup, backup: Backup) -> int:
+    """Return the dump format in which to send a backup. Raises ClusterTooOld if the cluster can't store all of it."""
+    if backup.dump_format == WITHOUT_ORIGINS and not _has_recent_settings(backup.settings):
+        return backup.dump_format
+    wanted = max(backup.dump_format, PREVIOUS_VERSION)
     try:
-        run(require_upgraded(client.session, needed.cluster_version, needed.release))
-    except UnsupportedError as error:
-        raise needed from error
+        # Unlike files, rights can be read while an interrupted restore waits to be repeated.
+        cluster_version = run(cluster_version_of(client.session, wanted, GetRights()))
+    except UnsupportedError:  # The server is older than that request.
+        cluster_version = 0
+    if cluster_version >= wanted:
+        return backup.dump_format
+    if cluster_version < PREVIOUS_VERSION:
+        raise ClusterTooOld(PREVIOUS_VERSION, FIRST_RELEASES[PREVIOUS_VERSION])
+    if not _fits_into(source.outline(), cluster_version):
+        raise ClusterTooOld(backup.dump_format, backup.release)
+    return agreed_format(backup.dump_format, cluster_version)
+
+
+def _fits_into(dump: DumpedFiles, cluster_version: int) -> bool:
+    """Return whether a dump sets no field of a later cluster version."""
+    settings = dump.settings
+    for record in (*settings.users, *settings.quotas, *records_of(settings.rule_set)):
+        if not schema_of(type(record)).fits_into(record, cluster_version):
+            return False
+    for page in dump.pages():
+        for name, file in page.files:
+            if file.origin and not schema_of(Origin).fits_into(Origin(*file.origin), cluster_version):
+                return False
+            if SEPARATOR in name and not row_fits_into(name, cluster_version):
+                return False
+    return True
 
 
 def _has_recent_settings(settings: ClusterSettings) -> bool:
@@ -331,9 +355,9 @@ def _with_jump(backup: Backup, resumed_at: int) -> ClusterSettings:
     return attrs.evolve(backup.settings, rule_set=attrs.evolve(rule_set, rule_gaps=gaps))
 
 
-def _end(client: Client, name: bytes, settings: ClusterSettings, dump_format: int) -> None:
-    """End the import. The settings keep the backup's format, which the cluster is known to read."""
-    text = b"".join(settings_lines(settings, dump_format))
+def _end(client: Client, name: bytes, settings: ClusterSettings, import_format: int) -> None:
+    """End the import, which sets the users, quotas and rules."""
+    text = b"".join(settings_lines(settings, import_format))
     try:
         with naming("restore"):
             run(client.session.call_idempotent([EndImport(name, text)]))
@@ -343,37 +367,39 @@ def _end(client: Client, name: bytes, settings: ClusterSettings, dump_format: in
             raise
 
 
-def _send_files(sender: Sender, source: OpenBackup, is_wanted: _Filter) -> None:
+def _send_files(sender: Sender, source: OpenBackup, is_wanted: _Filter, import_format: int) -> None:
     """Send all files. Read a large one again if its server fails."""
     failures = Counter[int]()
     while True:
         dump = source.dump()
         try:
-            return sender.send_all(islice(_imports(dump, is_wanted), sender.count, None), dump.pieces)
+            return sender.send_all(islice(_imports(dump, is_wanted, import_format), sender.count, None), dump.pieces)
         except Interrupted:
             failures[sender.count] += 1
             if failures[sender.count] == _ATTEMPTS:
                 raise
 
 
-def _imports(dump: DumpedFiles, is_wanted: _Filter) -> Iterator[Change]:
+def _imports(dump: DumpedFiles, is_wanted: _Filter, import_format: int) -> Iterator[Change]:
     """Return the commands that load a dump."""
 
     def change(name: Name, file: File) -> Change:
-        return _import_of(name, file, dump.head.dump_format), file.size
+        name, _, details = name.partition(SEPARATOR)
+        if details and import_format != dump.head.dump_format:
+            details = details_for(details, import_format)
+        return _import_of(name, details, file, import_format), file.size
 
     # Unlike a generator, this doesn't hold on to large content while the next file is read.
     return starmap(change, filter(lambda each: is_wanted(*each), dump))
 
 
-def _import_of(dumped_name: Name, file: File, dump_format: int) -> ImportFile | ImportVersion:
-    name, _, details = dumped_name.partition(SEPARATOR)
+def _import_of(name: Name, details: bytes, file: File, import_format: int) -> ImportFile | ImportVersion:
     attributes = file.attributes
     origin = b""
-    if not has_named_fields(dump_format):
+    if not has_named_fields(import_format):
         attributes = fold_origin(attributes, file.origin)
     elif file.origin:
-        origin = encode_origin(file.origin, 0, dump_format)
+        origin = encode_origin(file.origin, 0, import_format)
     if details:
         of_version = name, file.content, file.version, as_unbroken(details), attributes, file.modified_us
         return ImportVersionWithOrigin(*of_version, origin) if origin else ImportVersion(*of_version)

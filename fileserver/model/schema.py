@@ -115,6 +115,10 @@ class Schema(Generic[R]):
                 values[name] = encode(value, cluster_version)
         return values
 
+    def fits_into(self, record: R, cluster_version: int) -> bool:
+        """Return whether a cluster version has all fields that are set."""
+        return self.to_map(record, cluster_version) == self.to_map(record)
+
     def from_map(self, values: Any, cluster_version: int = SUPPORTED_VERSION, **others: Any) -> R:
         """Return what `to_map` was given. ``others`` are the fields that the schema is without. Raises ValueError."""
         if type(values) is not dict:

@@ -7,6 +7,7 @@ from functools import partial
 
 from fileserver.model.dump_formats import WITHOUT_ORIGINS
 from fileserver.model.files import File
+from fileserver.model.schema import fingerprint_of
 from fileserver.model.versions import NAMED_FIELDS_SINCE, REAL_FILES_SINCE
 from fileserver.store.formats.dumped_rows import dumped_row
 from fileserver.store.formats.record_kinds import records_of
@@ -29,14 +30,14 @@ def checkpoint_of(name: bytes, state: State, rules: bytes) -> CheckpointState:
     """Return a checkpoint of the present state, given its `rule_lines_of`."""
     table = state.table
     if state.cluster_version >= NAMED_FIELDS_SINCE:
-        quotas = f"{table.quotas.digest:x}"
+        settings = f"{table.quotas.digest:x} {fingerprint_of(state.admissions):x}"
         row_format = state.cluster_version
         details_of = _details_of
     else:
-        quotas = released_digests.limits_text(table.quotas.by_prefix.values())
+        settings = released_digests.limits_text(table.quotas.by_prefix.values())
         row_format = WITHOUT_ORIGINS
         details_of = released_digests.details_of
-    summary = f"{state.version} {state.clock_us} {table.digest:x} {state.users.digest:x} {quotas}"
+    summary = f"{state.version} {state.clock_us} {table.digest:x} {state.users.digest:x} {settings}"
     if state.cluster_version >= REAL_FILES_SINCE:
         summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}"
     else:

@@ -37,14 +37,7 @@ _has_separator: Final = re.compile(rb"[ \n]").search
 def dumped_row(row: Row, clock_us: int, dump_format: int) -> tuple[Name, File]:
     """Return a row as a file, for a dump at ``clock_us``."""
     has_origins = dump_format != WITHOUT_ORIGINS
-    is_uncharged = has_origins and is_charged_elsewhere(row)
-    if has_named_fields(dump_format):
-        values = _DETAILS.to_map(_DETAILS.shift_clock(row, -clock_us), dump_format)
-        if is_uncharged:
-            values[_CHARGED_ELSEWHERE] = True
-        details = encode_json_word(values)
-    else:
-        details = row_details.encode_details(row, clock_us, is_charged_elsewhere=is_uncharged)
+    details = _encode_details(row, clock_us, dump_format, is_uncharged=has_origins and is_charged_elsewhere(row))
     size = row.size if row.flags & HAS_CONTENT else size_of(row.content)
     origin = row.origin if has_origins else ()
     file = File(row.version, 0, size, row.content, row.attributes, row.modified_us, origin)
@@ -86,11 +79,22 @@ def row_named(dumped_name: Name) -> Row:
     return row_from(name, details, File(VERSION_MAX - 1, 0, 0, b""), 0)
 
 
+def row_fits_into(dumped_name: Name, cluster_version: int) -> bool:
+    """Return whether a cluster version has all fields that are set in the details of a row."""
+    return _DETAILS.fits_into(row_named(dumped_name), cluster_version)
+
+
 def gap_without(dumped_name: Name) -> tuple[Name, Gap]:
     """Return the gap that a row leaves if its content is lost. Raises ValueError."""
     row = row_named(dumped_name)
     end = Instant(row.until, row.until_us).at_least(row.began)
     return row.name, Gap(BEGINNING, end)  # Earlier versions may have needed its content.
+
+
+def details_for(details: bytes, dump_format: int) -> bytes:
+    """Return details with named fields in the same or an older format. Raises ValueError."""
+    row, is_uncharged = _parse_details(b"", 0, details, SUPPORTED_VERSION)
+    return _encode_details(row, 0, dump_format, is_uncharged=is_uncharged)
 
 
 def as_unbroken(details: bytes) -> bytes:
@@ -116,6 +120,15 @@ def has_undo_record(details: bytes) -> bool:
 
 def _are_named(details: bytes) -> bool:
     return details.startswith(b"{")
+
+
+def _encode_details(row: Row, clock_us: int, dump_format: int, *, is_uncharged: bool) -> bytes:
+    if not has_named_fields(dump_format):
+        return row_details.encode_details(row, clock_us, is_charged_elsewhere=is_uncharged)
+    values = _DETAILS.to_map(_DETAILS.shift_clock(row, -clock_us), dump_format)
+    if is_uncharged:
+        values[_CHARGED_ELSEWHERE] = True
+    return encode_json_word(values)
 
 
 def _parse_details(name: Name, version: int, details: bytes, cluster_version: int) -> tuple[Row, bool]:

@@ -36,6 +36,22 @@ def commands():
         yield f"command {declared.tag} since {declared.since} ({fields})"
 
 
+def stored_fields():
+    from fileserver.model.files import Origin
+    from fileserver.model.keeping.kept import Gap, Instant
+    from fileserver.model.keeping.lifecycle import LifecycleRule
+    from fileserver.model.s3.buckets import BucketSettings
+    from fileserver.model.schema import Schema
+    from fileserver.model.users import OldSecret
+    from fileserver.store.formats.record_kinds import KINDS
+    from fileserver.store.tables.kept.row import Row
+
+    yield from (f"stored kind {word}" for word in KINDS)
+    for kind in (*KINDS.values(), Origin, Row, OldSecret, LifecycleRule, BucketSettings, Gap, Instant):
+        for field in Schema(kind, without=("content", "origin")).fields.values():
+            yield f"stored field {kind.__name__}.{field.name} since {field.since}"
+
+
 def requests():
     from fileserver.protocol.grammar import GRAMMAR
 
@@ -122,7 +138,9 @@ def served():
         yield from (f"metric {each}" for each in re.findall(r"^# TYPE (quintet_.*)", get("/metrics"), re.MULTILINE))
 
 
-SUBJECTS = {each.__name__: each for each in (commands, requests, reasons, configuration, options, python, served)}
+SUBJECTS = {
+    each.__name__: each for each in (commands, stored_fields, requests, reasons, configuration, options, python, served)
+}
 
 
 def facts(subjects=SUBJECTS):

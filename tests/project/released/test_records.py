@@ -38,6 +38,39 @@ def test_no_command_is_added_to_a_released_cluster_version():
             assert f"cluster version {since[1]}" not in RELEASED, f"released servers would stop at {command}"
 
 
+FIELDS_OF_0_8_0 = {
+    "User": "name credential token permissions requests_per_second key_credential key old_secrets token_set_us "
+    "key_set_us invites_since_us",
+    "OldSecret": "is_key credential deadline_us secret set_us",
+    "Admissions": "revocations last_server_id revoked_us",
+    "Quota": "prefix bytes_max files_max",
+    "KeepRule": "prefix state age_us versions known_since ended",
+    "LifecycleRule": "id is_enabled prefix size_above size_below days date_us noncurrent_days newer_versions "
+    "expires_markers abort_days spelling",
+    "BucketSettings": "documents public",
+    "BucketLifecycle": "bucket rule",
+    "RestoredBucket": "bucket date_us",
+    "ConfiguredBucket": "bucket settings",
+    "RuleGaps": "prefix gaps",
+    "FileGaps": "name gaps",
+    "Gap": "start end",
+    "Instant": "version date_us",
+    "Origin": "identity renamed_us",
+    "Row": "name flags id version since since_us until until_us until_clock_us size modified_us charged_bytes "
+    "attributes client",
+}
+"""That release stored these by position, so its record doesn't list them."""
+
+
+def test_no_field_is_added_to_a_released_cluster_version():
+    known = {f"stored field {kind}.{name} since 1" for kind, own in FIELDS_OF_0_8_0.items() for name in own.split()}
+    today = facts(["stored_fields"])
+    assert known <= today, "a stored field can't be renamed or removed"
+    for field in today - known - RELEASED:
+        if since := re.search(r"since (\d+)", field):
+            assert int(since[1]) > RELEASED_VERSION, f"{field} needs Since({SUPPORTED_VERSION}) in its annotation"
+
+
 def finished_in(changelog):
     return re.findall(r"^## ([\d.]+)$", changelog, re.MULTILINE)
 

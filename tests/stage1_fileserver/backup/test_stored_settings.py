@@ -1,0 +1,263 @@
+"""Every declared field of a user, a quota, a rule and a bucket survives, and an unknown one is never dropped."""
+
+from __future__ import annotations
+
+import socket
+from io import BytesIO
+
+import attrs
+import cbor2
+import pytest
+
+from fileserver.backup.archive import ArchiveReader, ArchiveWriter
+from fileserver.backup.manifest import MANIFEST, write_manifest
+from fileserver.backup.restoring import check
+from fileserver.client import Client
+from fileserver.client.session import run as run_call
+from fileserver.model.commands import BeginImport, Checkpoint, EndImport
+from fileserver.model.keeping.kept import Gap, Instant, KeepRule, RuleState
+from fileserver.model.keeping.lifecycle import LifecycleRule
+from fileserver.model.quotas import Quota
+from fileserver.model.s3.buckets import BucketSettings
+from fileserver.model.schema import schema_of
+from fileserver.model.settings import ClusterSettings
+from fileserver.model.users import ADMIN, ANYONE, BY_SERVER, Author, OldSecret, User
+from fileserver.model.versions import FIRST_RELEASES, SUPPORTED_VERSION
+from fileserver.store.formats.record_kinds import (
+    KINDS,
+    BucketLifecycle,
+    ConfiguredBucket,
+    FileGaps,
+    RestoredBucket,
+    RuleGaps,
+    records_of,
+    rule_set_among,
+)
+from fileserver.store.formats.settings import settings_lines
+from fileserver.store.formats.snapshot_chunks import FILE_COLUMNS, HEADER, RECORDS, ROW_COLUMNS
+from fileserver.store.tables.admissions import Admissions
+from raftnode.versions import ReleaseTooOld
+from tests.stage1_fileserver.store.store_commands import by, new_store, propose, rename, restored, run, write
+from tests.support.filled_records import filled, variants_of
+from tests.support.programs import invoke
+from tests.support.standalone import standalone_server
+
+pytestmark = [pytest.mark.full, pytest.mark.covered]
+
+RELEASE = FIRST_RELEASES[SUPPORTED_VERSION]
+HOUR_US = 3600 * 10**6
+OPERATOR = Author(b"operator", BY_SERVER)
+EVERYBODY = User(ANYONE, 0, b"", ((ADMIN, b""),))
+OLD_KEY = filled(OldSecret(is_key=True, credential=1, deadline_us=HOUR_US, secret=b"o" * 20))
+GAPS = (Gap(Instant(3, 4), Instant(5, 6)),)
+IN_BACKUPS = [
+    filled(User(b"anna", 2, b"salt hash", ((ADMIN, b""),), key_credential=3, key=b"k" * 20, old_secrets=(OLD_KEY,))),
+    filled(Quota(b"s/", 10**9, 10**6)),
+    filled(KeepRule(b"s/", RuleState.KEEPING)),
+    BucketLifecycle(b"s/", filled(LifecycleRule("id"))),
+    ConfiguredBucket(b"s/", filled(BucketSettings(public=((b"get", b"s/a"),)))),
+    RuleGaps(b"s/", GAPS),
+    FileGaps(b"s/a", GAPS),
+]
+ALL = [*IN_BACKUPS, RestoredBucket(b"s/", 9), filled(Admissions())]
+
+
+def store_with(records):
+    store = new_store()
+    store.users.last_credential = 9
+    for record in records:
+        if isinstance(record, User):
+            store.users.put(record)
+        elif isinstance(record, Quota):
+            store.set_quota(record)
+        elif isinstance(record, Admissions):
+            store.admissions = record
+    store.load_rules(rule_set_among(records))
+    return store
+
+
+def test_the_examples_cover_every_kind():
+    assert {*map(type, ALL)} == {*KINDS.values()}
+
+
+def test_a_snapshot_has_every_field():
+    store = restored(store_with(ALL).snapshot())
+    found = [*store.users.by_name.values(), *store.quotas, *records_of(store.rule_set()), store.admissions]
+    assert sorted(found, key=repr) == sorted(ALL, key=repr)
+
+
+def digests_of(records):
+    """Return what goes into the digest that verify compares."""
+    store = store_with(records)
+    assert run(store, by(OPERATOR, propose(Checkpoint(b"now")))) == [0]
+    return store.checkpoint.summary
+
+
+@pytest.mark.parametrize("record", ALL, ids=lambda record: type(record).__name__)
+def test_the_digests_cover_every_field(record):
+    for path, other in variants_of(record):
+        assert digests_of([other if each is record else each for each in ALL]) != digests_of(ALL), path
+
+
+def fs(address, *arguments):
+    return invoke("fs", "--servers", str(address), *arguments)
+
+
+def load(address, records):
+    users = [EVERYBODY, *(each for each in records if isinstance(each, User))]
+    settings = ClusterSettings(users, [each for each in records if isinstance(each, Quota)], rule_set_among(records))
+    text = b"".join(settings_lines(settings, SUPPORTED_VERSION))
+    with Client([address]) as client:
+        for command in BeginImport(b"backup", 5), EndImport(b"backup", text):
+            run_call(client.session.call_idempotent([command]))
+
+
+def without_clock(record):
+    """Return a record whose times on the cluster clock only say whether they are set."""
+    return schema_of(type(record)).shift_clock(record, 2**64)
+
+
+@pytest.mark.parametrize("place", [("backup",), ("--into", "backups")], ids=["file", "directory"])
+def test_a_backup_has_every_field(place, tmp_path):
+    *options, name = place
+    first = tmp_path / name / "latest" if options else tmp_path / name
+    with standalone_server() as address:
+        load(address, IN_BACKUPS)
+        assert fs(address, "backup", "--with-keys", *options, tmp_path / name).returncode == 0
+    with standalone_server() as address:
+        assert fs(address, "restore", first).returncode == 0
+        assert fs(address, "backup", "--with-keys", tmp_path / "second").returncode == 0
+    saved = check(tmp_path / "second").settings
+    found = [*saved.users, *saved.quotas, *records_of(saved.rule_set)]
+    assert {*map(repr, map(without_clock, IN_BACKUPS))} <= {*map(repr, map(without_clock, found))}
+    assert 0.9 * HOUR_US < saved.users[0].old_secrets[0].deadline_us < HOUR_US
+
+
+def test_a_released_program_gets_a_backup_in_its_own_format():
+    with standalone_server() as address:
+        load(address, IN_BACKUPS)
+        with socket.create_connection((address.host, address.port), 30) as connection:
+            connection.sendall(b"salvage-all 1\r\nquit\r\n")
+            with connection.makefile("rb") as replies:
+                dump = replies.read()
+    assert b"\nuser anna token salt hash\n" in dump
+    assert dump.endswith(b" 0 1\r\nEND\r\nOK\r\n")
+
+
+# Fields from the future
+
+
+def busy_store():
+    store = store_with(ALL)
+    run(store, *(by(OPERATOR, each) for each in (write(b"s/a"), rename(b"s/a", b"s/b"), rename(b"s/b", b"s/c"))))
+    return store
+
+
+def with_unknown_record_field(fields):
+    word, values = cbor2.loads(fields[0])
+    return [cbor2.dumps((word, values | {"colour": 1})), *fields[1:]]
+
+
+@pytest.mark.parametrize(
+    ("kind", "change"),
+    [
+        (RECORDS, with_unknown_record_field),
+        (RECORDS, lambda fields: [*fields, cbor2.dumps(("colour", {}))]),
+        (FILE_COLUMNS, lambda fields: [*fields[:2], fields[2] | {"colour": 0}, fields[3]]),
+        (FILE_COLUMNS, lambda fields: [*fields[:3], fields[3] | {"colour": 0}]),
+        (ROW_COLUMNS, lambda fields: [*fields[:2], fields[2] | {"colour": 0}, fields[3]]),
+        (ROW_COLUMNS, lambda fields: [*fields[:3], fields[3] | {"colour": 0}]),
+        (HEADER, lambda fields: [fields[0] + 1, fields[1], "colour"]),
+    ],
+    ids=["record", "kind", "file", "origin", "row", "origin of a row", "format"],
+)
+def test_a_snapshot_with_an_unknown_field_is_refused_and_not_taken_for_damaged(kind, change):
+    chunks = [*map(cbor2.loads, busy_store().snapshot())]
+    chunks[0][2] = "1.4.0"
+    changed = [cbor2.dumps([its, *(change(fields) if its == kind else fields)]) for its, *fields in chunks]
+    with pytest.raises(ReleaseTooOld, match=r"unknown .*: it needs release 1\.4\.0 or later$"):
+        restored(changed)
+
+
+def edited_file(path, edit):
+    data = b"".join(ArchiveReader(BytesIO(path.read_bytes())).pieces())
+    with path.open("wb") as file:
+        archive = ArchiveWriter(file, 5)
+        archive.write(edit(data))
+        archive.finish()
+    return path
+
+
+def edited_directory(path, edit):
+    manifest = path / "latest" / MANIFEST
+    _, *lines, _ = manifest.read_bytes().splitlines(keepends=True)
+    manifest.unlink()
+    with manifest.open("wb") as file:
+        write_manifest(file, SUPPORTED_VERSION, [edit(b"".join(lines))])
+    return path / "latest"
+
+
+@pytest.mark.parametrize("is_directory", [False, True], ids=["file", "directory"])
+def test_a_backup_with_an_unknown_field_is_refused_before_anything_is_restored(is_directory, tmp_path):
+    # A user, a quota, a file's origin and a kept version. The lengths stay, since the dump announces them.
+    renamed = {
+        b'"key_set_us"': b'"colourings"',
+        b'"files_max"': b'"colouring"',
+        b'"identity"': b'"coloured"',
+        b'"until"': b'"color"',
+    }
+    options = ["--into"] if is_directory else []
+    with standalone_server() as address, Client([address]) as client:
+        load(address, IN_BACKUPS)
+        client.write("s/a", "x")
+        client.rename("s/a", "s/b")
+        for number in range(len(renamed)):
+            assert fs(address, "backup", "--with-keys", *options, tmp_path / str(number)).returncode == 0
+    with standalone_server() as address, Client([address]) as client:
+        for number, (old, new) in enumerate(renamed.items()):
+
+            def edit(data, old=old, new=new):
+                assert old in data
+                return data.replace(old, new).replace(b" %b\r\n" % RELEASE.encode(), b" 1.4.0\r\n")
+
+            place = (edited_directory if is_directory else edited_file)(tmp_path / str(number), edit)
+            for mode in (), ("--check",), ("--skip-damaged",):
+                refused = fs(address, "restore", *mode, place)
+                assert refused.returncode == 2
+                assert b"unknown field '%b': it needs release 1.4.0 or later" % new.strip(b'"') in refused.stderr
+        assert client.status()["version"] == 0
+
+
+@pytest.mark.usefixtures("released_only")
+def test_a_cluster_without_the_opt_in_is_saved_in_the_released_format(tmp_path):
+    with standalone_server() as address:
+        assert fs(address, "backup", tmp_path / "backup").returncode == 0
+        assert fs(address, "backup", "--into", tmp_path / "backups").returncode == 0
+    assert (tmp_path / "backup").read_bytes().startswith(b"quintet backup 4\n")
+    assert (tmp_path / "backups/latest" / MANIFEST).read_bytes().startswith(b"quintet manifest 1\n")
+
+
+def test_a_released_cluster_takes_a_newer_backup_only_if_nothing_is_lost(tmp_path, request):
+    with standalone_server() as address, Client([address]) as client:
+        client.users.set_quota("s/", files_max=9)
+        client.keep("s/")
+        client.write("s/a", "x")
+        client.append("s/a", "y", expires_in_seconds=0)
+        assert fs(address, "backup", tmp_path / "later fields").returncode == 0
+        client.purge("s/a")
+        expected = client.info("s/a"), client.users.quotas(), client.versions("s/a")[0]
+        assert fs(address, "backup", tmp_path / "plain").returncode == 0
+    request.getfixturevalue("released_only")
+    with standalone_server() as address, Client([address]) as client:
+        refused = fs(address, "restore", tmp_path / "later fields")
+        assert (refused.returncode, client.status()["version"]) == (2, 0)
+        assert f"release {RELEASE} or later, and with QUINTET_UNRELEASED=1".encode() in refused.stderr
+        backup = check(tmp_path / "plain")
+        run_call(client.session.call_idempotent([BeginImport(backup.checksum.encode(), 5)]))  # It was interrupted.
+        assert fs(address, "restore", tmp_path / "plain").returncode == 0
+        assert (client.info("s/a"), client.users.quotas(), client.versions("s/a")[0]) == expected
+
+
+def test_a_backup_without_keys_has_no_trace_of_them():
+    saved = IN_BACKUPS[0].for_backup(0, with_keys=False)
+    assert saved == attrs.evolve(IN_BACKUPS[0], key=b"", key_credential=0, key_set_us=0, old_secrets=())
