@@ -9,7 +9,7 @@ from io import BytesIO
 from typing import Final
 
 from fileserver.client.arguments import AnyName, encode_prefix
-from fileserver.client.forks import Origin
+from fileserver.client.forks import OriginalProcess
 from fileserver.client.results import FileInfo, described
 from fileserver.client.session import Download, Session, expect, run
 from fileserver.client.streaming.single_reader import SingleReader
@@ -34,7 +34,7 @@ class _Files:
         self._page: Iterator[tuple[Name, File]] = iter(())
         self._piece = BytesIO()
         """What has arrived of the current file, but hasn't been read."""
-        self._origin = Origin()
+        self._origin = OriginalProcess()
         self._reader: Final = SingleReader(session.driver, "dump")
         self._is_interrupted = False
         """Stays True after a step that didn't finish, and so may have dropped some bytes."""
@@ -42,7 +42,7 @@ class _Files:
     async def _open(self) -> None:
         if self.version or self._download is not None:
             raise RuntimeError("a dump can be opened only once: call dump() again for a new one")
-        self._origin = Origin()
+        self._origin = OriginalProcess()
         self._download = await self._session.download(queries.Dump(self._prefix, with_details=True))
         self.version = expect(DumpHead, self._download.item).version
 

@@ -19,7 +19,7 @@ def process_id() -> int:
     return os.getpid()
 
 
-class Origin:
+class OriginalProcess:
     """The process in which an object was created."""
 
     __slots__ = ("_process_id",)

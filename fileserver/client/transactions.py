@@ -30,7 +30,7 @@ from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session, raise_if_unsupported
 from fileserver.client.errors import BadRequestError
-from fileserver.client.forks import Origin
+from fileserver.client.forks import OriginalProcess
 from fileserver.model.commands import (
     Check,
     CheckIdentity,
@@ -58,14 +58,14 @@ class _Changes:
         self._commands: list[TransactionCommand] | None = None
         """None outside of the block."""
         self._transfers_to_paths: list[Copy | Rename] = []
-        self._origin = Origin()
+        self._origin = OriginalProcess()
 
     def _begin(self) -> None:
         if self._commands is not None:
             raise RuntimeError("this transaction has already begun: call transaction() again for another one")
         self._commands = []
         self._transfers_to_paths = []
-        self._origin = Origin()
+        self._origin = OriginalProcess()
 
     def _add(self, command: TransactionCommand) -> None:
         if self._commands is None:

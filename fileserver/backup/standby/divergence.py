@@ -18,7 +18,7 @@ from fileserver.backup.standby.comparing import Pair, WrongSource, looks_alike
 from fileserver.backup.standby.past import HistoryReader
 from fileserver.backup.standby.planning import has_space_for_stamp
 from fileserver.backup.standby.reading import Inventory
-from fileserver.backup.standby.stamps import Checkpoint, Ledger, Seal, Stamp
+from fileserver.backup.standby.stamps import CopyCheckpoint, CopySeal, Ledger, Stamp
 from fileserver.client.selection.kinds import kind_of
 from fileserver.model.contents import bytes_of
 from fileserver.model.digests import BLOCK_BYTES
@@ -47,15 +47,15 @@ class Checkpoints:
     """The latest checkpoint for each prefix that was copied from one cluster."""
 
     def __init__(self, inventory: Inventory, source_id: str) -> None:
-        self.by_prefix: Final[dict[Name, Checkpoint]] = {}
+        self.by_prefix: Final[dict[Name, CopyCheckpoint]] = {}
         for name, stamp in inventory.stamps.items():
             prefix = stamp.prefix_in(name)
             if stamp.source_id == source_id and prefix is not None:
                 self.by_prefix[prefix] = max(stamp.checkpoint, self.by_prefix.get(prefix, stamp.checkpoint))
 
-    def covering(self, name: Name) -> Checkpoint:
+    def covering(self, name: Name) -> CopyCheckpoint:
         """Return the latest checkpoint that applies to a name or a prefix."""
-        return max((it for prefix, it in self.by_prefix.items() if name.startswith(prefix)), default=Checkpoint())
+        return max((it for prefix, it in self.by_prefix.items() if name.startswith(prefix)), default=CopyCheckpoint())
 
 
 class Review:
@@ -162,9 +162,9 @@ class Review:
                 return True
         return False
 
-    def _seal_of(self, name: Name) -> Seal:
+    def _seal_of(self, name: Name) -> CopySeal:
         copy = self._copies.files[name]
-        return Seal.of(name, bytes_of(copy.content), copy.attributes, copy.deadline_us)
+        return CopySeal.of(name, bytes_of(copy.content), copy.attributes, copy.deadline_us)
 
     def _is_intact(self, name: Name) -> bool:
         """Return whether a file's own stamp suggests that it is an unchanged copy from the source."""
@@ -214,7 +214,7 @@ class Review:
         if stamp is None or stamp.seal is None or original is None:
             return False
         present = self._seal_of(name)
-        wanted = Seal.of(name, b"", original.attributes, original.deadline_us)
+        wanted = CopySeal.of(name, b"", original.attributes, original.deadline_us)
         has_other_tags = present.tags not in (stamp.seal.tags, wanted.tags)
         return has_other_tags or present.expiry not in (stamp.seal.expiry, wanted.expiry)
 
@@ -263,7 +263,7 @@ class Review:
         copy, stamp = deleted
         if stamp.source_id != self._pair.source.cluster_id:
             return False
-        if stamp.seal is not None and stamp.seal.name != Seal.of(name, b"", (), deadline_us=0).name:
+        if stamp.seal is not None and stamp.seal.name != CopySeal.of(name, b"", (), deadline_us=0).name:
             return False
         if stamp.original_version == original.version:
             return True

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from fileserver.backup.standby.comparing import Pair
-from fileserver.backup.standby.stamps import STAMP_BYTES_MAX, Checkpoint, Seal, Stamp, scope_of
+from fileserver.backup.standby.stamps import STAMP_BYTES_MAX, CopyCheckpoint, CopySeal, Stamp, scope_of
 from fileserver.client.arguments import patch_command, truncate_command
 from fileserver.client.session import expect
 from fileserver.model import commands, files
@@ -34,7 +34,7 @@ class FilePlan(NamedTuple):
     size_bytes: int = 0
     is_streamed: bool = False
     """Whether the last command's content has yet to be read."""
-    seal: Seal | None = None
+    seal: CopySeal | None = None
     """Describes the file that the commands write, if any."""
 
 
@@ -86,7 +86,7 @@ class WritePlanner:
         is_large = original.size > BLOCK_BYTES
         digests = await self._digests(name, original)
         attributes = self._attributes(original)
-        seal = Seal.of(name, digests, attributes, original.deadline_us)
+        seal = CopySeal.of(name, digests, attributes, original.deadline_us)
         base = self._bases.find(name, original, copy) if is_large else None
         if base is not None:
             step = await self._patched(name, original, digests, version, base)
@@ -105,7 +105,7 @@ class WritePlanner:
         if is_renewal or not has_space_for_stamp(copy.attributes):
             return step
         check, touch = step.commands
-        seal = Seal.of(name, await self._digests(name, original), copy.attributes, original.deadline_us)
+        seal = CopySeal.of(name, await self._digests(name, original), copy.attributes, original.deadline_us)
         return FilePlan(name, None, [check, commands.SetAttributes(name), touch], seal=seal)
 
     async def _digests(self, name: Name, original: File) -> bytes:
@@ -163,7 +163,7 @@ def has_space_for_stamp(attributes: files.Attributes) -> bool:
     return attributes_bytes(others) + STAMP_BYTES_MAX <= ATTRIBUTES_BYTES_MAX
 
 
-def add_stamp(step: FilePlan, pair: Pair, checkpoint: Checkpoint, original_version: int) -> None:
+def add_stamp(step: FilePlan, pair: Pair, checkpoint: CopyCheckpoint, original_version: int) -> None:
     """Stamp the file that a step writes. The checkpoint is known only once the steps are grouped into transactions."""
     stamp = Stamp(pair.source.cluster_id, scope_of(pair.prefix), checkpoint, original_version, step.seal)
     for position, command in enumerate(step.commands):

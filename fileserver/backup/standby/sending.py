@@ -24,7 +24,7 @@ from fileserver.backup.standby.planning import (
     transactions_of,
 )
 from fileserver.backup.standby.reading import OUTDATED
-from fileserver.backup.standby.stamps import Checkpoint, Seal
+from fileserver.backup.standby.stamps import CopyCheckpoint, CopySeal
 from fileserver.client import BadRequestError, GoneError, NotAppliedError, OutcomeUnknownError
 from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.session import expect
@@ -127,7 +127,7 @@ class Sender:
                 continue
             with suppress(*OUTDATED):
                 found = await self._target.inventory(name, copy.version)
-                seal = Seal.of(name, bytes_of(found.files[name].content), copy.attributes, copy.deadline_us)
+                seal = CopySeal.of(name, bytes_of(found.files[name].content), copy.attributes, copy.deadline_us)
                 renewal: list[Command] = [commands.Check(name, copy.version), commands.SetAttributes(name)]
                 await self._commit([FilePlan(name, None, renewal, seal=seal)])
                 break
@@ -262,7 +262,7 @@ class Sender:
             return []
         journals = await stale_journals(self._pair, (name for name, file in self.wanted.items() if file == ABSENT))
         return [
-            FilePlan(name, None, [Cas(name, b"", journal.version)], seal=Seal.of(name, b"", (), deadline_us=0))
+            FilePlan(name, None, [Cas(name, b"", journal.version)], seal=CopySeal.of(name, b"", (), deadline_us=0))
             for name, journal in journals.items()
         ]
 
@@ -314,19 +314,19 @@ class Sender:
                 self.deleted += 1
             self._on_sent(original.size)
 
-    def _stamp(self, steps: Sequence[FilePlan], *, is_last: bool) -> Checkpoint:
+    def _stamp(self, steps: Sequence[FilePlan], *, is_last: bool) -> CopyCheckpoint:
         """Stamp the files of a transaction with the checkpoint that holds once it is committed, and return that."""
         ledger = self._pair.ledger
         complete = ledger.complete
         if is_last and self.sends_everything and not self.blocked:
             complete = max(complete, self._newest_version)
-        checkpoint = Checkpoint(ledger.accepted, complete)
+        checkpoint = CopyCheckpoint(ledger.accepted, complete)
         for step in steps:
             if step.seal is not None:
                 add_stamp(step, self._pair, checkpoint, (step.original or ABSENT).version)
         return checkpoint
 
-    def _note_recorded(self, steps: Sequence[FilePlan], checkpoint: Checkpoint) -> None:
+    def _note_recorded(self, steps: Sequence[FilePlan], checkpoint: CopyCheckpoint) -> None:
         """Track a lasting file that carries the checkpoint, in order to notice when it is deleted."""
         ledger = self._pair.ledger
         ledger.complete = checkpoint.complete

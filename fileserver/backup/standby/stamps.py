@@ -2,7 +2,7 @@
 
 A stamp is the value of the hidden attribute `SOURCE_ATTRIBUTE`, so it is committed atomically with its file, and needs
 no state on the machine that runs the command. Overwriting a file removes its stamp. Edits, renames and local copies
-keep it, but no longer match its `Seal`. Releases up to 0.7.0 stored only the source's id there.
+keep it, but no longer match its `CopySeal`. Releases up to 0.7.0 stored only the source's id there.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _UNSEALED: Final = (CHECKSUM_PREFIX, FLAGS_ATTRIBUTE, SOURCE_ATTRIBUTE, TAGS_ATT
 _FORMAT: Final = re.compile(r"([^:]*):(\d{1,4}-\w+):(\d{1,19}):(\d{1,19}):(\d{1,19}):(\w+):(\w+):(\w*):(e?)", re.ASCII)
 
 
-class Seal(NamedTuple):
+class CopySeal(NamedTuple):
     """Short hashes of a copy as it was written. They detect accidents, not forgery."""
 
     name: str
@@ -32,7 +32,7 @@ class Seal(NamedTuple):
     """``e`` if the file expires. The time itself is left out, so that a renewal needs no new stamp."""
 
     @classmethod
-    def of(cls, name: Name, digests: bytes, attributes: Attributes, deadline_us: int) -> Seal:
+    def of(cls, name: Name, digests: bytes, attributes: Attributes, deadline_us: int) -> CopySeal:
         """Return the seal of a file, given the digests that an inventory lists for it."""
         sealed = sorted(pair for pair in attributes if not pair[0].startswith(_UNSEALED))
         tags = dict(attributes).get(TAGS_ATTRIBUTE, "")
@@ -40,7 +40,7 @@ class Seal(NamedTuple):
         return cls(_hash(name), _hash(b"%a%b" % (sealed, digests)), tags and _hash(tags.encode()), expiry)
 
 
-class Checkpoint(NamedTuple):
+class CopyCheckpoint(NamedTuple):
     """How far copying had come for one prefix. Later checkpoints compare higher."""
 
     accepted: int = 0
@@ -55,9 +55,9 @@ class Stamp(NamedTuple):
     source_id: str
     scope: str = ""
     """Identifies the prefix to which the checkpoint applies."""
-    checkpoint: Checkpoint = Checkpoint()
+    checkpoint: CopyCheckpoint = CopyCheckpoint()
     original_version: int = 0
-    seal: Seal | None = None
+    seal: CopySeal | None = None
 
     @classmethod
     def parse(cls, text: str) -> Stamp:
@@ -66,7 +66,7 @@ class Stamp(NamedTuple):
         if match is None:
             return cls(text)
         source_id, scope, accepted, complete, version, *seal = match.groups()
-        return cls(source_id, scope, Checkpoint(int(accepted), int(complete)), int(version), Seal(*seal))
+        return cls(source_id, scope, CopyCheckpoint(int(accepted), int(complete)), int(version), CopySeal(*seal))
 
     def encode(self) -> str:
         """Return the attribute."""
@@ -83,7 +83,7 @@ class Stamp(NamedTuple):
 
 @attrs.define
 class Ledger:
-    """The `Checkpoint` of a running command, and how much of it the target's stamps record."""
+    """The `CopyCheckpoint` of a running command, and how much of it the target's stamps record."""
 
     accepted: int = 0
     complete: int = 0

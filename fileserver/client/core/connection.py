@@ -30,7 +30,7 @@ from fileserver.client.errors import (
     ProtocolError,
     VersionError,
 )
-from fileserver.client.forks import Origin
+from fileserver.client.forks import OriginalProcess
 from fileserver.config import Address
 from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, VersionPage
 from fileserver.model.commands import DECLARATIONS, Proposal
@@ -80,7 +80,7 @@ class Connection:
         """False once an exchange has failed or was interrupted, so that nobody else can get its reply."""
         self.now: Final = driver.now
         self._driver: Final = driver
-        self.origin: Final = Origin()
+        self.origin: Final = OriginalProcess()
         self._request_ids: Final = RequestIds(driver)
         self._author = b""
         self._last_reply_at = self._checked_at = -math.inf

@@ -11,7 +11,7 @@ import threading
 import time
 
 from fileserver.client.core.failures import NoConnectionError, SlowSetupError
-from fileserver.client.forks import Origin
+from fileserver.client.forks import OriginalProcess
 
 FRESH_SECONDS = 30.0
 """How long to use a result without asking again."""
@@ -58,7 +58,7 @@ class _Lookup:
         self.error = ""
         self.finished = threading.Event()
         self._host = host
-        self._origin = Origin()
+        self._origin = OriginalProcess()
         self._finished_at = 0.0
         try:
             threading.Thread(target=self._run, name=f"lookup of {host}", daemon=True).start()

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from fileserver.client.drivers.lookups import Lookups
-from fileserver.client.forks import Origin
+from fileserver.client.forks import OriginalProcess
 from fileserver.config import Address
 from raftnode import portable
 from raftnode.network.tcp import refuse_self_connection
@@ -48,7 +48,7 @@ class SocketChannel:
 
     def __init__(self, connected: socket.socket, server: Address, encryption: Encryption | None) -> None:
         self._socket: Final = connected
-        self._origin: Final = Origin()
+        self._origin: Final = OriginalProcess()
         self._server: Final = server
         self._encryption: Final = encryption
         self._unread = b""

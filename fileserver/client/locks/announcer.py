@@ -20,7 +20,7 @@ from fileserver.client.core.driver import Task
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, NotAppliedError, VersionError
-from fileserver.client.forks import Origin
+from fileserver.client.forks import OriginalProcess
 from fileserver.client.locks.contender import REPLY_SECONDS, Terms
 from fileserver.client.locks.lock_file import RENEWALS
 from fileserver.model.answers import Details
@@ -56,7 +56,7 @@ class Announcer:
         self._seconds: Final = terms.lease_seconds
         self._owner: Final = (_OWNER_KEY, self._driver.random_bytes(8).hex())
         self._attributes: Final = (self._owner, LOCK_MARK)  # The mark keeps reverts from resurrecting the file.
-        self._origin: Final = Origin()
+        self._origin: Final = OriginalProcess()
         self._home: Final = self._driver.home()
         self._version = 0
         """The version to renew; 0 if the file has to be looked up first."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from fileserver.client.core.driver import run
 from fileserver.client.core.session import Session
 from fileserver.client.errors import ClientError, LockLostError, NotAppliedError, OutcomeUnknownError
-from fileserver.client.forks import Origin
+from fileserver.client.forks import OriginalProcess
 from fileserver.client.locks.contender import Contender, Terms, Waiters
 from fileserver.client.locks.holding import Holding
 from fileserver.client.locks.lock import HeldLock, Lock
@@ -42,7 +42,7 @@ class Campaign:
     def __init__(self, session: Session, terms: Terms, waiters: Waiters) -> None:
         self._driver: Final = session.driver
         self._home: Final = session.driver.home()
-        self._origin: Final = Origin()
+        self._origin: Final = OriginalProcess()
         self._name: Final = terms.name.decode()
         self._new_candidate: Final = partial(_Candidate, session, terms, waiters)
         self._candidate: Contender | None = None

@@ -25,7 +25,7 @@ from fileserver.client.errors import (
     OutcomeUnknownError,
     VersionError,
 )
-from fileserver.client.forks import Origin
+from fileserver.client.forks import OriginalProcess
 from fileserver.client.locks.election import read_lock
 from fileserver.client.locks.holding import Holding
 from fileserver.client.locks.lock_file import LockFile
@@ -91,7 +91,7 @@ class Contender:
         """Whether cancelling `acquire`, instead of calling `stop`, could leave a file behind."""
         self._session: Final = session
         self._now: Final = session.driver.lease_time
-        self._origin: Final = Origin()
+        self._origin: Final = OriginalProcess()
         self._home: Final = session.driver.home()
         self.terms: Final = terms
         self._waiters: Final = waiters

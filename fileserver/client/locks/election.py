@@ -12,7 +12,7 @@ from fileserver.client.core.driver import Flag
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError, NotAppliedError
-from fileserver.client.forks import Origin
+from fileserver.client.forks import OriginalProcess
 from fileserver.client.results import Leader
 from fileserver.client.watches.watch import Watcher
 from fileserver.model.answers import Contents, Excerpt
@@ -60,7 +60,7 @@ class Observer:
         self._session: Final = session
         self._name: Final = encode_name(name)
         self._watcher: Watcher | None = Watcher(session, self._name, None, with_content=False)
-        self._origin = Origin()
+        self._origin = OriginalProcess()
         self._closed_flag = session.driver.event()
         self._has_begun = False
         self._is_reported = False
@@ -78,7 +78,7 @@ class Observer:
             if self._closed_flag.is_set():
                 flag.set()
             self._closed_flag = flag
-            self._origin = Origin()
+            self._origin = OriginalProcess()
         return self._closed_flag
 
     async def start(self) -> None:

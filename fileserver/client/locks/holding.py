@@ -16,7 +16,7 @@ from fileserver.client.errors import (
     OutcomeUnknownError,
     VersionError,
 )
-from fileserver.client.forks import Origin
+from fileserver.client.forks import OriginalProcess
 from fileserver.client.locks.lock_file import LockFile
 from fileserver.model.commands import Proposal
 
@@ -31,7 +31,7 @@ class Holding:
     def __init__(self, session: Session, lock_file: LockFile) -> None:
         self.lock_file: Final = lock_file
         self.driver: Final = session.driver
-        self.origin: Final = Origin()
+        self.origin: Final = OriginalProcess()
         self._session: Final = session
         self._breaks: Final = session.servers.breaks
         self._now: Final = session.driver.lease_time

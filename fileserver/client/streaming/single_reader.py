@@ -6,11 +6,11 @@ import threading
 from typing import Final, NamedTuple
 
 from fileserver.client.core.driver import Driver
-from fileserver.client.forks import Origin
+from fileserver.client.forks import OriginalProcess
 
 
 class _Reader(NamedTuple):
-    origin: Origin
+    origin: OriginalProcess
     home: object
     thread_id: int
 
@@ -26,7 +26,7 @@ class SingleReader:
         """Holds the reader during a step. ``setdefault`` claims it atomically, without a mutex."""
 
     def __enter__(self) -> None:
-        caller = _Reader(Origin(), self._driver.home(), threading.get_ident())
+        caller = _Reader(OriginalProcess(), self._driver.home(), threading.get_ident())
         reader = self._slot.setdefault("reader", caller)
         if reader is caller:
             return

@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from typing import Final, TypeVar
 
 from fileserver.client.core.driver import Driver, Flag
-from fileserver.client.forks import Origin, ProcessMutex
+from fileserver.client.forks import OriginalProcess, ProcessMutex
 
 T = TypeVar("T")
 _STALL_SECONDS_MAX: Final = 5.0
@@ -86,7 +86,7 @@ class UpdateQueues:
     def join(self, name: bytes) -> Iterator[Turn]:
         """Hold a place in a name's queue. A block that raises no exception counts as a successful update."""
         driver = self._driver
-        origin = Origin()
+        origin = OriginalProcess()
         mutex = self._mutex.here()
         key: object = (driver.home(), name)  # Flags work only within one process and event loop.
         if _nesting.depth:

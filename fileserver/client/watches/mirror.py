@@ -20,7 +20,7 @@ from fileserver.client.callers import all_tasks, current_task
 from fileserver.client.core.driver import Task, run
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NotAppliedError
-from fileserver.client.forks import Origin, ProcessMutex
+from fileserver.client.forks import OriginalProcess, ProcessMutex
 from fileserver.client.watches.bookmarks import Bookmarks
 from fileserver.client.watches.feed import NEVER_CONFIRMED
 from fileserver.client.watches.snapshot import NO_FILES, Snapshot, is_escaped
@@ -57,7 +57,7 @@ class Mirroring:
         self._confirmed_at = NEVER_CONFIRMED
         self._retry_seconds = CONFIRM_SECONDS
         """The next pause if the `error` persists."""
-        self._origin = Origin()
+        self._origin = OriginalProcess()
         self._task: Task | None = None
         self._home: object = None
         """Where the task runs; None until `start` is called."""
@@ -79,7 +79,7 @@ class Mirroring:
             raise RuntimeError("a mirror can be opened only once; call mirror() again for a new one")
         driver = self._driver
         self._home = driver.home()
-        self._origin = Origin()
+        self._origin = OriginalProcess()
         self._news = driver.event()
         self._closing = driver.event()
         self._ended = driver.event()
