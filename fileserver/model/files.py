@@ -7,11 +7,9 @@ from collections.abc import Callable
 from functools import partial
 from itertools import chain
 from operator import itemgetter
-from typing import Annotated, Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model.contents import Content
-from fileserver.model.schema import Since
-from fileserver.model.versions import KEPT_DEADLINES_SINCE
 
 Name: TypeAlias = bytes
 """The escaped path of a file, or a prefix of names. The store accepts any bytes; the protocols are stricter."""
@@ -50,45 +48,22 @@ FLAGS_ATTRIBUTE: Final = "memcached-flags"
 FLAGS_MAX: Final = (1 << 34) - 1
 """All flags: the 32 bits that clients set, and two marks of the meta commands."""
 CHECKSUM_PREFIX: Final = "checksum-"
-"""Attributes whose keys begin like this describe the content, and are removed when part of it changes."""
+"""Attributes whose keys begin like this describe the content."""
 ETAG_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}etag"
 """S3's ETag, without its quotation marks."""
 TAGS_ATTRIBUTE: Final = "x-amz-tagging"
 """S3's tags, written like the query of a URL."""
 MTIME_ATTRIBUTE: Final = "mtime"
-"""When the local file that was uploaded had been modified, in seconds since 1970. It is removed like a checksum."""
+"""When the local file that was uploaded had been modified, in seconds since 1970."""
 SOURCE_ATTRIBUTE: Final = "quintet-source"
 """The stamp of ``copy``, which begins with the source cluster's id. Servers show it only together with digests."""
+MODE_ATTRIBUTE: Final = "mode"
+UID_ATTRIBUTE: Final = "uid"
+GID_ATTRIBUTE: Final = "gid"
 TIME_ATTRIBUTES: Final = ("atime", "ctime", MTIME_ATTRIBUTE)
 
 PackedOrigin: TypeAlias = tuple[Any, ...]
-"""An `Origin` as a plain tuple, which the garbage collector ignores. ``Origin(*packed)`` names its fields."""
-
-
-class Origin(NamedTuple):
-    """A file's fields that are 0 after a write. Snapshots, digests, backups and replies follow this declaration."""
-
-    identity: int = 0
-    """The version that made the file, if it has been renamed or edited since."""
-    renamed_us: int = 0
-    """When the file got its name or became current again, if that was after its content was last changed."""
-    deadline_since: Annotated[int, Since(KEPT_DEADLINES_SINCE)] = 0
-    """The first instant at which the file had a deadline, if a touch under a retention rule has given it one."""
-    deadline_set_us: Annotated[int, Since(KEPT_DEADLINES_SINCE)] = 0
-    """The date of that touch, which has no version of its own."""
-
-    @property
-    def packed(self) -> PackedOrigin:
-        """Nothing for a plain file. Otherwise the first two fields, and the others up to the last one that is set.
-
-        So the tuple, and with it the file's digest, is the same in a release that declares more fields.
-        """
-        if not any(self):
-            return ()
-        end = len(self)
-        while end > 2 and not self[end - 1]:
-            end -= 1
-        return self[:end]
+"""An :class:`~fileserver.model.metadata_table.Origin` as a plain tuple, which the garbage collector ignores."""
 
 
 class File(NamedTuple):
@@ -172,11 +147,6 @@ def with_tags(tags: str, attributes: Attributes) -> Attributes:
 def tags_checksum(attributes: Attributes) -> int:
     """Return a number that changes with the tags among some attributes; 0 without tags."""
     return zlib.crc32(dict(attributes).get(TAGS_ATTRIBUTE, "").encode())
-
-
-def after_edit(attributes: Attributes) -> Attributes:
-    """Return the attributes that are still true after a change to part of the content."""
-    return tuple(pair for pair in attributes if not pair[0].startswith(CHECKSUM_PREFIX) and pair[0] != MTIME_ATTRIBUTE)
 
 
 def without_times(attributes: Attributes) -> Attributes:

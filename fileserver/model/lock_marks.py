@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from fileserver.model.files import File, Origin
+from fileserver.model.files import File
+from fileserver.model.metadata_table import Origin
 
 LOCK_MARK: Final = ("quintet-lock", "1")
 QUEUE_INFIX: Final = b".waiting-"

@@ -10,12 +10,9 @@ from functools import cache
 from posixpath import splitext
 from typing import Final
 
-from fileserver.model.files import MTIME_ATTRIBUTE, Attributes
+from fileserver.model.files import GID_ATTRIBUTE, MODE_ATTRIBUTE, MTIME_ATTRIBUTE, UID_ATTRIBUTE, Attributes
+from fileserver.model.metadata_table import LASTING_ATTRIBUTES
 
-MODE_ATTRIBUTE: Final = "mode"
-UID_ATTRIBUTE: Final = "uid"
-GID_ATTRIBUTE: Final = "gid"
-ACCESS_ATTRIBUTES: Final = frozenset((MODE_ATTRIBUTE, UID_ATTRIBUTE, GID_ATTRIBUTE))
 TYPE_ATTRIBUTE: Final = "content-type"
 SPECIAL_KINDS: Final = {
     stat.S_IFIFO: "a named pipe",
@@ -63,17 +60,20 @@ def owner_in(attributes: Attributes) -> Attributes:
 
 
 def after_overwrite(name: bytes, old: Attributes, new: Attributes) -> Attributes:
-    """Return the new attributes of a file with its old owner, group and mode, except for those that are set anew.
+    """Return the new attributes of a file with the old ones that survive, such as its owner, unless they are set.
 
-    A link, pipe or device loses its mode, and so becomes a regular file. The store applies this rule, so any change to
-    the result needs a cluster version.
+    A link, pipe or device loses its mode, and so becomes a regular file. A malformed owner is lost too. The store
+    applies this rule, so any change to the result needs a cluster version.
     """
     values = dict(old)
-    lasting = owner_in(old)
+    lasting = {key: text for key, text in old if key in LASTING_ATTRIBUTES}
+    for key in (UID_ATTRIBUTE, GID_ATTRIBUTE):
+        if not lasting.get(key, "").isdecimal():
+            lasting.pop(key, None)
     mode = exact_mode_in(values) or mode_in(values, is_folder=name.endswith(b"/")) or 0
-    if mode & ~0o7777 in (stat.S_IFREG, stat.S_IFDIR):
-        lasting += ((MODE_ATTRIBUTE, values[MODE_ATTRIBUTE]),)
-    return tuple(sorted(dict(lasting + new).items()))
+    if mode & ~0o7777 not in (stat.S_IFREG, stat.S_IFDIR):
+        lasting.pop(MODE_ATTRIBUTE, None)
+    return tuple(sorted((lasting | dict(new)).items()))
 
 
 def media_type_for(path: bytes) -> str:

@@ -195,8 +195,8 @@ def _as_text(data: bytes) -> str:
 _JSON_ENCODER: Final = json.JSONEncoder(separators=(",", ":"), default=_as_text, check_circular=False)
 
 
-def encode_json(values: Mapping[str, Any]) -> bytes:
-    """Return the map of a record as JSON in ASCII."""
+def encode_json(values: object) -> bytes:
+    """Return the map of a record, or one of its values, as JSON in ASCII."""
     return _JSON_ENCODER.encode(values).encode()
 
 

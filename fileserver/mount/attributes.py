@@ -8,7 +8,15 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from fileserver.model import metadata
-from fileserver.model.files import ATTRIBUTES_BYTES_MAX, MTIME_ATTRIBUTE, Attributes, attributes_bytes
+from fileserver.model.files import (
+    ATTRIBUTES_BYTES_MAX,
+    GID_ATTRIBUTE,
+    MODE_ATTRIBUTE,
+    MTIME_ATTRIBUTE,
+    UID_ATTRIBUTE,
+    Attributes,
+    attributes_bytes,
+)
 from fileserver.model.metadata import PERMISSIONS, SPECIAL_KINDS, TYPE_ATTRIBUTE, USUAL_DIRECTORY_PERMISSIONS
 from fileserver.mount.interface import Process, Stat, StatChange
 from fileserver.mount.options import MountOptions
@@ -46,8 +54,8 @@ def metadata_in(attributes: Mapping[str, str], date_ns: int, options: MountOptio
         mode |= PERMISSIONS
     return Metadata(
         mode,
-        _number(attributes, metadata.UID_ATTRIBUTE, options.uid),
-        _number(attributes, metadata.GID_ATTRIBUTE, options.gid),
+        _number(attributes, UID_ATTRIBUTE, options.uid),
+        _number(attributes, GID_ATTRIBUTE, options.gid),
         _number(attributes, _DEVICE, 0),
         mtime_ns if atime_ns is None else atime_ns,
         mtime_ns,
@@ -87,9 +95,9 @@ def for_new_file(
             mode |= stat.S_ISGID
     attributes = metadata.attributes_for(path, options.date_ns(), mode)
     if options.allows_others or creator.uid != options.uid:
-        attributes[metadata.UID_ATTRIBUTE] = str(creator.uid)
+        attributes[UID_ATTRIBUTE] = str(creator.uid)
     if options.allows_others or inherits_group or gid != options.gid:
-        attributes[metadata.GID_ATTRIBUTE] = str(gid)
+        attributes[GID_ATTRIBUTE] = str(gid)
     if device:
         attributes[_DEVICE] = str(device)
     return tuple(sorted(attributes.items()))
@@ -127,10 +135,10 @@ def for_change(change: StatChange, old: Metadata, date_ns: int, options: MountOp
         return {}
     attributes = {_CTIME: metadata.format_time(date_ns)}
     if change.mode is not None:
-        attributes[metadata.MODE_ATTRIBUTE] = metadata.format_mode(stat.S_IFMT(old.mode) | stat.S_IMODE(change.mode))
+        attributes[MODE_ATTRIBUTE] = metadata.format_mode(stat.S_IFMT(old.mode) | stat.S_IMODE(change.mode))
         if options.allows_others:  # The new mode mustn't lock out the present owner on the next machine.
-            attributes |= {metadata.UID_ATTRIBUTE: str(old.uid), metadata.GID_ATTRIBUTE: str(old.gid)}
-    for key, number in ((metadata.UID_ATTRIBUTE, change.uid), (metadata.GID_ATTRIBUTE, change.gid)):
+            attributes |= {UID_ATTRIBUTE: str(old.uid), GID_ATTRIBUTE: str(old.gid)}
+    for key, number in ((UID_ATTRIBUTE, change.uid), (GID_ATTRIBUTE, change.gid)):
         if number is not None:
             attributes[key] = str(number)
     if change.mtime_ns is not None:

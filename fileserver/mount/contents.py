@@ -29,7 +29,8 @@ from fileserver.model.commands import (
     Truncate,
 )
 from fileserver.model.contents import as_content, size_of
-from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, File, Origin, after_edit, merged_attributes
+from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, File, merged_attributes
+from fileserver.model.metadata_table import Origin, after_edit
 from fileserver.model.names import path_of
 from fileserver.model.values import replace
 from fileserver.mount.attributes import for_change, for_write

@@ -1,4 +1,4 @@
-"""A file's date and attributes in JSON, in both directions. The attributes that servers set are left out."""
+"""A file's date and attributes in JSON, in both directions. Hidden metadata is left out."""
 
 from __future__ import annotations
 
@@ -12,27 +12,27 @@ from typing import Any, Final
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
     DATE_US_MAX,
-    FLAGS_ATTRIBUTE,
     FOLDER,
     MICROSECONDS,
-    SOURCE_ATTRIBUTE,
     Attributes,
     File,
     Name,
-    Origin,
     PackedOrigin,
     attributes_bytes,
 )
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Version, VersionKind, exptime_for
+from fileserver.model.metadata_table import FIELDS, HIDDEN_ATTRIBUTES, SERVER_SET_ATTRIBUTES, Origin
 from fileserver.model.names import path_of
+from fileserver.model.schema import encode_json, schema_of
+from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.formats.released.origins import ORIGIN_KEY
 
 JSON_BYTES_MAX: Final = 100_000
 """Enough for the longest name and the most attributes, with all their escapes."""
-_HIDDEN: Final = frozenset((FLAGS_ATTRIBUTE, ORIGIN_KEY))
-_UNSHOWN: Final = _HIDDEN | {SOURCE_ATTRIBUTE}
-_ORIGIN_FIELDS: Final = {field.removesuffix("_us"): field.endswith("_us") for field in Origin._fields}
-"""The key of each field, and whether it is a date."""
+_REFUSED: Final = SERVER_SET_ATTRIBUTES | {ORIGIN_KEY}
+_UNSHOWN: Final = HIDDEN_ATTRIBUTES | {ORIGIN_KEY}
+_SHOWN_FIELDS: Final = {name.removesuffix("_us"): name for name in Origin._fields if not FIELDS[name].is_hidden}
+"""The fields of an origin by their keys. Those whose names end in ``_us`` are shown as dates."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
 _MALFORMED: Final = (KeyError, TypeError, AttributeError, OverflowError, RecursionError)
@@ -74,7 +74,7 @@ def encode_attributes(attributes: Attributes, *, is_request: bool = False) -> by
     """Return a JSON object in one line."""
     if not attributes:
         return b"{}"
-    hidden = _HIDDEN if is_request else _UNSHOWN
+    hidden = _REFUSED if is_request else _UNSHOWN
     pairs = [f"{_quoted(key)}: {_quoted(text)}" for key, text in attributes if key not in hidden]
     return b"{%b}" % _in_one_line(", ".join(pairs)).encode()
 
@@ -94,8 +94,8 @@ def attributes_of(values: Any) -> Attributes:
     """Return a dictionary as attributes. Raises ValueError, which explains the problem."""
     if not isinstance(values, dict) or not all(map(isinstance, (*values, *values.values()), repeat(str))):
         raise ValueError("the attributes must be an object whose keys and values are strings")
-    if not _HIDDEN.isdisjoint(values):
-        raise ValueError(f"the key of an attribute can't be empty or {FLAGS_ATTRIBUTE}")
+    if not _REFUSED.isdisjoint(values):
+        raise ValueError(f"the key of an attribute can't be empty or {' or '.join(sorted(SERVER_SET_ATTRIBUTES))}")
     attributes = tuple(sorted(values.items()))
     try:
         size_bytes = attributes_bytes(attributes)
@@ -114,16 +114,39 @@ def encode_entry(name: Name, file: File, clock_us: int, *, with_renamed: bool = 
     if not file.version:
         return f'{{{names}, "folder": true}}'.encode()
     modified = format_date(file.modified_us)
-    origin = ""
-    if file.origin:
-        for (key, is_date), number in zip(_ORIGIN_FIELDS.items(), file.origin, strict=False):
-            if number and (with_renamed or key != "renamed"):
-                origin += f'"{key}": "{format_date(number)}", ' if is_date else f'"{key}": {number}, '
+    origin = _encode_origin(file.origin, with_renamed=with_renamed) if file.origin else ""
     return (
         f'{{{names}, "version": {file.version}, "size": {file.size}, '
         f'"expires_in": {file.exptime(clock_us) or "null"}, "modified": {_quoted(modified) if modified else "null"}, '
         f'{origin}"attributes": '
     ).encode() + b"%b}" % encode_attributes(file.attributes)
+
+
+def _encode_origin(packed: PackedOrigin, *, with_renamed: bool) -> str:
+    """Return the members of a JSON object for the fields that are set, each followed by a comma."""
+    origin = Origin(*packed)
+    members = ""
+    for key, name in _SHOWN_FIELDS.items():
+        value = getattr(origin, name)
+        if not value or (key == "renamed" and not with_renamed):
+            continue
+        if name.endswith("_us"):
+            text = f'"{format_date(value)}"'
+        else:
+            text = str(value) if type(value) is int else encode_json(value).decode()
+        members += f'"{key}": {text}, '
+    return members
+
+
+def _origin_in(values: Any) -> PackedOrigin:
+    fields = {}
+    for key in values.keys() & _SHOWN_FIELDS:
+        name = _SHOWN_FIELDS[key]
+        if name.endswith("_us"):
+            fields[name] = _microseconds(values[key])
+        else:
+            fields[name] = schema_of(Origin).fields[name].decode(values[key], SUPPORTED_VERSION)
+    return Origin(**fields).packed if fields else ()
 
 
 def parse_entry(line: bytes) -> tuple[Name, File]:
@@ -141,13 +164,7 @@ def _entry_in(values: Any) -> tuple[Name, File]:
     modified_us = _microseconds(values["modified"]) if values["modified"] else 0
     deadline_us = int(values["expires_in"] or 0) * MICROSECONDS
     attributes = attributes_of(values["attributes"]) if values["attributes"] else ()
-    origin: PackedOrigin = ()
-    if values.keys() & _ORIGIN_FIELDS:
-        numbers = (
-            _microseconds(values[key]) if is_date and key in values else int(values.get(key, 0))
-            for key, is_date in _ORIGIN_FIELDS.items()
-        )
-        origin = Origin(*numbers).packed
+    origin = _origin_in(values)
     return name, File(int(values["version"]), deadline_us, int(values["size"]), b"", attributes, modified_us, origin)
 
 

@@ -18,11 +18,11 @@ from fileserver.model.files import (
     PATH_BYTES_MAX,
     QUOTA_PREFIX_BYTES_MAX,
     VERSION_MAX,
-    Origin,
     PackedOrigin,
     parse_counter,
 )
 from fileserver.model.keeping.kept import LATEST_ID, At, Partly, RuleState
+from fileserver.model.metadata_table import Origin
 from fileserver.model.names import is_forbidden, is_too_long
 from fileserver.model.users import USER_BYTES_MAX
 

@@ -37,8 +37,9 @@ from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Amendment, Event
 from fileserver.model.file_locks import Claim, parse_spans
-from fileserver.model.files import MICROSECONDS, File, Name, Origin, as_file, with_flags
+from fileserver.model.files import MICROSECONDS, File, Name, as_file, with_flags
 from fileserver.model.keeping.kept import Instant, Unknown
+from fileserver.model.metadata_table import Origin
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, BucketSettings

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.model.versions import FIRST_RELEASES, RELEASED_VERSION, SUPPORTED_VERSION
 from tests.support.clusters import ROOT, program_environment
 
 pytestmark = pytest.mark.full
@@ -117,17 +117,49 @@ def test_the_examples_of_choosing_files(source: Path, tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+NEW_FIELDS = """
+import json
+from tests.stage1_fileserver.store.store_commands import append, new_store, propose, rename, restored, run, write
+from fileserver.model.commands import SetUser
+from fileserver.protocol.details import encode_entry
+
+def test_the_examples():
+    store = new_store()
+    run(store, write(b"a"), append(b"a", b"x"), rename(b"a", b"b"))
+    run(store, propose(SetUser(b"anna", b"admin ", False)), date_us=9)
+    store = restored(store.snapshot())
+    assert store.users.by_name[b"anna"].created_us == 9
+    assert json.loads(encode_entry(b"b", store.lookup(b"b"), 0))["revisions"] == 2
+"""
+
+
 @pytest.mark.slow
-def test_the_example_of_a_field(source: Path, tmp_path: Path) -> None:
-    (rule,), changes = examples_in("Adding a field"), source / "store/commands/changes.py"
-    insert(source / "model/files.py", "    @property\n    def packed", "created_us: int = 0")
-    insert(changes, "from fileserver.store.refused", "from fileserver.model.files import Origin")
-    declare_version(source, changes, "CREATION_TIMES_SINCE", SUPPORTED_VERSION)
-    insert(changes, "        return old.identity, renamed_us", rule)
-    done = run_tests(tmp_path, "--maxfail=2", "tests/stage1_fileserver/backup/test_file_fields.py", REPLAY)
-    # The step about dumps has no example, so a test has to insist on it.
-    failed = re.findall(r"(?m)^(?:FAILED|ERROR) \S+::(\w+)", done.stdout)
-    assert failed == ["test_released_clients_get_no_later_fields"], done.stdout + done.stderr
+def test_the_examples_of_fields(source: Path, tmp_path: Path) -> None:
+    def add_constant(declaration: str, *users: Path) -> None:
+        with (source / "model/versions.py").open("a") as versions:
+            versions.write(declaration)
+        for file in users:
+            insert(file, "from fileserver.", f"from fileserver.model.versions import {declaration.partition(':')[0]}")
+
+    constant, field, handler = examples_in("Adding a field to users")
+    users, handlers = source / "model/users.py", source / "store/commands/admin_handlers.py"
+    add_constant(constant, users, handlers)
+    insert(users, "from fileserver.", "from typing import Annotated\nfrom fileserver.model.schema import Since")
+    insert(users, "    @property\n    def credentials", field)
+    insert(handlers, "from fileserver.", "import attrs")
+    insert(handlers, "    state.on_rules_changed()  # The permissions", handler)
+
+    constant, field, row, handler = examples_in("Adding a field to files")
+    table, changes = source / "model/metadata_table.py", source / "store/commands/changes.py"
+    add_constant(constant, table, changes)
+    insert(table, "    @property\n    def packed", field)
+    insert(table, "    Attribute(FLAGS_ATTRIBUTE", row)
+    insert(changes, "        return origin\n", handler)
+
+    (tmp_path / "tests/test_example.py").write_text(NEW_FIELDS)
+    declared = (f"tests/stage1_fileserver/backup/test_{name}.py" for name in ("file_fields", "stored_settings"))
+    done = run_tests(tmp_path, "tests/test_example.py", *declared, f"{REPLAY}[{FIRST_RELEASES[RELEASED_VERSION]}]")
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.slow

@@ -15,8 +15,9 @@ from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.selection.paths import parent_of
 from fileserver.client.session import expect, files_in
 from fileserver.model.answers import Details
-from fileserver.model.files import File, Name, Origin
+from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import At, Unknown
+from fileserver.model.metadata_table import Origin
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import Info, ListFiles, ListRules
 

@@ -28,10 +28,9 @@ from fileserver.client.sync.parallel import SMALL_BYTES, for_each
 from fileserver.client.sync.remote import RemoteFile
 from fileserver.client.sync.report import Meter, reason_for
 from fileserver.client.sync.transfer import RemoteTree, Transfer
-from fileserver.model.files import MTIME_ATTRIBUTE, PATH_BYTES_MAX
+from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, PATH_BYTES_MAX
 from fileserver.model.keeping.kept import Unknown
 from fileserver.model.metadata import (
-    MODE_ATTRIBUTE,
     SPECIAL_KINDS,
     USUAL_DIRECTORY_PERMISSIONS,
     attributes_for,

@@ -20,15 +20,8 @@ from fileserver.client.selection.paths import is_directory
 from fileserver.client.sync.checksums import Checksum, checksum_in
 from fileserver.client.watches.watch import AsyncWatch, Watcher
 from fileserver.model.commands import Check, Proposal
-from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
-from fileserver.model.metadata import (
-    MODE_ATTRIBUTE,
-    SPECIAL_KINDS,
-    exact_mode_in,
-    mode_in,
-    parse_mtime,
-    permissions_of,
-)
+from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, File, Name
+from fileserver.model.metadata import SPECIAL_KINDS, exact_mode_in, mode_in, parse_mtime, permissions_of
 from fileserver.model.names import is_too_long, name_of, path_of
 from fileserver.model.status import ServerStatus
 from fileserver.protocol.fields import NOBODY

@@ -40,9 +40,10 @@ from fileserver.model.commands import (
 from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.file_locks import database_of
-from fileserver.model.files import File, Name, Origin
+from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import UNRECORDED, At, Unknown
 from fileserver.model.keeping.ttls import Chosen, was_permanent
+from fileserver.model.metadata_table import Origin
 from fileserver.model.names import path_of
 from fileserver.model.queries import Info, MayWrite, Read
 from fileserver.protocol.details import format_date

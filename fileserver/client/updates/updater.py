@@ -16,7 +16,8 @@ from fileserver.client.updates.turns import UpdateQueues, call_function
 from fileserver.model.answers import Excerpt
 from fileserver.model.commands import Cas, CasKeepingExpiry, Command, Proposal
 from fileserver.model.contents import bytes_of
-from fileserver.model.files import VERSION_MAX, after_edit
+from fileserver.model.files import VERSION_MAX
+from fileserver.model.metadata_table import after_edit
 from fileserver.model.queries import ReadRange
 
 _ATTEMPT_SECONDS_MIN: Final = 0.001

@@ -8,8 +8,9 @@ from http import HTTPStatus
 from typing import Final
 
 from fileserver.host.http.errors import Problem
-from fileserver.model.files import ATTRIBUTES_BYTES_MAX, Attributes, after_edit, attributes_bytes
-from fileserver.model.metadata import MODE_ATTRIBUTE, format_mode, mode_in
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX, MODE_ATTRIBUTE, Attributes, attributes_bytes
+from fileserver.model.metadata import format_mode, mode_in
+from fileserver.model.metadata_table import after_edit
 
 MODE_HEADER: Final = "File-Mode"
 MODE_PATTERN: Final = "0[0-7]{3,6}"

@@ -14,7 +14,7 @@ from fileserver.model.answers import Answer, Contents, Details, Done, EventPage,
 from fileserver.model.commands import Aborted, AddToCounter, Check, Command, Proposal, Result
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import DENIED, IMPORTING, NOT_FOUND, Busy, Denied, Error, Reason, WatchTooSlow, invalid
-from fileserver.model.files import Origin
+from fileserver.model.metadata_table import Origin
 from fileserver.model.queries import (
     FindVersion,
     GetBucket,

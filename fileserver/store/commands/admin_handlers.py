@@ -7,7 +7,8 @@ from typing import Final
 from fileserver.model import commands
 from fileserver.model.contents import size_of
 from fileserver.model.errors import DENIED, IMPORTING, Invalid, Reason, WrongVersion
-from fileserver.model.files import Attributes, File, Name, Origin, PackedOrigin, deadline_after
+from fileserver.model.files import Attributes, File, Name, PackedOrigin, deadline_after
+from fileserver.model.metadata_table import Origin
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.settings import USERS_BYTES_MAX

@@ -39,10 +39,7 @@ from fileserver.model.files import (
     Exptime,
     File,
     Name,
-    Origin,
     PackedOrigin,
-    after_edit,
-    as_file,
     attributes_bytes,
     deadline_after,
 )
@@ -51,6 +48,17 @@ from fileserver.model.keeping.kept import RuleState
 from fileserver.model.keeping.ttls import Chosen, was_permanent
 from fileserver.model.lock_marks import after_revert, is_live_lock, was_lock
 from fileserver.model.metadata import after_overwrite
+from fileserver.model.metadata_table import (
+    COPY,
+    EDIT,
+    OVERWRITE,
+    RENAME,
+    Origin,
+    Survives,
+    after_edit,
+    attributes_after,
+    origin_after,
+)
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
 from fileserver.model.users import GET, NO_RIGHTS, Rights
 from fileserver.model.versions import (
@@ -198,10 +206,12 @@ class Changes:
         return files
 
     def write(
-        self, name: Name, content: Content, deadline_us: int, attributes: Attributes, origin: PackedOrigin = ()
+        self, name: Name, content: Content, deadline_us: int, attributes: Attributes, origin: PackedOrigin | None = None
     ) -> File:
         """Create or replace a file, and return it. The attributes must be those that came with this content."""
         old = self.open(name)
+        if origin is None:
+            origin = origin_after(OVERWRITE, old.origin) if old else ()
         layout = None
         if type(content) is tuple:
             self.charge(len(content))
@@ -224,26 +234,33 @@ class Changes:
 
     def put(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
         """Give a file edited content, and return it. Attributes that described the old content are dropped."""
-        origin = self._origin_after(self._lookup(name))
+        origin = self._origin_after(EDIT, self._lookup(name))
         if attributes:
             attributes = after_edit(attributes)
         return self.write(name, content, deadline_us, attributes, origin)
 
-    def _origin_after(self, old: File | None, renamed_us: int = 0) -> PackedOrigin:
-        """Return the origin of a file's next version, after an edit, a rename or a change of attributes."""
+    def _origin_after(self, change: Survives, old: File | None) -> PackedOrigin:
+        """Return the origin of a file's next version, after an edit or a rename."""
         if old is None or self._state.cluster_version < ORIGINS_SINCE:
             return ()
-        return old.identity, renamed_us, *old.origin[2:]
+        # A plain file's identity is its version, which is about to change.
+        origin: PackedOrigin = old.identity, self._state.date_us if change is RENAME else 0
+        if len(old.origin) > len(origin):  # Few files have further fields, and going through them takes time.
+            origin += origin_after(change, old.origin)[len(origin) :]
+        return origin
 
     def set_attributes(self, name: Name, file: File, attributes: Attributes) -> File:
         """Give a file other attributes and a new version, and return it."""
-        origin = self._origin_after(file, file.renamed_us)
+        origin = file.origin
+        if self._state.cluster_version >= ORIGINS_SINCE:
+            origin = Origin(*origin)._replace(identity=file.identity).packed
         new = file._replace(version=self._version + 1, attributes=attributes, origin=origin)
         return self._link(name, file, name, new, is_moved=True)
 
     def copy(self, name: Name, file: File, target: Name, attributes: Attributes) -> File:
         """Create or replace a file with the content of another, and return it. It never expires."""
-        copy = File(self._version + 1, 0, file.size, file.content, attributes, self._state.date_us)
+        origin = origin_after(COPY, file.origin)
+        copy = File(self._version + 1, 0, file.size, file.content, attributes, self._state.date_us, origin)
         old = self.open(target)
         if old is not None and old.size == file.size:
             self.spend(0 if target == name else len(pieces_of(file.content)))
@@ -258,8 +275,8 @@ class Changes:
 
     def move(self, name: Name, file: File, target: Name) -> File:
         """Give a file another name, and return it. The command has to delete or replace the file under its old name."""
-        origin = self._origin_after(file, self._state.date_us)
-        moved = as_file((self._version + 1, *file[1:-1], origin))
+        attributes = attributes_after(RENAME, file.attributes)
+        moved = file._replace(version=self._version + 1, attributes=attributes, origin=self._origin_after(RENAME, file))
         return self._link(name, file, target, moved, is_moved=True)
 
     def _link(self, name: Name, file: File, target: Name, new: File, *, is_moved: bool) -> File:
@@ -288,7 +305,7 @@ class Changes:
         size = (old.size if old else 0) + size_of(content)
         if attributes:
             attributes = after_edit(attributes)
-        origin = self._origin_after(old)
+        origin = self._origin_after(EDIT, old)
         new = File(self._version + 1, deadline_us, size, whole, attributes, self._state.date_us, origin)
         self._add(APPEND, name, old, new, layout)
         return new
@@ -319,7 +336,7 @@ class Changes:
         inserted = join_all((self._zeros_of(offset - start + hole), content))
         self._state.meter.charge(STEPS_PER_PIECE * len(range(*before.places(start, end))))
         after = before.spliced(start - hole, end, inserted, self._state.sealer.seal_all)
-        origin = self._origin_after(old)
+        origin = self._origin_after(EDIT, old)
         new = File(self._version + 1, old.deadline_us, size, after.content, attributes, self._state.date_us, origin)
         kind = APPEND if content and offset == old.size else WRITE
         effect = self._add(kind, name, old, new, after)
@@ -445,7 +462,8 @@ class Changes:
 
     def copy_version(self, name: Name, file: File, target: Name, attributes: Attributes, deadline_us: int = 0) -> File:
         """Create or replace a file with the content of a current or kept version, and return it."""
-        new = as_file((self._version + 1, deadline_us, file.size, file.content, attributes, self._state.date_us, ()))
+        origin = origin_after(COPY, file.origin)
+        new = File(self._version + 1, deadline_us, file.size, file.content, attributes, self._state.date_us, origin)
         self._link(name, file, target, new, is_moved=False)
         if type(new.content) is tuple:
             self.spend(len(new.content))
@@ -512,7 +530,7 @@ class Changes:
 
     def revert(self, name: Name, file: File, deadline_us: int) -> File:
         """Bring back a kept version."""
-        new = self.copy_version(name, file, name, file.attributes, deadline_us)
+        new = self.copy_version(name, file, name, attributes_after(COPY, file.attributes), deadline_us)
         self.effects[-1].is_revert = True
         return new
 
@@ -560,7 +578,7 @@ class Changes:
             meter.check_budget()
         meter.steps += _STEPS_PER_EFFECT
         has_new_content = kind is not None and not is_link
-        if has_new_content and old is not None and new is not None and new.origin:
+        if has_new_content and old is not None and new is not None and new.identity != new.version:
             # An edit copies the loose piece that it touches, and the layout. Only the larger of the two counts, so that
             # a full transaction fits into the budget unless its file has many thousands of pieces.
             pieces = len(pieces_of(new.content))

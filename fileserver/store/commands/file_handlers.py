@@ -17,13 +17,13 @@ from fileserver.model.files import (
     Attributes,
     Exptime,
     File,
-    after_edit,
     attributes_bytes,
     merged_attributes,
     parse_counter,
     tags_checksum,
     with_tags,
 )
+from fileserver.model.metadata_table import COPY, after_edit, attributes_after
 from fileserver.model.names import is_too_long
 from fileserver.store.commands.changes import Changes
 from fileserver.store.meter import Work
@@ -163,7 +163,7 @@ def copy(command: commands.Copy | commands.CopyVersion, changes: Changes) -> int
     else:
         found = changes.read_version(name, command.version)
     file = require_version(found, ANY_VERSION)
-    requested = file.attributes if command.keeps_attributes else command.attributes
+    requested = attributes_after(COPY, file.attributes) if command.keeps_attributes else command.attributes
     attributes = changes.overwriting(target, requested)
     if isinstance(command, commands.Copy):
         return changes.copy(name, file, target, attributes).version

@@ -8,7 +8,7 @@ from typing import Final
 
 from fileserver.model import commands
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
-from fileserver.model.files import File, Name, Origin
+from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import (
     AGE_US_MAX,
     PURGED_AT_ONCE,
@@ -22,6 +22,7 @@ from fileserver.model.keeping.kept import (
 from fileserver.model.keeping.lifecycle import parse_lifecycle, text_bytes
 from fileserver.model.keeping.tombstones import recorded_ttl
 from fileserver.model.lock_marks import is_live_lock
+from fileserver.model.metadata_table import Origin
 from fileserver.model.s3.buckets import is_bucket
 from fileserver.model.settings import RULE_TEXT_BYTES_MAX
 from fileserver.model.versions import (

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from itertools import repeat
 
 from fileserver.model.files import NO_FILE, File, Name, as_file, deadline_after
-from fileserver.model.metadata import ACCESS_ATTRIBUTES
+from fileserver.model.metadata_table import HAS_LASTING_FIELDS, LASTING_ATTRIBUTES
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.users import NOT_SIGNED_IN, Author
 from fileserver.store.formats.writes import Writes
@@ -30,6 +30,8 @@ def write_all(state: State, writes: Writes) -> Work[range | None]:
     if writes.if_versions and not state.table.has_versions(names, writes.if_versions):
         return None
     if writes.keeps_access and _may_keep_access(state, writes):
+        return None
+    if HAS_LASTING_FIELDS and _replaces_origin(state, writes):
         return None
     # The permission to write a file includes looking for its bucket, and no put makes a bucket disappear.
     if writes.attributes and not all(map(state.table.has_prefix, {*map(bucket_of, names)})):
@@ -93,11 +95,16 @@ def _with_rules(
 
 def _may_keep_access(state: State, writes: Writes) -> bool:
     """Return whether a file has an owner or a mode that its write doesn't set. All writes set the same keys."""
-    unset = ACCESS_ATTRIBUTES
+    unset = LASTING_ATTRIBUTES
     if writes.attributes:
         unset = unset.difference(dict(writes.attributes[0]))
     files = map(as_file, state.table.files.get_all(writes.names, NO_FILE))
     return not unset.isdisjoint([key for file in files for key, _ in file.attributes])
+
+
+def _replaces_origin(state: State, writes: Writes) -> bool:
+    """Return whether a file has an origin, of which some fields may have to survive."""
+    return any(as_file(file).origin for file in state.table.files.get_all(writes.names, NO_FILE))
 
 
 def _are_permitted(state: State, writes: Writes) -> bool:

@@ -21,7 +21,8 @@ from typing import Any, Final
 import cbor2
 
 from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.files import File, Name, Origin, PackedOrigin
+from fileserver.model.files import File, Name, PackedOrigin
+from fileserver.model.metadata_table import Origin
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.schema import Schema, schema_of

@@ -37,9 +37,9 @@ def commands():
 
 
 def stored_fields():
-    from fileserver.model.files import Origin
     from fileserver.model.keeping.kept import Gap, Instant
     from fileserver.model.keeping.lifecycle import LifecycleRule
+    from fileserver.model.metadata_table import Origin
     from fileserver.model.s3.buckets import BucketSettings
     from fileserver.model.schema import Schema
     from fileserver.model.users import OldSecret

@@ -36,7 +36,8 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import Content, bytes_of, size_of
 from fileserver.model.dump_formats import agreed_format
-from fileserver.model.files import Origin, PackedOrigin, with_flags
+from fileserver.model.files import PackedOrigin, with_flags
+from fileserver.model.metadata_table import Origin
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import Author
 from fileserver.model.values import replace

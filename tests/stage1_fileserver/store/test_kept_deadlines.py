@@ -14,8 +14,9 @@ from fileserver.model.commands import (
     SetRule,
     Touch,
 )
-from fileserver.model.files import MAX_EXPTIME_SECONDS, Origin
+from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.keeping.kept import RuleState
+from fileserver.model.metadata_table import Origin
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.tables.kept.former_names import RENAMES_MAX
 from tests.stage1_fileserver.store.store_commands import (

@@ -24,12 +24,12 @@ from fileserver.model.files import (
     ETAG_ATTRIBUTE,
     FLAGS_ATTRIBUTE,
     MICROSECONDS,
+    MODE_ATTRIBUTE,
     TAGS_ATTRIBUTE,
     Attributes,
     File,
     attributes_bytes,
 )
-from fileserver.model.metadata import MODE_ATTRIBUTE
 from fileserver.model.multipart import PARTS_ATTRIBUTE, parse_parts
 
 PART_CHECKSUMS_PREFIX: Final = f"{PARTS_ATTRIBUTE}-"

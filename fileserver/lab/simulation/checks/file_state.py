@@ -6,8 +6,9 @@ import re
 
 import attrs
 
-from fileserver.model.files import Attributes, Origin, PackedOrigin, with_flags
+from fileserver.model.files import Attributes, PackedOrigin, with_flags
 from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.metadata_table import Origin
 
 COUNTER_RANGE = range(-(2**63), 2**63)
 
