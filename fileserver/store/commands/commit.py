@@ -151,7 +151,7 @@ class Commit:
             if not count % state.meter.slice_files:
                 yield
             if effect.kind is None:
-                if state.kept.skips_locks:
+                if effect.new and not effect.new.deadline_us and state.kept.skips_locks:
                     _note_former_lock(effect, changes, former_locks)
                 continue
             version = effect.version
@@ -304,13 +304,12 @@ class Commit:
 
 
 def _note_former_lock(touch: Effect, changes: dict[int, FileChange], former_locks: dict[Name, File]) -> None:
-    """Have a lock treated as data if a touch makes it permanent."""
+    """Have a lock treated as data, since a touch has left its file permanent."""
     old = touch.old
-    new = touch.new
-    if old is None or new is None or new.deadline_us or not was_written_as_lock(old):
+    if old is None or not was_written_as_lock(old):
         return
     if old.version in changes:
-        changes[old.version].new = new
+        changes[old.version].new = touch.new
     else:
         former_locks[touch.name] = old
 

@@ -176,27 +176,15 @@ class Leaf:
         if numbers[UNTIL] > self.newest:
             self.newest = numbers[UNTIL]
 
-    def keep(
-        self, at: int, flags: int, change: FileChange, content: Content, charged_bytes: int, ttl_seconds: int
-    ) -> None:
+    def keep(self, at: int, flags: int, change: FileChange, content: Content, charged_bytes: int, ttl: int) -> None:
         """Turn a current row into a kept version of the file that a change replaces."""
         old = change.old
         assert old is not None, "the row is that of a current file"
         until = change.since
         self.flags[at] = flags
         offset = (at * WIDTH + UNTIL) * _NUMBER_BYTES
-        _NUMBERS_AT_END.pack_into(
-            self.numbers,
-            offset,
-            until,
-            change.date_us,
-            change.clock_us,
-            old.size,
-            old.modified_us,
-            charged_bytes,
-            ttl_seconds,
-            change.rename,
-        )
+        ending = until, change.date_us, change.clock_us, old.size, old.modified_us, charged_bytes, ttl, change.rename
+        _NUMBERS_AT_END.pack_into(self.numbers, offset, *ending)
         start = at * OTHERS_WIDTH
         self.others[start + CONTENT] = content
         self.others[start + ATTRIBUTES] = old.attributes

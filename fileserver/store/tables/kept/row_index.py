@@ -1,4 +1,4 @@
-"""Rows in order of path and id, in about 125 bytes each.
+"""Rows in order of path and id, in about 140 bytes each.
 
 Theory of operation
     The rows are in *leaves* of columns (:mod:`fileserver.store.tables.kept.leaf`).

@@ -262,9 +262,7 @@ class VersionTable:
             return
         old = change.old
         new = change.new
-        is_marked = (old is not None and LOCK_MARK in old.attributes) or (
-            new is not None and LOCK_MARK in new.attributes
-        )
+        is_marked = (old and LOCK_MARK in old.attributes) or (new and LOCK_MARK in new.attributes)
         if is_marked and self.skips_locks:
             visible = without_locks(change, rule, self.index)
             if visible is None:
