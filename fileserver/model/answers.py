@@ -7,23 +7,24 @@ times also has the ``clock_us`` that they are relative to.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import attrs
 
 from fileserver.model.blobs import Location
 from fileserver.model.contents import Content
-from fileserver.model.dump_formats import WITHOUT_ORIGINS
 from fileserver.model.events import Amendment, Event
 from fileserver.model.file_locks import Claim
 from fileserver.model.files import DATE_US_MAX, File, Name
 from fileserver.model.keeping.kept import Instant, Unknown, Version
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.quotas import Quota
-from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import User
 from fileserver.model.values import value
+
+if TYPE_CHECKING:  # Few programs need rules, and loading them slows down every start.
+    from fileserver.model.rule_set import RuleSet
 
 
 @value
@@ -230,7 +231,7 @@ class DumpHead:
     @property
     def has_origins(self) -> bool:
         """Whether the files come with their identities and the dates of their renames."""
-        return self.dump_format != WITHOUT_ORIGINS
+        return self.dump_format > 0
 
 
 FINGERPRINT_BYTES: Final = 16

@@ -39,6 +39,8 @@ ZEROS_MAX: Final = 16 << 30
 """The most zeros that one command can add to a file. That is enough for the largest file."""
 PREFIXES_MAX: Final = 10
 """The most commands of one proposal that work on a prefix."""
+ALL_SETTINGS_BYTES_MAX: Final = 96 << 20
+"""The most that `EndImport` carries. Folder admins can't bring about more, even with text that JSON has to escape."""
 
 
 class Declaration(NamedTuple):

@@ -39,3 +39,19 @@ class RuleSet:
 
     def __bool__(self) -> bool:
         return bool(self.rules or self.lifecycles or self.buckets or self.restored_us)
+
+    @classmethod
+    def joined(cls, parts: Sequence[RuleSet]) -> RuleSet:
+        """Return the rules of several parts. The lifecycle rules of a bucket can continue in the next part."""
+        lifecycles: dict[Name, list[LifecycleRule]] = {}
+        for part in parts:
+            for bucket, rules in part.lifecycles.items():
+                lifecycles.setdefault(bucket, []).extend(rules)
+        return cls(
+            rules=[rule for part in parts for rule in part.rules],
+            lifecycles=lifecycles,
+            gaps=[gap for part in parts for gap in part.gaps],
+            rule_gaps=[gap for part in parts for gap in part.rule_gaps],
+            buckets={bucket: settings for part in parts for bucket, settings in part.buckets.items()},
+            restored_us={bucket: date_us for part in parts for bucket, date_us in part.restored_us.items()},
+        )

@@ -12,8 +12,6 @@ from fileserver.model.rule_set import RuleSet
 from fileserver.model.users import User
 from fileserver.model.values import frozen
 
-ALL_SETTINGS_BYTES_MAX: Final = 96 << 20
-"""What a restore accepts. Only an admin of all files can bring about more, even with text that JSON has to escape."""
 USERS_BYTES_MAX: Final = 4 << 20
 """Once all users take more, admins of folders can only remove users and keys."""
 RULE_TEXT_BYTES_MAX: Final = 1 << 20

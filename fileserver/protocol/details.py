@@ -25,12 +25,13 @@ from fileserver.model.metadata_table import FIELDS, HIDDEN_ATTRIBUTES, SERVER_SE
 from fileserver.model.names import path_of
 from fileserver.model.schema import encode_json, schema_of
 from fileserver.model.versions import SUPPORTED_VERSION
-from fileserver.store.formats.released.origins import ORIGIN_KEY
 
 JSON_BYTES_MAX: Final = 100_000
 """Enough for the longest name and the most attributes, with all their escapes."""
-_REFUSED: Final = SERVER_SET_ATTRIBUTES | {ORIGIN_KEY}
-_UNSHOWN: Final = HIDDEN_ATTRIBUTES | {ORIGIN_KEY}
+_EMPTY_KEY: Final = ""
+"""Reserved, since the released formats store a file's origin under it."""
+_REFUSED: Final = SERVER_SET_ATTRIBUTES | {_EMPTY_KEY}
+_UNSHOWN: Final = HIDDEN_ATTRIBUTES | {_EMPTY_KEY}
 _SHOWN_FIELDS: Final = {name.removesuffix("_us"): name for name in Origin._fields if not FIELDS[name].is_hidden}
 """The fields of an origin by their keys. Those whose names end in ``_us`` are shown as dates."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)

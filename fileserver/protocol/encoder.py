@@ -19,7 +19,6 @@ from fileserver.protocol.fields import NUMBYTES, ORIGIN
 from fileserver.protocol.grammar import GRAMMAR, Syntax
 from fileserver.protocol.requests import Begin, Commit, Request
 from fileserver.protocol.telnet import ESCAPE
-from fileserver.store.formats.released.origins import unfold_origin
 
 _JOINED_BYTES_MAX: Final = 256 * 1024
 """Content up to this size is copied, so that one system call sends the request."""
@@ -166,6 +165,8 @@ def _line(syntax: Syntax, request: Any, once: RequestId | None, content_bytes: i
         encoded = encode_attributes(attributes, is_request=True)
         date = b" %d" % modified_us if modified_us else b""
         if type(request) in (ImportFile, ImportVersion):
+            from fileserver.store.formats.released.origins import unfold_origin  # noqa: PLC0415 - only for restores
+
             _, origin = unfold_origin(attributes)
             if origin:
                 date = b" %d %b" % (modified_us, ORIGIN.encode(origin))

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 from fileserver.model import admin, commands, queries
-from fileserver.model.commands import DECLARATIONS, Proposal, RequestId
+from fileserver.model.commands import ALL_SETTINGS_BYTES_MAX, DECLARATIONS, Proposal, RequestId
 from fileserver.model.contents import PIECE_BYTES, Content, bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.file_locks import SPANS_BYTES_MAX
@@ -18,7 +18,6 @@ from fileserver.model.files import with_flags
 from fileserver.model.keeping.lifecycle import LIFECYCLE_BYTES_MAX
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX
 from fileserver.model.s3.puts import put_of
-from fileserver.model.settings import ALL_SETTINGS_BYTES_MAX
 from fileserver.model.users import KEY_BYTES_MAX, OLD_SECRET_BYTES_MAX, SETTINGS_BYTES_MAX
 from fileserver.model.values import declared_fields
 from fileserver.protocol import requests
@@ -65,7 +64,6 @@ from fileserver.protocol.fields import (
     whole_number,
 )
 from fileserver.protocol.requests import Request
-from fileserver.store.formats.settings import why_not_storable
 
 ONCE_PREFIX: Final = ("once", "<client>", "<number>")
 """Makes a change safe to send again."""
@@ -209,6 +207,8 @@ class Syntax:
         if not self._is_command:
             return self.kind(**values)  # type: ignore[no-any-return]
         if self.kind is commands.EndImport:
+            from fileserver.store.formats.settings import why_not_storable  # noqa: PLC0415 - clients don't need it
+
             why = why_not_storable(bytes_of(content))
             if why:
                 return requests.BadRequest(f"these aren't the users and quotas of a backup: {why}", close=False)

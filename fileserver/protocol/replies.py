@@ -27,7 +27,6 @@ from fileserver.model.commands import (
     SetLocks,
 )
 from fileserver.model.contents import Content, Piece, bytes_of, pieces_of, size_of
-from fileserver.model.dump_formats import WITHOUT_ORIGINS
 from fileserver.model.errors import Error, invalid
 from fileserver.model.events import Event
 from fileserver.model.file_locks import encode_spans
@@ -38,8 +37,6 @@ from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import TOKEN, User
 from fileserver.protocol.details import encode_attributes, encode_entry, encode_version
 from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY
-from fileserver.store.formats.dumped_origins import encode_origin
-from fileserver.store.formats.released.rule_lines import rule_lines
 
 DIR_BYTES_MAX: Final = 512 << 20
 """A listing is collected in memory, where its JSON can take many times as much as the files do."""
@@ -309,6 +306,8 @@ def _lines_of(page: _Page, *, with_details: bool) -> bytes:
         case answers.Status(values):
             return json.dumps(values)[1:-1].encode()  # The members of one object, which the pages share.
         case _:
+            from fileserver.store.formats.released.rule_lines import rule_lines  # noqa: PLC0415 - fs list doesn't need it
+
             return b"".join(rule_lines(page.rule_set))
 
 
@@ -344,10 +343,10 @@ def _details(file: File) -> bytes:
     return b" @%d %b" % (file.modified_us, encode_attributes(file.attributes))
 
 
-def encode_dumped_files(
-    page: answers.FilePage, *, with_details: bool = False, dump_format: int = WITHOUT_ORIGINS
-) -> list[Piece]:
+def encode_dumped_files(page: answers.FilePage, *, with_details: bool = False, dump_format: int = 0) -> list[Piece]:
     """Return the part of a dump that has these files."""
+    from fileserver.store.formats.dumped_origins import encode_origin  # noqa: PLC0415 - fs list doesn't need it
+
     pieces: list[Piece] = []
     joined: list[bytes] = []
     for name, file in page.files:

@@ -37,7 +37,7 @@ from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Amendment, Event
 from fileserver.model.file_locks import Claim, parse_spans
-from fileserver.model.files import MICROSECONDS, File, Name, as_file, with_flags
+from fileserver.model.files import MICROSECONDS, File, Name, PackedOrigin, as_file, with_flags
 from fileserver.model.keeping.kept import Instant, Unknown
 from fileserver.model.metadata_table import Origin
 from fileserver.model.multipart import MultipartUpload, UploadedPart
@@ -50,8 +50,6 @@ from fileserver.protocol.details import parse_attributes, parse_entry, parse_ver
 from fileserver.protocol.error_parser import AbortedAt, parse_error
 from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError, NewerDumpError, ReplyBuffer, malformed
-from fileserver.store.formats.dumped_origins import parse_origin
-from fileserver.store.formats.released.rule_lines import parse_rule_lines
 
 T = TypeVar("T")
 HIDDEN_TOKEN: Final = b"*"
@@ -349,9 +347,21 @@ def _dumped_file(fields: tuple[bytes, ...], content: bytes) -> tuple[Name, File]
     attributes = parse_attributes(encoded) if encoded else ()
     if flags:
         attributes = with_flags(int(flags), attributes)
-    origin = parse_origin(word) if word else ()
+    origin = _dumped_origin(word) if word else ()
     deadline_us = int(exptime) * MICROSECONDS
     return name, as_file((int(version), deadline_us, int(size), content, attributes, int(date or 0), origin))
+
+
+def _dumped_origin(word: bytes) -> PackedOrigin:
+    from fileserver.store.formats.dumped_origins import parse_origin  # noqa: PLC0415 - few programs need it
+
+    return parse_origin(word)
+
+
+def _rule_page(lines: bytes) -> answers.RulePage:
+    from fileserver.store.formats.released.rule_lines import parse_rule_lines  # noqa: PLC0415 - few programs need it
+
+    return answers.RulePage(parse_rule_lines(lines))
 
 
 def _file_page(lines: bytes) -> FilePage:
@@ -504,7 +514,7 @@ _LISTINGS: Final[dict[bytes, Callable[[bytes], answers.StreamItem]]] = {
     b"DIR": lambda lines: FilePage([*map(parse_entry, lines.split(b"\n"))], 0),
     b"LOG": _event_page,
     b"VERSIONS": lambda lines: answers.VersionPage([*map(parse_version, lines.split(b"\n"))], 0),
-    b"RULES": lambda lines: answers.RulePage(parse_rule_lines(lines)),
+    b"RULES": _rule_page,
 }
 _SIZED: Final = _Form(rb"\w+ <size>")
 _DUMP: Final = _Form(b"DUMP <n> <n>[ <n>[ <word>]]")

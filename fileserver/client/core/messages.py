@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias, TypeVar, assert_never, cast, get_args
+from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar, assert_never, cast, get_args
 
 from fileserver.client.core.failures import AttemptError, DamagedContentError, RefusedForSpaceError
 from fileserver.client.errors import (
@@ -25,13 +25,14 @@ from fileserver.model.errors import Reason
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import Version
 from fileserver.model.queries import Dump, Info, ListFiles, Read, ReadRange
-from fileserver.model.rule_set import RuleSet
 from fileserver.model.status import ServerStatus
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.error_parser import AbortedAt
 from fileserver.protocol.reply_parser import Item
 from fileserver.protocol.requests import Request
-from fileserver.store.formats.released.rule_lines import parse_rule_lines, rule_lines
+
+if TYPE_CHECKING:  # Few programs need rules, and loading them slows down every start.
+    from fileserver.model.rule_set import RuleSet
 
 T = TypeVar("T")
 Reply: TypeAlias = Item | list[Item]
@@ -88,8 +89,9 @@ def versions_in(listing: Reply) -> list[Version]:
 
 def rule_set_in(listing: Reply) -> RuleSet:
     """Return the rules on all pages of a reply. Raises ProtocolError."""
-    pages = (expect(RulePage, page).rule_set for page in expect(list, listing))
-    return parse_rule_lines(b"".join(line for page in pages for line in rule_lines(page)))
+    from fileserver.model.rule_set import RuleSet  # noqa: PLC0415 - few programs need it
+
+    return RuleSet.joined([expect(RulePage, page).rule_set for page in expect(list, listing)])
 
 
 def successful(item: _Received, server: Address) -> _Received:

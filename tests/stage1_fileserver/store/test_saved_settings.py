@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from attrs import evolve
 
+from fileserver.model.commands import ALL_SETTINGS_BYTES_MAX
 from fileserver.model.dump_formats import WITH_ORIGINS
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import VERSION_MAX
@@ -13,7 +14,7 @@ from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import ALL_BUCKET_SETTINGS_BYTES_MAX, BucketSettings
 from fileserver.model.schema import UnknownField
-from fileserver.model.settings import ALL_SETTINGS_BYTES_MAX, RULE_TEXT_BYTES_MAX, USERS_BYTES_MAX
+from fileserver.model.settings import RULE_TEXT_BYTES_MAX, USERS_BYTES_MAX
 from fileserver.model.users import ANYONE, SETTINGS_BYTES_MAX, WITHOUT_USERS, OldSecret, User
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.formats.record_kinds import BucketLifecycle, ConfiguredBucket, FileGaps, RestoredBucket, RuleGaps
