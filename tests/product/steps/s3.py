@@ -113,11 +113,12 @@ def _versions(world, name):
 
 @step(weight=2, name=NAMES, place=(0, 0, 1))
 def delete_version(world, name, place):
-    """Versioning lists every version. If the newest one is deleted, its predecessor takes its place."""
+    """Versioning lists every version but locks. If the newest one is deleted, its predecessor takes its place."""
     model = world.model
     assume(model.known_since is not None and not model.lacks_room)
     versions = _versions(world, name)
-    kept = {it.tree.files[name].content for it in model.instants if name in it.tree.files and model.knows(it)}
+    known = [it.tree.files[name] for it in model.instants if name in it.tree.files and model.knows(it)]
+    kept = {file.content for file in known if not file.is_lock}
     require(kept <= {content for _, content in versions}, f"versions of {name} are missing")
     assume(place < len(versions))
     version_id, _ = versions.pop(place)
