@@ -27,8 +27,13 @@ def _knows_past(world: World) -> bool:
     return world.model.knows(world.model.instant(1))
 
 
+def _has_no_rule(world: World) -> bool:
+    return not world.admin(world.here).rules(world.top)
+
+
 def _for_files(name: str) -> dict[str, list[Prelude]]:
     keep, back_up, switch = call("keep_everything"), call("back_up_to_file"), call("switch_over")
+    nightly = call("back_up_into_directory", keep=2)
     past = Prelude("with a past", before=[keep, write(name)], holds=_knows_past)
     deletion = Prelude("after a deletion", before=[keep], after=[delete(name)], holds=_knows_past)
     local_file = Prelude("with a local file", before=[call("write_locally", name=name)])
@@ -41,7 +46,7 @@ def _for_files(name: str) -> dict[str, list[Prelude]]:
         "revert_through_http": [past],
         "read_versions": [past],
         "delete_version": [past],
-        "purge": [past],
+        "purge": [past, Prelude("without a rule", before=[write(name), write(name)], holds=_has_no_rule)],
         "put": [local_file, no_local_file],
         "get": [local_file, no_local_file],
         "put_file": [local_file],
@@ -49,6 +54,7 @@ def _for_files(name: str) -> dict[str, list[Prelude]]:
             Prelude("of an earlier backup", before=[write(name), back_up]),
             Prelude("after a deletion", after=[back_up, delete(name)]),
         ],
+        "back_up_into_directory": [Prelude("after two backups", before=[write(name), nightly, nightly])],
         "copy_once": [Prelude(), Prelude("onto the file", before=[write(name), switch], after=[switch])],
         "copy_and_delete": [earlier_copy],
         "start_standby": [earlier_copy],

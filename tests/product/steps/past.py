@@ -1,6 +1,9 @@
 """Rules that keep versions, reading the past, reverts and purges."""
 
-from tests.product.model import FOLDERS, NAMES, SUBFOLDERS, File, Intent, have_clash, require
+from contextlib import suppress
+
+from fileserver.client import GoneError, NoSuchFileError
+from tests.product.model import FOLDERS, NAMES, SUBFOLDERS, Broken, File, Intent, have_clash, require
 from tests.product.steps import step
 from tests.product.steps.files import check_read, json_lines
 from tests.product.steps.folders import PATTERNS, check_get, excluding, included
@@ -190,6 +193,7 @@ def purge(world, target):
     names = {name for name in model.tree.under(target) if is_folder or name == target}
     assume(earlier or names)
     left = {name for name in _former_names(world, names) if not (is_folder and name.startswith(target))}
+    versions = _earlier_versions(world, {name for name, _, _ in earlier})
     result = world.fs("purge", *["-r"] * is_folder, world.top + target)
     model.known_since = None
     if not result.status:
@@ -199,6 +203,21 @@ def purge(world, target):
         for name, file, instant in earlier[-2:]:
             read = world.fs("read", "--at", world.version_of(instant), world.top + name)
             require(read.status or read.output != file.content, f"a purged version of {name} can still be read")
+        # Without a rule, only the history has these versions, and it serves them by number.
+        for name, version in versions:
+            with suppress(GoneError, NoSuchFileError):
+                world.admin(world.here).read(world.top + name, version=version)
+                raise Broken(f"the purged version {version} of {name} can still be read")
+
+
+def _earlier_versions(world, names):
+    """Return the name and number of each version that these files had before their current one."""
+    found = []
+    for name in sorted(names):
+        with suppress(NoSuchFileError):
+            versions = world.admin(world.here).versions(world.top + name)
+            found += [(name, each.version) for each in versions if not each.is_latest and not each.is_deletion]
+    return found
 
 
 def _former_names(world, names):

@@ -105,6 +105,10 @@ def ask_for_health(world, without):
         machine = member(world, without)
         result = world.fs("health", "--without", world.id_of(machine), on=world.main)
         require(result.status or can_lose(world, machine), "the cluster can't lose that server")
+        is_whole = all(each.serves for each in world.main.machines) and not world.main.left_behind
+        if result.status and is_whole and can_lose(world, machine):  # A server may just have been slow to answer.
+            words = "health", "--without", world.id_of(machine)
+            eventually(lambda: not world.fs(*words, on=world.main, user="admin").status, "health lets no server stop")
     elif not (result := world.fs("health", on=world.main)).status:
         require(all(each.serves for each in world.main.machines), "a member is down")
         named = re.findall(r"\d+", result.output.decode().splitlines()[0])
