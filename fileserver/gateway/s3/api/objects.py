@@ -19,7 +19,7 @@ from fileserver.gateway.s3.api.conditions import Checks, copy_source, write_cond
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier, check_size
 from fileserver.host.http.responses import http_date
-from fileserver.model.commands import Check, CheckTags, Command, Copy, CopyVersion, Write
+from fileserver.model.commands import Check, CheckTags, Command, Copy, CopyVersion, Revert, Write
 from fileserver.model.files import (
     ETAG_ATTRIBUTE,
     MICROSECONDS,
@@ -29,6 +29,7 @@ from fileserver.model.files import (
     with_flags,
     with_tags,
 )
+from fileserver.model.metadata import after_overwrite
 from fileserver.model.queries import MayWrite, ReadRange
 
 _DIRECTIVE: Final = "x-amz-metadata-directive"
@@ -103,8 +104,9 @@ async def copy_object(call: S3Call) -> Response:
         keeps_all = new_tags is None and attributes == file.attributes
         given = () if keeps_all else attributes
         commands: tuple[Command, ...]
-        is_revert = source == target and is_named_version and keeps_all  # `CopyVersion` preserves the deadline then.
-        if is_kept or is_revert:
+        if source == target and is_named_version and keeps_all and await _reverts_expiring_file(call, file):
+            commands = (Revert(target.name, file.version),)
+        elif is_kept:
             commands = (CopyVersion(source.name, file.version, target.name, given, keeps_all),)
         else:
             commands = (Check(source.name, file.version), Copy(source.name, target.name, given, keeps_all))
@@ -128,6 +130,15 @@ async def copy_object(call: S3Call) -> Response:
         metadata.checksum_fields(metadata.checksums_of(result.attributes)),
         headers=source_headers | await versions.written_headers(call, result.version),
     )
+
+
+async def _reverts_expiring_file(call: S3Call, old: File) -> bool:
+    """Return whether `Revert` should stand in for a copy. It spares a held lock, and works when a quota is used up."""
+    name = call.target.name
+    current = await call.lookup(name)
+    if current is None or not current.deadline_us:
+        return False
+    return after_overwrite(name, current.attributes, old.attributes) == old.attributes
 
 
 async def digests_of(call: S3Call, query: ReadRange, algorithm: str | None) -> tuple[bytes, tuple[str, str] | None]:

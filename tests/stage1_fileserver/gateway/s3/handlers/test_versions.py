@@ -162,6 +162,23 @@ def test_an_earlier_version_is_copied(bucket):
     assert bucket.get("parts", VersionId=version) == b"one"
 
 
+def test_copying_a_version_over_an_expiring_object_is_a_revert(server, bucket):
+    """It works although the quota is used up, and doesn't displace the holder of a lock."""
+
+    def copy_back(key, version):
+        return bucket.copy_object(Key=key, CopySource={"Bucket": bucket.name, "Key": key, "VersionId": version})
+
+    good, before_lock = bucket.add("q/a", b"g" * 1000), bucket.add("lock", b"data")
+    with Client(server.servers) as client:
+        client.write(f"{bucket.name}/q/a", b"b" * 1000, expires_in_seconds=3600)
+        client.users.set_quota(f"{bucket.name}/q/", bytes_max=2000)
+        copy_back("q/a", good)
+        assert bucket.get("q/a") == b"g" * 1000
+        client.delete(f"{bucket.name}/lock")
+        with client.lock(f"{bucket.name}/lock"), pytest.raises(ClientError):
+            copy_back("lock", before_lock)
+
+
 def test_a_write_that_names_a_version_is_refused(server, bucket):
     version = bucket.add("k", b"one")
     assert raw(server, "PUT", f"/{bucket.name}/k?versionId={version}", body=b"two")[0] == 400
