@@ -51,10 +51,12 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
     carried = commands.content_in(command)
     content = bytes_of(carried) if is_loose(carried) else b""
     match command:
-        case commands.EndImport() if not (content or proposal.staged):
-            details["event"] = b"files restored"
         case commands.EndImport():
-            details["settings"] = _without_secrets(one_line_per_setting(content))
+            settings = one_line_per_setting(content)
+            if settings or proposal.staged:
+                details["settings"] = _without_secrets(settings)
+            else:
+                details["event"] = b"files restored"
         case commands.SetUser():
             user = store.users.by_name[command.name]
             details["settings"] = _without_secrets(user.settings)

@@ -316,6 +316,12 @@ def test_a_restore_with_named_fields_is_recorded_without_secrets(root: Client) -
     assert recorded["settings"] == "user read admin \nquota 1 2 a/"
 
 
+@pytest.mark.parametrize("dump_format", [1, SUPPORTED_VERSION])
+def test_a_restore_without_settings_is_recorded_as_one_of_files(root: Client, dump_format: int) -> None:
+    command = EndImport(b"backup", b"".join(settings_lines(ClusterSettings(), dump_format)))
+    assert describe_change(root.backend.store, Proposal((command,)), command)["event"] == "files restored"
+
+
 def test_only_admins_see_texts_of_the_status_that_are_not_listed(root: Client, anna: Client, monkeypatch) -> None:
     status = {"role": "leader", "checkpoint": {"files": 1, "unreadable": "hr/private"}, "added_later": ["private"]}
     monkeypatch.setattr(root.backend, "status", lambda: status)
