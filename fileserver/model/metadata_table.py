@@ -63,7 +63,10 @@ class Survives(Flag):
     COPY = auto()
     """The copy gets the item from its source. So does a reverted file from the version that comes back."""
     OVERWRITE = auto()
-    """New content keeps the item. An attribute survives only the overwrites of HTTP, S3 and ``put``."""
+    """A write or a ``cas`` keeps the item. An attribute survives only those of HTTP, S3 and ``put``.
+
+    A field doesn't survive if a copy, a rename or a revert replaces its file.
+    """
 
 
 EDIT: Final = Survives.EDIT

@@ -21,7 +21,7 @@ def with_fields(record: Any, **values: Any) -> Any:
 
 def example_of(kind: Any) -> Any:
     """Return a value of a field's type that differs from the usual defaults."""
-    simple = {int: 7_000_000, bool: True, bytes: b"a b\xff", str: "a é"}
+    simple = {int: 7_000_000, bool: True, bytes: b"a b\xff", str: "a é\ud800"}
     if kind in simple:
         return simple[kind]
     arguments = get_args(kind)

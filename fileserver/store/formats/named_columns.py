@@ -1,6 +1,7 @@
 """Many records of one kind as a map from the names of their fields to columns, which is fast to save and to load.
 
-A column of numbers is packed, in eight bytes each. A column that has only its field's default is left out.
+A column of numbers is packed, in eight bytes each, and one of bytes is an array. Any other is JSON, since CBOR can't
+hold every string. A column that has only its field's default is left out.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from typing import Any
 
 import attrs
 
-from fileserver.model.schema import Field, Schema
+from fileserver.model.schema import Field, Schema, decode_json, encode_json
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.formats.columns import numbers_column
 
@@ -46,9 +47,11 @@ def decode_columns(schema: Schema[Any], encoded: Any, count: int) -> dict[str, S
 
 
 def _encode_column(field: Field, column: Sequence[Any]) -> Any:
-    if field.kind is not int:
-        return [field.encode(value, SUPPORTED_VERSION) for value in column]
-    return numbers_column(len(column)).pack(*column) if any(column) else 0
+    if field.kind is int:
+        return numbers_column(len(column)).pack(*column) if any(column) else 0
+    if field.kind is bytes:
+        return column
+    return encode_json([field.encode(value, SUPPORTED_VERSION) for value in column])
 
 
 def _decode_column(field: Field, column: Any, count: int) -> Sequence[Any]:
@@ -58,6 +61,8 @@ def _decode_column(field: Field, column: Any, count: int) -> Sequence[Any]:
         layout = numbers_column(count)
         if type(column) is bytes and len(column) == layout.size:
             return layout.unpack(column)
-    elif type(column) is list and len(column) == count:
-        return [field.decode(value, SUPPORTED_VERSION) for value in column]
+    else:
+        values = column if field.kind is bytes else decode_json(column)
+        if type(values) is list and len(values) == count:
+            return [field.decode(value, SUPPORTED_VERSION) for value in values]
     raise ValueError(f"the column {field.name!r} doesn't have {count} values")

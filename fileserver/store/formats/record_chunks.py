@@ -1,7 +1,7 @@
 """The chunks in which a snapshot has its records. Their fields have names, which follow from the declarations.
 
 ===================  =================================================================================================
-``RECORDS``          byte strings, each the CBOR of a word and a map (:mod:`fileserver.store.formats.record_kinds`)
+``RECORDS``          records, each a byte string with its line (:mod:`fileserver.store.formats.record_kinds`)
 ``LAST_CREDENTIAL``  that of the users, if there were ever any
 ``FILE_COLUMNS``     names (array), content (array), and the :mod:`~fileserver.store.formats.named_columns` of the files
                      and of their origins
@@ -30,7 +30,7 @@ from fileserver.model.versions import FIRST_RELEASES
 from fileserver.store.formats import snapshot_chunks as chunks
 from fileserver.store.formats.fields import are_attributes
 from fileserver.store.formats.named_columns import columns_of, decode_columns, encode_columns
-from fileserver.store.formats.record_kinds import decode_record, encode_record, records_of
+from fileserver.store.formats.record_kinds import parse_record, record_lines, records_of
 from fileserver.store.formats.snapshot_chunks import BadSnapshot, FileColumns, KeptTotals
 from fileserver.store.tables.admissions import Admissions
 from fileserver.store.tables.kept.row import Row, as_row
@@ -39,7 +39,6 @@ from fileserver.store.tables.users import UserTable
 FORMAT: Final = 5
 _RECORD_BYTES: Final = 250
 """What a record counts besides its own bytes, which limits the work for one chunk."""
-_RECORD_DEPTH_MAX: Final = 16
 _FILE: Final = Schema(File, without=("size", "content", "attributes", "origin"))
 _ROW: Final = Schema(Row, without=("content", "attributes", "origin"))
 _ORIGIN: Final = schema_of(Origin)
@@ -76,8 +75,7 @@ def rule_chunks(totals: KeptTotals, rule_set: RuleSet) -> Iterator[bytes]:
 def _record_chunks(records: Iterable[object]) -> Iterator[bytes]:
     group: list[bytes] = []
     size_bytes = 0
-    for record in records:
-        encoded = cbor2.dumps(encode_record(record))
+    for encoded in record_lines(records):
         if group and size_bytes + len(encoded) > PIECE_BYTES:
             yield cbor2.dumps((chunks.RECORDS, *group))
             group = []
@@ -90,11 +88,9 @@ def _record_chunks(records: Iterable[object]) -> Iterator[bytes]:
 
 def records_in(fields: Sequence[Any]) -> list[object]:
     """Read the fields of ``RECORDS``."""
-    try:
-        pairs = [cbor2.loads(each, max_depth=_RECORD_DEPTH_MAX, allow_indefinite=False) for each in fields]
-    except cbor2.CBORDecodeError as error:
-        raise BadSnapshot(f"a record is not CBOR: {error}") from error
-    return [decode_record(word, values) for word, values in pairs]
+    if {*map(type, fields)} != {bytes}:
+        raise BadSnapshot("a record isn't a byte string")
+    return [*map(parse_record, fields)]
 
 
 def for_attribute_chunks(files: list[tuple[Name, File]]) -> list[tuple[Name, File]]:

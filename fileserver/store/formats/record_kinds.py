@@ -1,4 +1,4 @@
-"""The kinds of record that snapshots and backups store one by one, each under a word.
+"""The kinds of record that snapshots and backups store one by one, each as a line with a word and JSON.
 
 A `RuleSet` is taken apart, so that no record grows with the number of rules.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from operator import itemgetter
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Gap, KeepRule
@@ -16,7 +16,7 @@ from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.model.schema import UnknownField, schema_of
+from fileserver.model.schema import UnknownField, from_json, to_json
 from fileserver.model.users import User
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.tables.admissions import Admissions
@@ -68,20 +68,22 @@ KINDS: Final[dict[str, type]] = {
     "rule-gaps": RuleGaps,
     "file-gaps": FileGaps,
 }
-_WORDS: Final = {kind: word for word, kind in KINDS.items()}
+_WORDS: Final = {kind: word.encode() for word, kind in KINDS.items()}
 
 
-def encode_record(record: object, cluster_version: int = SUPPORTED_VERSION) -> tuple[str, dict[str, Any]]:
-    """Return the word and the map of a record."""
-    kind = type(record)
-    return _WORDS[kind], schema_of(kind).to_map(record, cluster_version)
+def record_lines(records: Iterable[object], cluster_version: int = SUPPORTED_VERSION) -> Iterator[bytes]:
+    """Yield a line for each record. Unlike CBOR, JSON can hold every string that a command accepts."""
+    for record in records:
+        yield b"%b %b\n" % (_WORDS[type(record)], to_json(record, cluster_version))
 
 
-def decode_record(word: Any, values: Any, cluster_version: int = SUPPORTED_VERSION) -> object:
-    """Return what `encode_record` was given. Raises ValueError."""
+def parse_record(line: bytes, cluster_version: int = SUPPORTED_VERSION) -> object:
+    """Read one of the `record_lines`. Raises ValueError."""
+    first, _, encoded = line.partition(b" ")
+    word = first.decode()
     if word not in KINDS:
         raise UnknownField(f"a stored record has the unknown kind {word!r:.50}")
-    return schema_of(KINDS[word]).from_map(values, cluster_version)
+    return from_json(KINDS[word], encoded, cluster_version)
 
 
 def records_of(rule_set: RuleSet) -> Iterator[object]:

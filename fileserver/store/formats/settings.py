@@ -13,7 +13,7 @@ Text without that first line has the format of :mod:`fileserver.store.formats.re
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
@@ -22,7 +22,6 @@ from fileserver.model.files import MAX_EXPTIME_SECONDS, NAME_BYTES_MAX, QUOTA_PR
 from fileserver.model.keeping.kept import KeepRule
 from fileserver.model.keeping.lifecycle import is_valid_rule
 from fileserver.model.quotas import Quota
-from fileserver.model.schema import decode_json, encode_json
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import (
     ANYONE,
@@ -40,8 +39,8 @@ from fileserver.store.formats.record_kinds import (
     ConfiguredBucket,
     FileGaps,
     RuleGaps,
-    decode_record,
-    encode_record,
+    parse_record,
+    record_lines,
     records_of,
     rule_set_among,
 )
@@ -61,13 +60,6 @@ def settings_lines(settings: ClusterSettings, dump_format: int) -> Iterator[byte
     first_line = b"%b%d\n" % (_FIRST_WORD, settings.rows)
     records = chain(settings.users, settings.quotas, records_of(settings.rule_set))
     return chain([first_line], record_lines(records, dump_format))
-
-
-def record_lines(records: Iterable[object], cluster_version: int) -> Iterator[bytes]:
-    """Yield a line for each record."""
-    for record in records:
-        word, values = encode_record(record, cluster_version)
-        yield b"%b %b\n" % (word.encode(), encode_json(values))
 
 
 def parse_settings(text: bytes, cluster_version: int = SUPPORTED_VERSION) -> ClusterSettings:
@@ -103,10 +95,9 @@ def why_not_storable(text: bytes) -> str | None:
 
 
 def _parse_line(line: bytes, cluster_version: int) -> object:
-    word, _, encoded = line.partition(b" ")
-    record = decode_record(word.decode(), decode_json(encoded), cluster_version)
+    record = parse_record(line, cluster_version)
     if not _is_importable(record):
-        raise ValueError(f"a record of the kind {word.decode()!r} has a value that no backup has")
+        raise ValueError(f"a stored {type(record).__name__} has a value that no backup has")
     return record
 
 

@@ -117,7 +117,7 @@ def test_a_change_keeps_the_metadata_that_the_table_says(kind, change):
     rows["other"] = Attribute("other", EDIT | RENAME | COPY)
     attributes = tuple(sorted((key, "0600" if key == "mode" else "7") for key in rows))
     store = store_with(FILE._replace(attributes=attributes))
-    run(store, change, date_us=200)
+    run(store, change, clock_us=SECOND_US, date_us=200)
     for each in (store, restored(store.snapshot())):
         file = each.lookup(b"b") or each.lookup(b"a")
         assert dict(file.attributes).keys() == {key for key, row in rows.items() if kind in row.survives}
@@ -179,7 +179,7 @@ def test_a_description_lacks_only_the_content_and_what_is_hidden():
 def test_a_snapshot_and_a_dump_have_every_field_of_a_row():
     known = Row(b"a", KEPT | HAS_CONTENT, 5, 6, 4, 3, size=3, charged_bytes=3, content=b"old", client=b"anna")
     schema = Schema(Row, without=("content", "origin"))
-    row = filled(known._replace(origin=ORIGIN.packed), schema)
+    row = filled(known._replace(attributes=FILE.attributes, origin=ORIGIN.packed), schema)
     store = new_store()
     store.kept.put(row)
     assert [*restored(store.snapshot()).kept.index.all_rows()] == [row]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from io import BytesIO
+from typing import NamedTuple
 
 import attrs
 import cbor2
@@ -19,10 +20,11 @@ from fileserver.model.keeping.kept import Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.model.schema import schema_of
+from fileserver.model.schema import Schema, schema_of
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import ADMIN, ANYONE, BY_SERVER, Author, OldSecret, User
 from fileserver.model.versions import FIRST_RELEASES, SUPPORTED_VERSION
+from fileserver.store.formats.named_columns import columns_of, decode_columns, encode_columns
 from fileserver.store.formats.record_kinds import (
     KINDS,
     BucketLifecycle,
@@ -34,7 +36,7 @@ from fileserver.store.formats.record_kinds import (
     rule_set_among,
 )
 from fileserver.store.formats.settings import settings_lines
-from fileserver.store.formats.snapshot_chunks import FILE_COLUMNS, HEADER, RECORDS, ROW_COLUMNS
+from fileserver.store.formats.snapshot_chunks import FILE_COLUMNS, HEADER, RECORDS, ROW_COLUMNS, BadSnapshot
 from fileserver.store.tables.admissions import Admissions
 from raftnode.versions import ReleaseTooOld
 from tests.stage1_fileserver.store.store_commands import by, new_store, propose, rename, restored, run, write
@@ -54,7 +56,7 @@ IN_BACKUPS = [
     filled(User(b"anna", 2, b"salt hash", ((ADMIN, b""),), key_credential=3, key=b"k" * 20, old_secrets=(OLD_KEY,))),
     filled(Quota(b"s/", 10**9, 10**6)),
     filled(KeepRule(b"s/", RuleState.KEEPING)),
-    BucketLifecycle(b"s/", filled(LifecycleRule("id"))),
+    BucketLifecycle(b"s/", filled(LifecycleRule("id", prefix="a"))),
     ConfiguredBucket(b"s/", filled(BucketSettings(public=((b"get", b"s/a"),)))),
     RuleGaps(b"s/", GAPS),
     FileGaps(b"s/a", GAPS),
@@ -154,15 +156,14 @@ def busy_store():
 
 
 def with_unknown_record_field(fields):
-    word, values = cbor2.loads(fields[0])
-    return [cbor2.dumps((word, values | {"colour": 1})), *fields[1:]]
+    return [fields[0].replace(b"{", b'{"colour":1,', 1), *fields[1:]]
 
 
 @pytest.mark.parametrize(
     ("kind", "change"),
     [
         (RECORDS, with_unknown_record_field),
-        (RECORDS, lambda fields: [*fields, cbor2.dumps(("colour", {}))]),
+        (RECORDS, lambda fields: [*fields, b"colour {}\n"]),
         (FILE_COLUMNS, lambda fields: [*fields[:2], fields[2] | {"colour": 0}, fields[3]]),
         (FILE_COLUMNS, lambda fields: [*fields[:3], fields[3] | {"colour": 0}]),
         (ROW_COLUMNS, lambda fields: [*fields[:2], fields[2] | {"colour": 0}, fields[3]]),
@@ -177,6 +178,36 @@ def test_a_snapshot_with_an_unknown_field_is_refused_and_not_taken_for_damaged(k
     changed = [cbor2.dumps([its, *(change(fields) if its == kind else fields)]) for its, *fields in chunks]
     with pytest.raises(ReleaseTooOld, match=r"unknown .*: it needs release 1\.4\.0 or later$"):
         restored(changed)
+
+
+@pytest.mark.parametrize(
+    ("kind", "change"),
+    [
+        (RECORDS, lambda fields: [5]),
+        (FILE_COLUMNS, lambda fields: [*fields[:2], [], fields[3]]),
+        (FILE_COLUMNS, lambda fields: [*fields[:2], {}, fields[3]]),
+        (FILE_COLUMNS, lambda fields: [*fields[:2], fields[2] | {"version": b"short"}, fields[3]]),
+        (ROW_COLUMNS, lambda fields: [*fields[:2], fields[2] | {"name": [b"s/a"]}, fields[3]]),
+        (ROW_COLUMNS, lambda fields: [fields[0], [[["b", ""], ["a", ""]]] * len(fields[0]), *fields[2:]]),
+        (ROW_COLUMNS, lambda fields: [["text"] * len(fields[0]), *fields[1:]]),
+        (ROW_COLUMNS, lambda fields: [[b"more"] * len(fields[0]), *fields[1:]]),
+    ],
+    ids=range(8),
+)
+def test_a_malformed_chunk_is_damage(kind, change):
+    chunks = [*map(cbor2.loads, busy_store().snapshot())]
+    with pytest.raises(BadSnapshot):
+        restored(cbor2.dumps([its, *(change(fields) if its == kind else fields)]) for its, *fields in chunks)
+
+
+def test_a_column_can_have_any_type():
+    class Label(NamedTuple):
+        text: str = ""
+        is_bold: bool = False
+
+    schema, labels = Schema(Label), [Label("\ud800"), Label("b", is_bold=True)]
+    encoded = cbor2.loads(cbor2.dumps(encode_columns(schema, columns_of(schema, labels))))
+    assert decode_columns(schema, encoded, 2) == {"text": ["\ud800", "b"], "is_bold": [False, True]}
 
 
 def edited_file(path, edit):
@@ -242,7 +273,7 @@ def test_a_released_cluster_takes_a_newer_backup_only_if_nothing_is_lost(tmp_pat
         client.users.set_quota("s/", files_max=9)
         client.keep("s/")
         client.write("s/a", "x")
-        client.append("s/a", "y", expires_in_seconds=0)
+        client.write("s/a", "y")
         assert fs(address, "backup", tmp_path / "later fields").returncode == 0
         client.purge("s/a")
         expected = client.info("s/a"), client.users.quotas(), client.versions("s/a")[0]
