@@ -23,7 +23,7 @@ from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.tables.kept.file_change import FileChange
-from fileserver.store.tables.kept.row import RENAMED_AWAY, RENAMED_OVER
+from fileserver.store.tables.kept.row import DELETED_AFTER_RENAME, RENAMED_AWAY, RENAMED_OVER
 from fileserver.store.tables.multipart_table import UploadChange, growth_of, unused_growth_of
 
 # Looking up a member of an enum takes as long as two calls.
@@ -163,6 +163,8 @@ class Commit:
             )
             if new is None and old is not None and state.cluster_version >= TOMBSTONE_TTL_SINCE:
                 change.tombstone_attributes = tombstones.after_deletion(old, state.clock_us)
+                if old.renamed_us and state.cluster_version >= RENAMES_FOLLOWED_SINCE:
+                    change.rename = DELETED_AFTER_RENAME
             if source and source.is_moved and state.cluster_version >= KEPT_RENAMES_SINCE:
                 if source.name != effect.name:
                     renames[version] = source

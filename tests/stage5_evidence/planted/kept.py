@@ -156,4 +156,4 @@ class TemporaryFilesStay(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Find no temporary file."""
-        return patch.object(FormerNames, "temporary_versions", lambda _names, _saved, _rule: [])
+        return patch.object(FormerNames, "temporary_files", lambda _names, _saved, _rule: [])

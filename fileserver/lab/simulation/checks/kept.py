@@ -7,7 +7,7 @@ claims to know more than it has kept is found out even if this module makes the 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 import attrs
@@ -56,6 +56,8 @@ class Entry(NamedTuple):
     """Whether a rename has ended the version."""
     has_saved: bool = False
     """Whether the name to which it moved was in use."""
+    is_discarded: bool = False
+    """Whether the file was deleted with the content that a rename had brought."""
 
     @property
     def charged_bytes(self) -> int:
@@ -78,6 +80,7 @@ class Effect(NamedTuple):
     ttl: int | None = None
     has_moved: bool = False
     has_saved: bool = False
+    is_discarded: bool = False
     has_no_entry: bool = False
     """Whether it writes a lock."""
     follows_lock: bool = False
@@ -86,6 +89,30 @@ class Effect(NamedTuple):
     def is_bare(self) -> bool:
         """Whether it deletes a file that doesn't exist."""
         return not self.old.version and not self.new.version and not self.follows_lock
+
+
+def joined_gaps(gaps: Iterable[tuple[bytes, int, int]]) -> list[tuple[bytes, int, int]]:
+    """Return gaps in order, with those joined that touch."""
+    joined: list[tuple[bytes, int, int]] = []
+    for name, start, end in sorted(gaps):
+        if joined and joined[-1][0] == name and start <= joined[-1][2]:
+            _, start, earlier_end = joined.pop()
+            end = max(end, earlier_end)
+        joined.append((name, start, end))
+    return joined
+
+
+def _is_history(earlier: Entry, last: Entry) -> bool:
+    """Return whether a user would miss an earlier version of a file, given the last one."""
+    assert earlier.file is not None, "both are kept versions"
+    assert last.file is not None, "both are kept versions"
+    if earlier.has_moved or earlier.is_discarded:
+        return True
+    if earlier.is_free or not earlier.file.content:
+        return False
+    if earlier.file.identity != last.file.identity or len(earlier.file.content) > len(last.file.content):
+        return True
+    return last.file.modified_us - earlier.file.modified_us > 60_000_000
 
 
 @attrs.define
@@ -104,6 +131,8 @@ class KeptModel:
     """The versions that a new cluster has jumped over while there were rules."""
     gone_locks: frozenset[int] = frozenset()
     """The versions that the past lacks without any gap, because they were locks."""
+    omitted: frozenset[tuple[bytes, int, int]] = frozenset()
+    """Like `gaps`, for the times in which the past has no file in place of a temporary one."""
 
     def copy(self) -> KeptModel:
         """Return the present state, which later changes don't affect."""
@@ -135,11 +164,15 @@ class KeptModel:
         return file
 
     def hides(self, name: bytes, file: FileState, at: int) -> bool:
-        """Return whether the past lacks a lock. Even while it is held, only its own version dates it."""
-        if file.version in self.gone_locks:
+        """Return whether the past lacks a temporary file or a lock. Only its own version dates a held lock."""
+        if file.version in self.gone_locks or self.omits(name, at):
             return True
         entry = self.find(name, file.version)
         return LOCK_MARK in file.attributes and at < (entry.since if entry else file.version)
+
+    def omits(self, name: bytes, at: int) -> bool:
+        """Return whether a name had a temporary file at a version, which has gone with its save."""
+        return any(each == name and start <= at < end for each, start, end in self.omitted)
 
     def share_rule(self, name: bytes, other: bytes) -> bool:
         """Return whether one rule keeps the versions of two files."""
@@ -302,6 +335,7 @@ class KeptModel:
         entries = [entry for entry in self.of(name) if entry.kind is not VersionKind.CURRENT]
         if is_kept:
             kept = replaced._replace(kind=VersionKind.KEPT, file=old, is_free=is_append, is_renamed=is_renamed)
+            kept = kept._replace(is_discarded=effect.is_discarded and not effect.has_moved)
             entries.append(kept._replace(ttl=effect.ttl, has_moved=effect.has_moved, has_saved=effect.has_saved))
         if entries and not entries[-1].until:
             entries[-1] = entries[-1]._replace(until=since, until_clock_us=clock_us)
@@ -354,35 +388,69 @@ class KeptModel:
         last = self.former_names(attrs.evolve(entry.file, version=entry.id))[:1]
         return [(name, it) for name, it in last if it.until == entry.since]
 
-    def _versions_max(self, name: bytes, entry: Entry, *, counts_ended: bool = False) -> int:
-        prefix = self._limiting(name, entry.until)
-        if prefix is None or (self.rules[prefix].state is RuleState.ENDED and not counts_ended):
-            return 0
-        return self.rules[prefix].versions
+    def _as_temporary(self, name: bytes, last: Entry, prefix: bytes) -> list[Entry]:
+        """Return the versions of a temporary file up to the last; none if it is any other file."""
+        files: list[list[Entry]] = [[]]
+        for entry in self.of(name):
+            if entry.id <= last.id and entry.file:
+                files[-1].append(entry)
+            elif entry.id <= last.id:
+                files.append([])
+        own = files.pop()
+        if any(_is_history(entry, last) for entry in own[:-1]):
+            return []
+        if files and len(files[-1]) == 1:
+            (probe,) = files[-1]
+            if probe.file and not (probe.file.content or probe.has_moved or probe.is_discarded):
+                own.insert(0, probe)
+        return own if all(self._limiting(name, it.until) == prefix for it in own) else []
+
+    def _backups(self, name: bytes, saved: Entry) -> list[tuple[bytes, Entry]]:
+        """Return where a version was moved to make way for the next, if it was then deleted there."""
+        successors = [it for it in self.of(name) if it.id > saved.id and it.kind is not VersionKind.TOMBSTONE]
+        return [
+            (backup, it)
+            for backup, it in self.under(b"")
+            if it.is_discarded and self._moved_from(it) == [(name, saved)]
+            if successors and successors[0].since <= it.until
+        ]
 
     def remove_temporary_files(self, name: bytes, saved: Entry) -> None:
-        """Remove what was renamed over a file to make a version, if the file has too many newer ones."""
-        limit = self._versions_max(name, saved, counts_ended=True)
-        if not 0 < limit <= sum(each.id > saved.id for each in self._kept_of(name)):
+        """Remove the temporary file and the backup of a version, if its file has too many newer ones."""
+        prefix = self._limiting(name, saved.until)
+        newer = sum(each.id > saved.id for each in self._kept_of(name))
+        if prefix is None or saved.file is None or not 0 < self.rules[prefix].versions <= newer:
             return
-        doomed: dict[int, tuple[bytes, Entry]] = {}
+        doomed = []
+        sources = [(former, last) for former, last in self._moved_from(saved) if last.has_saved]
+        while sources:
+            former, last = sources.pop()
+            own = self._as_temporary(former, last, prefix) if former != name else []
+            same_file = [it for it in own if it.file and it.file.identity == saved.file.identity]
+            sources = self._moved_from(same_file[0]) if own else []
+            if any(it.has_saved for _, it in sources):
+                break
+            doomed.append((former, own))
+        doomed += [(backup, self._as_temporary(backup, last, prefix)) for backup, last in self._backups(name, saved)]
+        for former, own in doomed:
+            if own:
+                self._omit(former, own)
 
-        def collect(former: bytes, last: Entry) -> None:
-            for entry in reversed([it for it in self.of(former) if it.id <= last.id]):
-                if entry.file is None or not 0 < self._versions_max(former, entry) <= limit:
-                    return
-                doomed[entry.id] = former, entry
-                for source in self._moved_from(entry):
-                    collect(*source)
-
-        for former, last in self._moved_from(saved):
-            if last.has_saved:
-                collect(former, last)
-        for _, (former, entry) in sorted(doomed.items()):
-            tombstone = self.tombstone_of(former, entry)
-            self.remove(former, entry)
+    def _omit(self, name: bytes, own: list[Entry]) -> None:
+        """Remove a temporary file from the past, with the gap that its own surplus of versions has left."""
+        gaps = self.gaps
+        for entry in own:
+            tombstone = self.tombstone_of(name, entry)
+            self.remove(name, entry)
+            self.omitted |= {(name, entry.since, entry.until)}
             if tombstone:
-                self._merge_tombstone(former, tombstone)
+                self._merge_tombstone(name, tombstone)
+        self.gaps = gaps
+        first = own[0]
+        for _, start, end in joined_gaps(gap for gap in gaps if gap[0] == name):
+            if first.file and first.file.identity <= start and end == first.since:
+                self.gaps -= {gap for gap in gaps if gap[0] == name and start <= gap[1] < end}
+                self.omitted |= {(name, start, end)}
 
     def _merge_tombstone(self, name: bytes, tombstone: Entry) -> None:
         earlier = [it for it in self.of(name) if it.id < tombstone.id]

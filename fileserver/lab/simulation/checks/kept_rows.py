@@ -2,26 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from itertools import zip_longest
 
 from fileserver.lab.simulation.checks.blobs import BlobBytes
-from fileserver.lab.simulation.checks.kept import Entry, KeptModel, Rule
+from fileserver.lab.simulation.checks.kept import Entry, KeptModel, Rule, joined_gaps
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.keeping.kept import UNRECORDED, VersionKind, exptime_for
 from fileserver.store.store import Store
-from fileserver.store.tables.kept.row import BARE, KEPT, NULL, PAST, RENAMED_OVER, TOMBSTONE, Row
-
-
-def _unknown(gaps: Iterable[tuple[bytes, int, int]]) -> list[tuple[bytes, int, int]]:
-    """Return gaps in order, with those joined that touch."""
-    joined: list[tuple[bytes, int, int]] = []
-    for name, start, end in sorted(gaps):
-        if joined and joined[-1][0] == name and start <= joined[-1][2]:
-            _, start, earlier_end = joined.pop()
-            end = max(end, earlier_end)
-        joined.append((name, start, end))
-    return joined
+from fileserver.store.tables.kept.row import (
+    BARE,
+    DELETED_AFTER_RENAME,
+    KEPT,
+    NULL,
+    PAST,
+    RENAMED_AWAY,
+    RENAMED_OVER,
+    TOMBSTONE,
+    Row,
+)
 
 
 def check_rules(server_id: int, store: Store, model: KeptModel) -> None:
@@ -33,7 +31,7 @@ def check_rules(server_id: int, store: Store, model: KeptModel) -> None:
     if rules != model.rules:
         raise Violation(f"server {server_id} has the rules {rules}, and they should be {model.rules}")
     gaps = [(name, start.version, end.version) for name, (start, end) in rule_set.gaps]
-    if _unknown(gaps) != _unknown(model.gaps):
+    if joined_gaps(gaps) != joined_gaps(model.gaps):
         raise Violation(f"server {server_id} has the gaps {gaps}, and they should be {sorted(model.gaps)}")
     if store.kept.rows != (rows := sum(map(len, model.entries.values()))):
         raise Violation(f"server {server_id} has {store.kept.rows} versions under rules, and it should be {rows}")
@@ -56,7 +54,12 @@ def _found(row: Row, store: Store, blob_bytes: BlobBytes) -> tuple[object, ...]:
         return row.name, kind, *numbers
     file = store.kept.file_of(row)
     ttl = None if row.ttl_seconds == UNRECORDED else exptime_for(row.ttl_seconds)
-    end = ttl, bool(row.rename), row.rename == RENAMED_OVER
+    end = (
+        ttl,
+        row.rename in (RENAMED_AWAY, RENAMED_OVER),
+        row.rename == RENAMED_OVER,
+        row.rename == DELETED_AFTER_RENAME,
+    )
     return row.name, kind, *numbers, *end, file.modified_us, file.attributes, file.origin, blob_bytes.of(file.content)
 
 
@@ -65,4 +68,5 @@ def _expected(name: bytes, entry: Entry) -> tuple[object, ...]:
     file = entry.file
     if file is None:
         return head
-    return *head, entry.ttl, entry.has_moved, entry.has_saved, file.modified_us, *file.details, file.content
+    end = entry.ttl, entry.has_moved, entry.has_saved, entry.is_discarded
+    return *head, *end, file.modified_us, *file.details, file.content

@@ -516,7 +516,10 @@ class FilesModel:
         ttl = None
         if self.cluster_version >= KEPT_DEADLINES_SINCE:
             ttl = _whole_seconds(old.deadline_us - self.clock_us) if old.deadline_us else 0
-        self._effects.append(Effect(name, old, left, self.version, self._client, what is EventKind.APPEND, ttl=ttl))
+        effect = Effect(name, old, left, self.version, self._client, what is EventKind.APPEND, ttl=ttl)
+        if what is EventKind.DELETE and old.renamed_us and self.cluster_version >= RENAMES_FOLLOWED_SINCE:
+            effect = effect._replace(is_discarded=True)
+        self._effects.append(effect)
         return self.version
 
     def _link(self, index: int, name: bytes, new: FileState, *, is_moved: bool) -> int:

@@ -87,6 +87,8 @@ def _check_instants(new: Store, model: FilesModel) -> None:
             return
         file = past.file(name, at)
         state = model.kept.shown(name, files.get(name, NEVER_WAS), at, lambda version: model.changes[version].left)
+        if model.kept.omits(name, at):
+            state = NEVER_WAS
         if isinstance(file, Gone):
             _demand(f"whether {name!r} is unknown at {at}", True, any(at in gap for gap in gaps))
         else:

@@ -28,7 +28,7 @@ class RenamedVersions:
     def count(self, row: Row, sign: int) -> None:
         """Add a row (1), or remove it (-1)."""
         self.versions += sign
-        identity = row.file().identity
+        identity = row.identity
         key = row.id, row.name
         keys = self.by_identity.setdefault(identity, [])
         if sign > 0:
@@ -43,3 +43,9 @@ class RenamedVersions:
         keys = self.by_identity.get(version.identity, [])
         place = bisect_left(keys, (version.version, b""))
         return keys[place - 1] if place else None
+
+    def after(self, row: Row) -> tuple[int, Name] | None:
+        """Return the id and the name of the first one that descends from a kept version."""
+        keys = self.by_identity.get(row.identity, [])
+        place = bisect_left(keys, (row.id + 1, b""))
+        return keys[place] if place < len(keys) else None

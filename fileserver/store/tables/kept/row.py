@@ -31,6 +31,8 @@ RENAMED_AWAY: Final = 1
 """The file has moved to an unused name."""
 RENAMED_OVER: Final = 2
 """The file has moved to a name that had a file or a past, as the temporary file of an atomic save does."""
+DELETED_AFTER_RENAME: Final = 3
+"""The file was deleted with the content that a rename had brought, as the backup of an atomic save is."""
 
 
 class Row(NamedTuple):
@@ -60,7 +62,7 @@ class Row(NamedTuple):
     ttl_seconds: Annotated[int, Since(KEPT_DEADLINES_SINCE)] = 0
     """The TTL with which a kept version comes back (:mod:`fileserver.model.keeping.ttls`)."""
     rename: Annotated[int, Since(RENAMES_FOLLOWED_SINCE)] = 0
-    """`RENAMED_AWAY` or `RENAMED_OVER`, if a rename has ended the kept version."""
+    """`RENAMED_AWAY` or `RENAMED_OVER`, if a rename has ended the kept version; or `DELETED_AFTER_RENAME`."""
     content: Content = b""
     attributes: Attributes = ()
     client: bytes = b""
@@ -69,6 +71,11 @@ class Row(NamedTuple):
     def file(self, content: Content = b"") -> File:
         """Return the kept version as a file, which never expires."""
         return File(self.version, 0, self.size, content, self.attributes, self.modified_us, self.origin)
+
+    @property
+    def identity(self) -> int:
+        """The identity of the kept version's file."""
+        return self.file().identity
 
     @property
     def began(self) -> Instant:

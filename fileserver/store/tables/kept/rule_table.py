@@ -245,6 +245,15 @@ class RuleTable:
         if len(gaps) > NAMES_WITH_GAPS_MAX:
             self._add_to_rule(*gaps.popitem(last=False))
 
+    def forget_gap(self, name: Name, earliest: int, end: int) -> None:
+        """Drop the gap of a file that ends at a version, unless it starts before ``earliest``."""
+        gaps = self._gaps.get(name, ())
+        remaining = tuple(gap for gap in gaps if gap[_END] != end or gap[_START] < earliest)
+        if remaining:
+            self._gaps[name] = remaining
+        elif gaps:
+            del self._gaps[name]
+
     def _add_to_rule(self, name: Name, gaps: tuple[_Span, ...]) -> None:
         if gaps and (rule := self.limiting(name, 0)):  # Every rule counts for the beginning, even one that has ended.
             self._rule_gaps[rule.prefix] = _with_gaps(self._rule_gaps.get(rule.prefix, ()), gaps)

@@ -22,7 +22,7 @@ Invariants
     The rows of a name are in order of id, and also of ``version`` and ``since``. Only the last can be current.
     A kept version without content is directly followed by a row of its name that has, or leads to, that content.
     Whatever removes a version or fails to keep one adds a gap (:mod:`fileserver.store.tables.kept.rule_table`).
-    A lock leaves none: the past has no file in its place.
+    Locks and temporary files leave none: the past has no file in their place.
 """
 
 from __future__ import annotations
@@ -463,7 +463,7 @@ class VersionTable:
         if first is not None and first.flags & TOMBSTONE:
             self.rules.revision += 1
 
-    def remove_at(self, place: Place) -> None:
+    def remove_at(self, place: Place, *, leaves_gap: bool = True) -> None:
         """Remove the row at a place. The version before it takes over the content if it has none of its own."""
         number, at = place
         leaf = self.index.writable(number)
@@ -480,7 +480,7 @@ class VersionTable:
         self._count(leaf, at, numbers, -1)
         leaf.delete(at)
         self.index.rebalance(number, at)
-        if flags & KEPT:  # A tombstone says nothing that the version before it doesn't.
+        if flags & KEPT and leaves_gap:  # A tombstone says nothing that the version before it doesn't.
             self.rules.add_gap(name, (numbers[SINCE], numbers[SINCE_US], numbers[UNTIL], numbers[UNTIL_US]))
         self.removed += 1
 
@@ -514,16 +514,23 @@ class VersionTable:
     def remove_temporary_versions(self, place: Place, rule: KeepRule) -> Place:
         """Remove what an atomic save has left behind, because its version exceeds a limit. Return that one's place."""
         saved = self.index.row_at(place)
-        rows = self.former_names.temporary_versions(saved, rule)
-        if not rows:
+        files = self.former_names.temporary_files(saved, rule)
+        if not files:
             return place
+        for rows in files:
+            self._remove_temporary_file(rows)
+        return self.index.place_of(saved.name, saved.id)
+
+    def _remove_temporary_file(self, rows: Sequence[Row]) -> None:
+        """Remove a file from the past. Gaps under ever new names would soon be joined into one for the whole rule."""
         self._meter.charge(_STEPS_PER_REMOVAL * len(rows))
         for row in rows:
             tombstone = self.former_names.tombstone_after(row)
-            self.remove_at(self.index.place_of(row.name, row.id))
+            self.remove_at(self.index.place_of(row.name, row.id), leaves_gap=False)
             if tombstone is not None:
                 self._remove_if_redundant(tombstone)
-        return self.index.place_of(saved.name, saved.id)
+        first = rows[0]
+        self.rules.forget_gap(first.name, first.identity, first.since)  # It may have exceeded the limit by itself.
 
     def _remove_if_redundant(self, tombstone: Row) -> None:
         """Remove a tombstone unless it follows a kept version. An earlier tombstone then lasts in its place."""
