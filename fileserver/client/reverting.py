@@ -78,9 +78,9 @@ async def revert_version(
     await refuse_clash(session, name, version)
     before = await _current(session, name)
     _refuse_held_lock(name, before)
-    if before.version != version:
-        await _refuse_released_lock(session, name, version)
     removals = await _removals_of(session, name, version)
+    if before.version != version and not removals.began_permanent(name):
+        await _refuse_released_lock(session, name, version)
     commands = [*conditions]
     if if_version is not None:
         commands.append(Check(name, if_version))

@@ -20,7 +20,7 @@ from fileserver.model.events import EventKind
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Version, VersionKind
 from fileserver.model.keeping.tombstones import EXPIRED_MARK, recorded_ttl
-from fileserver.model.keeping.ttls import Chosen, was_permanent
+from fileserver.model.keeping.ttls import Chosen, began_permanent, was_permanent
 from fileserver.model.names import path_of
 from fileserver.model.queries import ListAllVersions, Log
 
@@ -54,6 +54,10 @@ class Removals:
     def was_permanent(self, name: Name, at: Chosen) -> bool:
         """Return whether a version is known to have had no deadline at an instant."""
         return name in self.versions and was_permanent(self.versions[name].file, self.ttl_of(name), at)
+
+    def began_permanent(self, name: Name) -> bool:
+        """Return whether a version is known to have been written without a deadline, so that it was no lock."""
+        return name in self.versions and began_permanent(self.versions[name].file, self.ttl_of(name))
 
     def may_have_been_permanent(self, name: Name, at: Chosen) -> bool:
         """Return whether a deadline might be new to a version, as it was at an instant."""

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import cached_property
 from typing import Final, TypeAlias
 
 from fileserver.client.arguments import When
 from fileserver.client.errors import DeniedError, NoSuchFileError
 from fileserver.client.history.past import AnySession, check_known, explaining_gaps, find_instant, list_known
+from fileserver.client.history.removals import Removals, find_removals
 from fileserver.client.selection.exclusions import Exclusions
-from fileserver.client.selection.kinds import Kind, kind_of
+from fileserver.client.selection.kinds import LOCK, Kind, kind_of
 from fileserver.client.selection.paths import parent_of
 from fileserver.client.session import expect, files_in
 from fileserver.model.answers import Details
@@ -110,7 +111,8 @@ async def select(
         return Selection(dict(files_in(await session.call(query))), top, exclusions, kind_of)
     if not isinstance(at, int):
         at = (await find_instant(session, prefix, at, is_prefix=True, partly=True)).version
-    selection = Selection(dict(await list_known(session, query, at)), top, exclusions, partial(kind_of, is_past=True))
+    listing = dict(await list_known(session, query, at))
+    selection = Selection(listing, top, exclusions, await classify_past(session, prefix, listing))
     selection.unknown = await check_known(
         session, prefix, at, lambda name: exclusions.covers(selection.relative(name)), skips=skips_unknown
     )
@@ -129,8 +131,27 @@ async def select_file(
             async with explaining_gaps(session, name, at, is_prefix=False):
                 reply = await session.call(Info(name, version=At(at)))
         listing[name] = expect(Details, reply).file
-    classify: _Classify = (lambda _name, _file: None) if any_kind else partial(kind_of, is_past=at is not None)
+    classify: _Classify = kind_of
+    if any_kind:
+        classify = _as_data
+    elif at is not None:
+        classify = await classify_past(session, name, listing)
     return Selection(listing, parent_of(name), exclusions, classify)
+
+
+def _as_data(_name: Name, _file: File) -> None:
+    return None
+
+
+async def classify_past(session: AnySession, prefix: Name, listing: Mapping[Name, File]) -> _Classify:
+    """Return `kind_of` for some versions of the past. They show no deadline, so look up what they have recorded."""
+    marked = {
+        name: file.version for name, file in listing.items() if file.attributes and LOCK.matches(name, file, True)
+    }
+    removals = Removals()
+    with suppress(DeniedError):  # Then the mark alone counts.
+        removals = await find_removals(session, prefix, marked)
+    return lambda name, file: kind_of(name, file, is_past=not removals.began_permanent(name))
 
 
 async def may_read_all(session: AnySession, prefix: Name, *, counts_public: bool = False) -> bool:

@@ -37,3 +37,8 @@ def was_permanent(file: File, ttl_seconds: int, at: Chosen) -> bool:
     origin = Origin(*file.origin)
     was_set_by_date = 0 < origin.deadline_set_us <= at.date_us
     return origin.deadline_since > at.version and not was_set_by_date
+
+
+def began_permanent(file: File, ttl_seconds: int) -> bool:
+    """Return whether a version with a recorded TTL has ended without a deadline, or got one only from a touch."""
+    return was_permanent(file, ttl_seconds, Chosen(0))

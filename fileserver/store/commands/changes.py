@@ -44,9 +44,9 @@ from fileserver.model.files import (
     deadline_after,
 )
 from fileserver.model.keeping import tombstones
-from fileserver.model.keeping.kept import RuleState
+from fileserver.model.keeping.kept import FOREVER, UNRECORDED, RuleState
 from fileserver.model.keeping.ttls import Chosen, was_permanent
-from fileserver.model.lock_marks import after_revert, is_live_lock, was_lock
+from fileserver.model.lock_marks import after_revert, as_data, is_live_lock, was_lock
 from fileserver.model.metadata import after_overwrite
 from fileserver.model.metadata_table import (
     COPY,
@@ -446,12 +446,21 @@ class Changes:
         changed = []
         for name, then in files:
             now = self._lookup(name)
-            reverted = after_revert(then, now)
+            reverted = after_revert(then, now, self._ttl_of(name, then) if then else UNRECORDED)
             if reverted is now:
                 continue
             if reverted is None or not self._stays_expired(name, reverted, at):
                 changed.append((name, reverted))
         return changed
+
+    def _ttl_of(self, name: Name, file: File) -> int:
+        """Return the TTL that a version has recorded, or will once this proposal has replaced it."""
+        if not self.records_deadlines:
+            return UNRECORDED
+        row = self._state.kept.find(name, file.version)
+        if row is not None and row.until:
+            return row.ttl_seconds
+        return file.exptime(self._state.clock_us) if file.deadline_us else FOREVER
 
     def _stays_expired(self, name: Name, file: File, at: int) -> bool:
         return tombstones.EXPIRED_MARK in self._removal_of(name, file) and not self._was_permanent(name, file, at)
@@ -462,6 +471,8 @@ class Changes:
 
     def copy_version(self, name: Name, file: File, target: Name, attributes: Attributes, deadline_us: int = 0) -> File:
         """Create or replace a file with the content of a current or kept version, and return it."""
+        if self.all_reverts_spare_locks:
+            attributes = as_data(attributes, deadline_us)
         origin = origin_after(COPY, file.origin)
         new = File(self._version + 1, deadline_us, file.size, file.content, attributes, self._state.date_us, origin)
         self._link(name, file, target, new, is_moved=False)
@@ -495,11 +506,12 @@ class Changes:
     def refuse_lock(self, name: Name, file: File) -> None:
         """Refuse to bring back a version if it was a lock, or if that would replace a held lock."""
         current = self._lookup(name)
+        is_past_lock = was_lock(file, self._ttl_of(name, file))
         if current is None:
-            is_lock = was_lock(file)
+            is_lock = is_past_lock
         else:
             is_other_version = current.version != file.version
-            is_lock = is_live_lock(current) or (self.all_reverts_spare_locks and is_other_version and was_lock(file))
+            is_lock = is_live_lock(current) or (self.all_reverts_spare_locks and is_other_version and is_past_lock)
         if is_lock:
             raise Refused(Invalid(Reason.REVERT_OF_LOCK))
 

@@ -21,7 +21,7 @@ from fileserver.model.keeping.kept import (
 )
 from fileserver.model.keeping.lifecycle import parse_lifecycle, text_bytes
 from fileserver.model.keeping.tombstones import recorded_ttl
-from fileserver.model.lock_marks import is_live_lock
+from fileserver.model.lock_marks import as_data, is_live_lock
 from fileserver.model.metadata_table import Origin
 from fileserver.model.s3.buckets import is_bucket
 from fileserver.model.settings import RULE_TEXT_BYTES_MAX
@@ -279,6 +279,8 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
         start = Instant(previous.until, previous.until_us) if previous.id == previous.version else previous.began
         deadline_us = _uncovered_deadline_us(previous, file, row, changes)
         uncovered = kept.file_of(previous)._replace(deadline_us=deadline_us)
+        if changes.all_reverts_spare_locks:
+            uncovered = uncovered._replace(attributes=as_data(uncovered.attributes, deadline_us))
         version = _replace_unkept(name, uncovered, changes)
         # The row goes on holding its content, which older versions may need.
         flags = previous.flags & (NULL | HAS_CONTENT) | CURRENT

@@ -80,15 +80,17 @@ def _reverted(model, name, old):
         expires = None
     else:
         expires = False
-    return old._replace(expires=expires, tags=None)  # The past has each version's last tags.
+    has_lock_mark = old.has_lock_mark and not expires
+    return old._replace(expires=expires, has_lock_mark=has_lock_mark, tags=None)  # The past has each version's last tags.
 
 
 def file_revert(model, name, old, may_fail):
     if model.tree.has_lock(name):
         return Intent(obstacle=f"{name} is a lock")
-    if old.has_lock_mark and name not in model.tree.files:
+    assume(not (old.has_lock_mark and any(_has_touched_lock(model, each) for each in model.instants)))
+    if old.is_lock and name not in model.tree.files:
         return Intent(obstacle=f"{name} was a lock")
-    if old.has_lock_mark:  # Only the current version can be chosen, and the model can't tell it from an equal one.
+    if old.is_lock:  # Only the current version can be chosen, and the model can't tell it from an equal one.
         if old.content != model.tree.files[name].content:
             return Intent(obstacle=f"{name} was a lock")
         may_fail = True
@@ -105,7 +107,7 @@ def revert_file(world, name, age, is_recursive):
     intent = file_revert(model, name, old, may_fail)
     if is_recursive:  # The name then has to be that of a file only, and locks of both kinds are respected.
         assume(not any(each.tree.has_folder(f"{name}/") for each in model.instants))
-        if old.has_lock_mark or now.is_lock:
+        if old.is_lock or now.is_lock:
             intent = Intent(may_fail=may_fail or old.is_lock)
         elif locked := locked_in_mount(world, {name}):
             intent = Intent(obstacle=f"a mount has locked {locked}")
@@ -128,10 +130,12 @@ def check_revert(world, folder, age, pattern, run):
     model = world.model
     then, now = model.instant(age), world.visible
     old = model.seen_by(world.user, then.tree)
+    if any(file.has_lock_mark for file in old.under(folder).values()):
+        assume(not _has_touched_lock(model, then))
     changes = dict.fromkeys(now.data_under(folder))
     doubtful = set()
     for name, file in old.under(folder).items():
-        if file.has_lock_mark or now.has_lock(name):
+        if file.is_lock or now.has_lock(name):
             continue
         changes[name] = _reverted(model, name, file)
         expired = model.file_before_expiry(name, then)

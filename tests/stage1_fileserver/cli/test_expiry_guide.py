@@ -18,6 +18,7 @@ from fileserver import testing
 from fileserver.client import BadRequestError, Client
 from fileserver.client.history import removals
 from fileserver.client.sync import revert
+from fileserver.model.lock_marks import LOCK_MARK
 from tests.support.mounts import Mounted, require_mounts
 from tests.support.programs import invoke
 from tests.support.s3_clients import s3_client
@@ -500,6 +501,18 @@ def test_a_held_lock_is_not_replaced(scene, prefix):
             with pytest.raises((BadRequestError, AssertionError), match="is a lock"):
                 scene.do(way)
         assert scene.client.stat(scene.a).version == lock.version
+
+
+@pytest.mark.parametrize("way", [*FILE_REVERTS, *FOLDER_REVERTS, "fs revert -r {a} --at {old}"])
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_permanent_file_with_the_mark_of_a_lock_is_data(scene, way, is_deleted):
+    scene.old = scene.client.write(scene.a, "data", attributes=dict([LOCK_MARK]))
+    scene.client.append(scene.a, " and damage")
+    if is_deleted:
+        scene.client.delete(scene.a)
+    scene.do(way)
+    assert scene.client.read(scene.a).content == b"data"
+    scene.assert_ttl(scene.a, 0)
 
 
 def test_a_partial_restore(scene):

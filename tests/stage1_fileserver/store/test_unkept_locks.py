@@ -204,3 +204,27 @@ def test_data_never_inherits_the_deadline_of_a_lock(changes, ttl):
     file = store.table.get(NAME)
     assert file.content == b"data"
     assert file.exptime(0) == ttl
+
+
+@pytest.mark.parametrize("command", [Revert(NAME, 2), CopyVersion(NAME, 2, NAME), RevertAll(b"d/", 2)])
+@pytest.mark.parametrize(
+    "changes",
+    [
+        [delete(NAME)],
+        [propose(Append(NAME, b" bad", 0, 100))],
+        [touch(10), delete(NAME)],
+        [write(NAME, b"expiring", 10)],
+    ],
+)
+def test_a_permanent_file_with_the_mark_comes_back_as_data(changes, command):
+    store = keeping()
+    run(store, write(NAME, b"data"), mark(), *changes, propose(command))
+    file = store.table.get(NAME)
+    assert file.content == b"data"
+    assert (LOCK_MARK in file.attributes) is (file.deadline_us == 0)
+
+
+def test_uncovered_data_does_not_become_a_lock():
+    store = keeping()
+    run(store, write(NAME, b"data"), mark(), write(NAME, b"expiring", 10), propose(DeleteVersion(NAME, 3)))
+    assert store.table.get(NAME).attributes == ()

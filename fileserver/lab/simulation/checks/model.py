@@ -947,23 +947,35 @@ class FilesModel:
             return NOT_FOUND
         now = self.past[name][-1]
         is_revert = isinstance(command, c.Revert) or command.target == name
-        is_past_lock = LOCK_MARK in file.attributes and file.version != now.version
+        is_past_lock = self._was_lock(name, file) and file.version != now.version
         if is_revert and (now.is_held_lock or is_past_lock) and self.cluster_version >= LOCKS_NOT_KEPT_SINCE:
             return Invalid(Reason.REVERT_OF_LOCK)
         if isinstance(command, c.Revert):
-            revives_lock = not now.version and LOCK_MARK in file.attributes
+            revives_lock = not now.version and self._was_lock(name, file)
             if now.is_held_lock or revives_lock:
                 return Invalid(Reason.REVERT_OF_LOCK)
             return self._revert(index, name, file, self._reverted_deadline(name, file))
         file = attrs.evolve(file, attributes=self._overwriting(command.target, file.attributes))
         copy = self._rewritten(file, deadline_us=0)
         if command.target == name:
-            copy = attrs.evolve(copy, deadline_us=self._reverted_deadline(name, file))
+            copy = self._rewritten(file, self._reverted_deadline(name, file))
         return self._link(index, command.target, copy, is_moved=False)
 
     def _rewritten(self, file: FileState, deadline_us: int) -> FileState:
         """Return a new file with the content and attributes of another."""
-        return FileState(0, file.version, file.content, deadline_us, 0, file.flags, file.attributes, self._date_us)
+        attributes = file.attributes
+        if deadline_us and self.cluster_version >= LOCKS_NOT_KEPT_SINCE:
+            attributes = tuple(pair for pair in attributes if pair != LOCK_MARK)
+        return FileState(0, file.version, file.content, deadline_us, 0, file.flags, attributes, self._date_us)
+
+    def _was_lock(self, name: bytes, file: FileState) -> bool:
+        """Return whether a version was written as a lock, or has the mark and no record."""
+        if LOCK_MARK not in file.attributes or self.cluster_version < KEPT_DEADLINES_SINCE:
+            return LOCK_MARK in file.attributes
+        entry = self.kept.find(name, file.version)
+        if entry is None or entry.file is None:
+            return file.began_as_lock
+        return not self.was_permanent(name, file, 0)
 
     def _note_ttl(self, duration_us: int) -> None:
         self._ttls[self.version] = _whole_seconds(duration_us)
@@ -1029,7 +1041,7 @@ class FilesModel:
             is_unchanged = now.version and then is not None and then.is_like(now)
             if is_unchanged or now.is_held_lock:
                 continue
-            if then is not None and LOCK_MARK not in then.attributes:
+            if then is not None and not self._was_lock(name, then):
                 if not self._has_expired(name, then) or self.was_permanent(name, then, command.at):
                     changed[name] = then
             elif now.version:
@@ -1120,6 +1132,7 @@ class FilesModel:
             if file.version and not (has_records and file.is_held_lock):
                 deadline_us = file.deadline_us
             restored = attrs.evolve(previous, deadline_us=deadline_us, renamed_us=self._date_us, made_by=0)
+            restored = attrs.evolve(restored, attributes=self._rewritten(previous, deadline_us).attributes)
             self._link(index, name, restored, is_moved=False)
         elif file.version:
             self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
