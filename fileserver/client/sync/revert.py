@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -75,6 +75,8 @@ class Plan(NamedTuple):
     """The deleted files that come back without an expiry, although they had one, or may have."""
     expiring: list[Name]
     """The files that will expire, although they were permanent, or may have been."""
+    blocked: list[Name]
+    """The files that aren't restored because a held lock has their name, or would clash with it."""
     suits_store: bool
     """Whether `RevertAll` would treat every expiry and every kind of file correctly."""
 
@@ -93,6 +95,9 @@ class Plan(NamedTuple):
         log_expiring(self.expiring)
         if self.expired:
             logging.getLogger("fileserver.client").warning("expired, so not restored: %r", describe_files(self.expired))
+        if self.blocked:
+            text = "not restored, because a lock is in the way: %r; delete the lock, and revert again"
+            logging.getLogger("fileserver.client").warning(text, describe_files(self.blocked))
 
 
 async def revert_all(
@@ -150,9 +155,14 @@ async def compare(
     then = await select(session, prefix, meant, at=version, skips_unknown=skips_unknown)
     unknown = set(then.unknown.names)
     differences = []
+    blocked = []
     # Usually few of the files have changed, and the gateway answers nobody while it goes through the names.
     for name in now.changed_since(then):
-        if name in unknown or now.leaves_alone(name):
+        if name in unknown:
+            continue
+        if now.leaves_alone(name):
+            if then.get(name) is not None:  # So it isn't excluded.
+                blocked.append(name)
             continue
         is_covered = bool(meant.patterns) and meant.covers(now.relative(name))
         is_doubtful = is_covered or name.startswith(then.unknown.prefixes)
@@ -169,7 +179,9 @@ async def compare(
         if each.name not in expired:
             drops_ttl = each.new is None and removals.has_later_deadline(each.name, at)
             changed.append(each._replace(drops_ttl=True) if drops_ttl else each)
-    _refuse_clashes(then, now, changed)
+    clashing = _clashing_with_locks(then, now, changed)
+    changed = [each for each in changed if each.name not in clashing]
+    blocked += clashing
     permanent, expiring = await _unexpected_expiries(session, changed, removals, at)
     for name, file in now.touched().items():  # A touch is no change, so these may be missing above.
         old = then.get(name)
@@ -180,8 +192,8 @@ async def compare(
         removals.was_permanent(name, at) != removals.was_permanent(name, Chosen(version)) for name in old_versions
     )
     skips_same_kinds = KINDS == (LOCK,)
-    suits_store = skips_same_kinds and not removals.unmarked and not depends_on_date
-    return Plan(changed, then.unknown, sorted(expired), permanent, sorted(expiring), suits_store)
+    suits_store = skips_same_kinds and not removals.unmarked and not depends_on_date and not clashing
+    return Plan(changed, then.unknown, sorted(expired), permanent, sorted(expiring), sorted(blocked), suits_store)
 
 
 async def _unexpected_expiries(
@@ -235,20 +247,29 @@ async def _is_same(session: AnySession, difference: Difference) -> bool:
     return False
 
 
-def _refuse_clashes(then: Selection, now: Selection, differences: Sequence[Difference]) -> None:
-    """Refuse to bring back a file or folder next to a namesake that is left alone."""
+def _clashing_with_locks(then: Selection, now: Selection, differences: Sequence[Difference]) -> set[Name]:
+    """Return the files that can't come back next to a lock. Raises ClashError if any other namesake is in the way."""
     returning = [it.name for it in differences if not it.new]
-    deleted = {it.name for it in differences if not it.old}
     if not returning:
-        return
-    clashes = {each.removesuffix(b"/") for each in obstacles_among(now.names - deleted, returning)}
+        return set()
+    staying = now.names - {it.name for it in differences if not it.old}
+    clashes = _clashes(staying, returning)
     if clashes:  # Names that were shared then, or are now, may stay so.
         clashes -= namesakes_in(then.names) | namesakes_in(now.names)
-    if clashes:
+    if not clashes:
+        return set()
+    with_data = clashes & _clashes(staying - now.skipped.keys(), returning)
+    if with_data:
         raise ClashError(
-            f"{min(clashes).decode()} would be both a file and a folder, because the present one is excluded, unknown "
-            "or a lock: first delete it, or exclude both"
+            f"{min(with_data).decode()} would be both a file and a folder, because the present one is excluded or "
+            "unknown: first delete it, or exclude both"
         )
+    folders = tuple(each + b"/" for each in clashes)
+    return {name for name in returning if name in clashes or name.startswith(folders)}
+
+
+def _clashes(present: Collection[Name], new: Collection[Name]) -> set[Name]:
+    return {each.removesuffix(b"/") for each in obstacles_among(present, new)}
 
 
 async def revert_files(session: AnySession, prefix: Name, differences: Sequence[Difference]) -> int:

@@ -515,6 +515,21 @@ def test_a_permanent_file_with_the_mark_of_a_lock_is_data(scene, way, is_deleted
     scene.assert_ttl(scene.a, 0)
 
 
+@pytest.mark.parametrize("way", FOLDER_REVERTS)
+@pytest.mark.parametrize("suffix", ["", "/inside"])
+def test_a_folder_revert_says_when_a_lock_is_in_the_way(scene, way, suffix, caplog):
+    scene.old = scene.client.write(scene.b, "data")
+    scene.client.delete(scene.a)
+    scene.client.delete(scene.b)
+    with scene.client.lock(scene.a + suffix):
+        assert "delete the lock" in notices(scene.do(way), caplog)
+        assert scene.client.read(scene.b).content == b"data"
+        assert "the files are as they were" not in notices(scene.do(way), caplog)
+    assert not scene.client.exists(scene.a)
+    scene.do(way)
+    assert scene.client.read(scene.a).content == b"2"
+
+
 def test_a_partial_restore(scene):
     scene.client.write(scene.b, "1", expires_in_seconds=TTL)
     scene.do("fs backup {backup}")

@@ -135,9 +135,12 @@ def _revert_to_instant(client: Client, name: bytes, at: int | datetime, options:
     if options.exclusions.patterns:
         raise click.UsageError(f"--exclude is for folders, but {_shown(name)} was a file")
     announce(then.instant)
-    both = (run(select_file(client.session, then.name, at=each)) for each in (None, then.instant.version))
-    if recursive and any(map(_name_skipped, both)):
-        return
+    if recursive:
+        present = run(select_file(client.session, then.name))
+        earlier = run(select_file(client.session, then.name, at=then.instant.version))
+        if _name_skipped(present) or _name_skipped(earlier):
+            _report_blocked([*earlier.files])
+            return
     if options.is_dry_run:
         print_line(f"revert {shown(then.name.decode())}")
     else:
@@ -177,6 +180,12 @@ def _report_deadlines(names: Sequence[bytes]) -> None:
         warn(f"will expire, but may have been permanent then: {files}; use touch to change that")
 
 
+def _report_blocked(names: Sequence[bytes]) -> None:
+    if names:
+        files = shown(describe_files(names), sys.stderr)
+        warn(f"not restored, because a lock is in the way: {files}; delete the lock with rm, and revert again")
+
+
 def _undo(command: str, name: bytes, *options: str) -> str:
     """Return the advice to run a command that undoes a revert."""
     words = (*options, "--", _shown(name)) if name.startswith(b"-") else (_shown(name), *options)
@@ -192,6 +201,7 @@ def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Opti
     if plan.expired:
         expired = shown(describe_files(plan.expired), sys.stderr)
         warn(f"expired, so not restored: {expired}; to recover such a file, revert it by name or use get --at")
+    _report_blocked(plan.blocked)
     if options.is_dry_run:
         _report_permanent(plan.permanent, "would be restored")
         _report_deadlines(plan.expiring)
@@ -222,7 +232,7 @@ def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Opti
         _report_expiring(client, folder)
     _report_deadlines(plan.expiring)
     if not count:
-        which = "files" if is_whole and not plan.expired else "other files"
+        which = "files" if is_whole and not plan.expired and not plan.blocked else "other files"
         warn(f"nothing was changed: the {which} are as they were then")
         return
     with suppress(ClientError):  # The revert has succeeded, and the exit status must say so.

@@ -34,12 +34,13 @@ export function notifyRestored(page, path, text, { hasExpiry, isBackPermanent })
   notify(`${text}. It has no expiry.`, { action });
 }
 
-/** Add to a notice how many files may have lost or gained an expiry, and how many stay absent because they expired. */
-export function withExpiryNotes(text, { withoutExpiry, expiring = 0, expired = 0 }) {
+/** Add to a notice how many files may have lost or gained an expiry, and how many weren't restored. */
+export function withExpiryNotes(text, { withoutExpiry, expiring = 0, expired = 0, blocked = 0 }) {
   const notes = [];
   if (withoutExpiry > 0) notes.push(`${plural(withoutExpiry, "file")} came back with no expiry.`);
   if (expiring > 0) notes.push(`${plural(expiring, "file")} will expire.`);
   if (expired > 0) notes.push(`Skipped ${plural(expired, "expired file")}.`);
+  if (blocked > 0) notes.push(`A lock is in the way of ${plural(blocked, "file")}. Delete it, and revert again.`);
   return notes.length === 0 ? text : `${text}. ${notes.join(" ")}`;
 }
 

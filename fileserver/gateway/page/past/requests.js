@@ -153,13 +153,13 @@ export class Kept {
    * Revert a folder to a version.
    *
    * @returns the instant `before`, and how many files have `changed`, are back `withoutExpiry`, are `expiring`, or
-   *   stay `expired`
+   *   stay `expired` or `blocked` by a lock
    */
   async revertFolder(prefix, at, skipsUnknown) {
     const query = queryOf({ prefix, at, skip_unknown: skipsUnknown || null });
     const { body } = await this.#change("POST", `revert${query}`, { as: "json" });
-    const { changed, expired = 0, expiring = 0, without_expiry: withoutExpiry = 0 } = body;
-    return { changed, expired, expiring, withoutExpiry, before: body.undo_at ?? body.before.version };
+    const { changed, blocked = 0, expired = 0, expiring = 0, without_expiry: withoutExpiry = 0 } = body;
+    return { changed, blocked, expired, expiring, withoutExpiry, before: body.undo_at ?? body.before.version };
   }
 
   #change(method, target, options = {}) {

@@ -197,7 +197,8 @@ export class PastView {
         const undone = await kept.revertFolder(folder, before, Boolean(unknown));
         notify(withExpiryNotes("The revert is undone", undone));
       });
-    if (changed === 0) notify(withExpiryNotes("The folder is like that already", result));
+    const unchanged = result.blocked > 0 ? "Nothing was changed" : "The folder is like that already";
+    if (changed === 0) notify(withExpiryNotes(unchanged, result));
     else notify(withExpiryNotes(`Reverted ${plural(changed, "file")}`, result), { action: { text: "Undo", run: undo } });
     location.hash = folderAddress(folder);
   }

@@ -317,6 +317,8 @@ _REVERTED: Final = _object(
     },
     undo_at={"type": "string", "description": "undo at this date instead, because a touch followed that version"},
     expired={**_WHOLE, "description": "how many files aren't restored because they have expired"},
+    blocked={**_WHOLE, "description": "how many files aren't restored because a lock is in the way"},
+    detail={"type": "string", "description": "names the first blocked file, and says what to do"},
     without_expiry={**_WHOLE, "description": "how many files are back without an expiry that they may have had"},
     expiring={**_WHOLE, "description": "how many files will expire, although they may have been permanent"},
     unknown=_UNKNOWN,

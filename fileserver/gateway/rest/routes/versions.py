@@ -16,7 +16,7 @@ from typing import Final
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
 from fileserver.client.history.absence import explain_absence
 from fileserver.client.history.purging import purge_fully
-from fileserver.client.reverting import revert_version
+from fileserver.client.reverting import describe_files, revert_version
 from fileserver.client.session import versions_in
 from fileserver.client.sync.revert import revert_all
 from fileserver.gateway.http.messages import Request, Response
@@ -143,6 +143,9 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
         result["undo_at"] = undo_date
     if plan.expired:
         result["expired"] = len(plan.expired)
+    if plan.blocked:
+        result["blocked"] = len(plan.blocked)
+        result["detail"] = f"a lock is in the way of {describe_files(plan.blocked)}: delete the lock, and revert again"
     if plan.permanent:
         result["without_expiry"] = len(plan.permanent)
     if plan.expiring:
