@@ -102,6 +102,8 @@ async def revert_version(
     lost = gained = False
     if after.deadline_us:
         gained = removals.may_have_been_permanent(name, chosen)
+    elif at is not None and removals.lost_deadline_after(name, at):
+        lost = True
     elif was_deleted:
         lost = not removals.was_permanent(name, chosen)
     else:

@@ -38,6 +38,12 @@ class Origin(NamedTuple):
     """The first instant at which the file had a deadline, if a touch under a retention rule has given it one."""
     deadline_set_us: Annotated[int, Since(KEPT_DEADLINES_SINCE)] = 0
     """The date of that touch, which has no version of its own."""
+    permanent_since: Annotated[int, Since(KEPT_DEADLINES_SINCE)] = 0
+    """The first instant after the last touch under a retention rule that has removed the version's deadline."""
+    permanent_set_us: Annotated[int, Since(KEPT_DEADLINES_SINCE)] = 0
+    """The date of that touch."""
+    deadline_undated: Annotated[bool, Since(KEPT_DEADLINES_SINCE)] = False
+    """Whether a kept version may have got its deadline from a touch that came before the rule or the records."""
 
     @property
     def packed(self) -> PackedOrigin:
@@ -100,6 +106,9 @@ TABLE: Final[tuple[Field | Attribute, ...]] = (
     Field("renamed_us",                 Survives.NOTHING),
     Field("deadline_since",             EDIT | RENAME),
     Field("deadline_set_us",            EDIT | RENAME),
+    Field("permanent_since",            Survives.NOTHING),
+    Field("permanent_set_us",           Survives.NOTHING),
+    Field("deadline_undated",           Survives.NOTHING),
     Attribute(FLAGS_ATTRIBUTE,          EDIT | RENAME | COPY, is_hidden=True, is_server_set=True),
     Attribute(SOURCE_ATTRIBUTE,         EDIT | RENAME | COPY, is_hidden=True),
     Attribute(f"{CHECKSUM_PREFIX}*",    RENAME | COPY),

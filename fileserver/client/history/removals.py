@@ -20,7 +20,8 @@ from fileserver.model.events import EventKind
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Version, VersionKind
 from fileserver.model.keeping.tombstones import EXPIRED_MARK, recorded_ttl
-from fileserver.model.keeping.ttls import Chosen, began_permanent, was_permanent
+from fileserver.model.keeping.ttls import Chosen, began_permanent, lost_deadline_after, was_permanent
+from fileserver.model.metadata_table import Origin
 from fileserver.model.names import path_of
 from fileserver.model.queries import ListAllVersions, Log
 
@@ -61,7 +62,15 @@ class Removals:
 
     def may_have_been_permanent(self, name: Name, at: Chosen) -> bool:
         """Return whether a deadline might be new to a version, as it was at an instant."""
-        return self.ttl_of(name) == UNRECORDED or self.was_permanent(name, at)
+        return self.ttl_of(name) == UNRECORDED or self.has_undated_deadline(name) or self.was_permanent(name, at)
+
+    def has_undated_deadline(self, name: Name) -> bool:
+        """Return whether a version has ended with a deadline, but doesn't know since when it had that."""
+        return name in self.versions and Origin(*self.versions[name].file.origin).deadline_undated
+
+    def lost_deadline_after(self, name: Name, at: Chosen) -> bool:
+        """Return whether a touch has removed a version's deadline since an instant."""
+        return name in self.versions and lost_deadline_after(self.versions[name].file, at)
 
     def had_ttl(self, name: Name, at: Chosen) -> bool:
         """Return whether a version had a deadline at an instant, as far as it or its own tombstone says."""

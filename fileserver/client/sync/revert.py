@@ -207,9 +207,13 @@ async def _unexpected_expiries(
         name = each.name
         if each.old is None:
             continue
-        if each.new is None:
-            if removals.ttl_of(name) != UNRECORDED:
-                continue
+        if each.new is None and removals.ttl_of(name) != UNRECORDED:
+            if not removals.was_permanent(name, at):
+                if removals.has_undated_deadline(name):
+                    expiring.append(name)
+            elif removals.lost_deadline_after(name, at):
+                permanent.append(name)
+        elif each.new is None:
             if removals.had_ttl(name, at) or (takes_later_ttls and removals.was_removed_with_ttl(name)):
                 expiring.append(name)  # The deadline may have been set after the instant.
             else:
@@ -217,8 +221,10 @@ async def _unexpected_expiries(
         elif each.new.deadline_us:
             if removals.may_have_been_permanent(name, at):
                 expiring.append(name)
-        elif removals.may_have_had_ttl(name, at) and not await _is_same(session, each):
-            permanent.append(name)
+        else:
+            may_have_had_ttl = removals.may_have_had_ttl(name, at) or removals.lost_deadline_after(name, at)
+            if may_have_had_ttl and not await _is_same(session, each):
+                permanent.append(name)
     return permanent, expiring
 
 

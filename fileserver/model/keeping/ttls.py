@@ -42,3 +42,18 @@ def was_permanent(file: File, ttl_seconds: int, at: Chosen) -> bool:
 def began_permanent(file: File, ttl_seconds: int) -> bool:
     """Return whether a version with a recorded TTL has ended without a deadline, or got one only from a touch."""
     return was_permanent(file, ttl_seconds, Chosen(0))
+
+
+def lost_deadline_after(file: File, at: Chosen) -> bool:
+    """Return whether a touch has removed a version's deadline since an instant, so that it may have had one then."""
+    origin = Origin(*file.origin)
+    was_removed_by_date = 0 < origin.permanent_set_us <= at.date_us
+    return origin.permanent_since > at.version and not was_removed_by_date
+
+
+def with_undated_deadline(file: File) -> File:
+    """Note that an expiring version isn't known to have begun with its deadline, unless a touch has dated that."""
+    origin = Origin(*file.origin)
+    if origin.deadline_since:
+        return file
+    return file._replace(origin=origin._replace(deadline_undated=True).packed)

@@ -381,9 +381,12 @@ class Changes:
         """Return the origin of a file that has just gained or lost its deadline. Only rules need the record."""
         state = self._state
         origin = Origin(*touched.origin)
-        if touched.deadline_us and state.kept.rules.in_force(name) is not None:
+        origin = origin._replace(deadline_since=0, deadline_set_us=0)
+        if state.kept.rules.in_force(name) is None:
+            return origin.packed
+        if touched.deadline_us:
             return origin._replace(deadline_since=state.version + 1, deadline_set_us=state.date_us).packed
-        return origin._replace(deadline_since=0, deadline_set_us=0).packed
+        return origin._replace(permanent_since=state.version + 1, permanent_set_us=state.date_us).packed
 
     def delete(self, name: Name) -> None:
         """Delete a file, which must exist."""

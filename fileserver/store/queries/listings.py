@@ -15,7 +15,7 @@ from typing import Final
 
 from fileserver.model.events import EventKind
 from fileserver.model.files import FOLDER, File, Name
-from fileserver.model.keeping.kept import LATEST_ID, NULL_ID, Version, VersionKind
+from fileserver.model.keeping.kept import UNRECORDED, LATEST_ID, NULL_ID, Version, VersionKind
 from fileserver.model.names import path_of, path_ranges
 from fileserver.model.queries import ListAllVersions
 from fileserver.store.queries.past import after_entry, folder_of
@@ -54,7 +54,7 @@ def _version_of(row: Row, current: File | None = None) -> Version:
         is_latest,
         row.until_us,
         since_us=since_us,
-        ttl_seconds=row.ttl_seconds,
+        ttl_seconds=row.ttl_seconds if row.flags & KEPT else UNRECORDED,
     )
 
 

@@ -530,6 +530,35 @@ def test_a_folder_revert_says_when_a_lock_is_in_the_way(scene, way, suffix, capl
     assert scene.client.read(scene.a).content == b"2"
 
 
+@pytest.mark.parametrize("way", [*FOLDER_REVERTS, "fs revert {a} --at {old}"])
+@pytest.mark.parametrize("change", [Client.delete, lambda client, name: client.append(name, "+")])
+def test_a_revert_says_when_a_touch_has_removed_the_deadline_since(scene, way, change, caplog):
+    scene.old = scene.now
+    scene.client.touch(scene.a, 0)
+    change(scene.client, scene.a)
+    assert_told_of_permanence(scene.do(way), caplog)
+
+
+def test_a_deadline_that_was_removed_before_the_chosen_date_is_no_news(scene, caplog):
+    scene.client.touch(scene.a, 0)
+    date = datetime.now(UTC)
+    scene.client.delete(scene.a)
+    assert scene.client.revert_all(scene.folder, date) == 1
+    assert "expir" not in caplog.text
+
+
+@pytest.mark.parametrize("way", [*FILE_REVERTS, *FOLDER_REVERTS])
+@pytest.mark.parametrize("change", [Client.delete, lambda client, name: client.write(name, "2", keep_expiry=True)])
+def test_a_revert_says_when_it_leaves_a_deadline_that_nothing_dates(scene, way, change, caplog):
+    scene.folder = f"late-{scene.folder}"
+    scene.a = f"{scene.folder}a"
+    scene.old = scene.client.write(scene.a, "permanent")
+    scene.client.touch(scene.a, TTL)
+    scene.client.keep(scene.folder)
+    change(scene.client, scene.a)
+    assert re.search(r'expires|will expire|"expiring":1', notices(scene.do(way), caplog))
+
+
 def test_a_partial_restore(scene):
     scene.client.write(scene.b, "1", expires_in_seconds=TTL)
     scene.do("fs backup {backup}")

@@ -131,7 +131,7 @@ def test_only_a_deadline_under_a_rule_is_recorded():
     assert store.table.get(b"elsewhere").origin == ()
     assert Origin(*store.table.get(NAME).origin).deadline_since == 3
     run(store, touch(0))
-    assert store.table.get(NAME).origin == ()
+    assert Origin(*store.table.get(NAME).origin) == Origin(permanent_since=3)
 
 
 def test_a_transaction_that_deletes_and_reverts_a_file_keeps_its_deadline():
@@ -200,3 +200,15 @@ def test_a_file_from_before_the_upgrade_is_protected_afterwards():
     store.upgrade(8)
     run(store, touch(1))
     assert after(store, RevertAll(b"d/", 1)) == (b"old", 0)
+
+
+@pytest.mark.parametrize(("cluster_version", "is_undated"), [(7, True), (8, False)])
+@pytest.mark.parametrize(("ttl", "changes"), [(50, []), (0, [touch(50)])])
+def test_a_deadline_from_before_the_upgrade_is_undated(ttl, changes, cluster_version, is_undated):
+    store = store_with_file(ttl, cluster_version)
+    run(store, *changes)
+    store.upgrade(8)
+    store = restored(store.snapshot(), 8)
+    run(store, delete(NAME))
+    assert Origin(*store.kept.find(NAME, 1).origin).deadline_undated is is_undated
+    assert after(store, Revert(NAME, 1)) == (b"old", 50)

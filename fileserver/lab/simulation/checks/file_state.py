@@ -33,6 +33,10 @@ class FileState:
     """The version that made the file, if it has been renamed or edited since."""
     touched: tuple[int, int] = (0, 0)
     """If a touch under a rule has given the file its deadline: the first instant after that, and the date."""
+    persisted: tuple[int, int] = (0, 0)
+    """The same for the last touch under a rule that has removed the deadline of this version."""
+    is_undated: bool = False
+    """Whether it was kept with a deadline of which nothing says when it was set."""
 
     @property
     def identity(self) -> int:
@@ -44,6 +48,8 @@ class FileState:
         """The attributes and the origin, as the store has them."""
         since, date_us = self.touched
         origin = Origin(self.made_by, self.renamed_us, deadline_since=since, deadline_set_us=date_us)
+        since, date_us = self.persisted
+        origin = origin._replace(permanent_since=since, permanent_set_us=date_us, deadline_undated=self.is_undated)
         return with_flags(self.flags, self.attributes), origin.packed
 
     @property

@@ -58,6 +58,8 @@ class Entry(NamedTuple):
     """Whether the name to which it moved was in use."""
     is_discarded: bool = False
     """Whether the file was deleted with the content that a rename had brought."""
+    began_expiring: bool = False
+    """Whether it is on record that the version had a deadline from its start."""
 
     @property
     def charged_bytes(self) -> int:
@@ -296,7 +298,7 @@ class KeptModel:
                 entries[-1] = entries[-1]._replace(until=lock.version, until_clock_us=clock_us)
             self.entries[name] = (
                 *entries,
-                Entry(VersionKind.CURRENT, lock.version, lock.version, lock.version, is_null=False),
+                Entry(VersionKind.CURRENT, lock.version, lock.version, lock.version, is_null=False, began_expiring=True),
             )
 
     def growth(self, effects: Sequence[Effect]) -> tuple[int, int]:
@@ -334,6 +336,8 @@ class KeptModel:
             self.add_gap(name, replaced.since, since)
         entries = [entry for entry in self.of(name) if entry.kind is not VersionKind.CURRENT]
         if is_kept:
+            if effect.ttl and not replaced.began_expiring and old.touched == (0, 0):
+                old = attrs.evolve(old, is_undated=True)
             kept = replaced._replace(kind=VersionKind.KEPT, file=old, is_free=is_append, is_renamed=is_renamed)
             kept = kept._replace(is_discarded=effect.is_discarded and not effect.has_moved)
             entries.append(kept._replace(ttl=effect.ttl, has_moved=effect.has_moved, has_saved=effect.has_saved))
@@ -342,7 +346,8 @@ class KeptModel:
         if state is not RuleState.ENDED and not effect.has_no_entry:
             kind = VersionKind.CURRENT if new.version else VersionKind.TOMBSTONE
             is_null = state is RuleState.SUSPENDED
-            entries.append(Entry(kind, version, version, since, is_null, client, is_bare=effect.is_bare))
+            entry = Entry(kind, version, version, since, is_null, client, is_bare=effect.is_bare)
+            entries.append(entry._replace(began_expiring=bool(new.deadline_us) and effect.ttl is not None))
         self.entries[name] = tuple(entries)
         self._remove_surplus(name)
 

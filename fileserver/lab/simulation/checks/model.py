@@ -676,10 +676,12 @@ class FilesModel:
 
     def _touch(self, index: int, name: bytes, new: FileState) -> int:
         old = self.past[name][-1]
+        has_rule = self.kept.unknown(name, is_prefix=False) is not None
         if not new.deadline_us:
             new = attrs.evolve(new, touched=(0, 0))
+            if old.deadline_us and has_rule and self.cluster_version >= KEPT_DEADLINES_SINCE:
+                new = attrs.evolve(new, persisted=(self._proposal_version, self._date_us))
         elif not old.deadline_us and self.cluster_version >= KEPT_DEADLINES_SINCE:
-            has_rule = self.kept.unknown(name, is_prefix=False) is not None
             new = attrs.evolve(new, touched=(self._proposal_version, self._date_us) if has_rule else (0, 0))
         if old.began_as_lock and not new.deadline_us and self.cluster_version >= LOCKS_NOT_KEPT_SINCE:
             if old.version < self._proposal_version:
@@ -1153,6 +1155,7 @@ class FilesModel:
         saving = {it.version for name, it in arriving.items() if self.past[name][-1].version or self.kept.of(name)}
         for name, file in arriving.items():
             moved = attrs.evolve(file, renamed_us=self._date_us, made_by=file.identity)
+            moved = attrs.evolve(moved, persisted=(0, 0), is_undated=False)
             self._link(index, name, moved, is_moved=True)
         for old, new in moves.items():
             if old != new and old not in arriving:
@@ -1184,8 +1187,9 @@ class FilesModel:
         self._undo.setdefault(name, (len(past), past[-1]))
         if past[-1].index == index:
             past.pop()  # States within an entry are invisible.
-        details = like.flags, like.attributes, like.modified_us, like.renamed_us, like.made_by, like.touched
-        past.append(FileState(index, version, like.content, like.deadline_us, self.clock_us, *details))
+        details = like.flags, like.attributes, like.modified_us, like.renamed_us, like.made_by
+        touches = like.touched, like.persisted, like.is_undated
+        past.append(FileState(index, version, like.content, like.deadline_us, self.clock_us, *details, *touches))
         if like.deadline_us:
             self._expiring.add(name)
         else:

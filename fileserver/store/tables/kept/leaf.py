@@ -33,6 +33,7 @@ UNTIL: Final = _COLUMNS.index("until")
 UNTIL_US: Final = _COLUMNS.index("until_us")
 SIZE: Final = _COLUMNS.index("size")
 CHARGED_BYTES: Final = _COLUMNS.index("charged_bytes")
+TTL_SECONDS: Final = _COLUMNS.index("ttl_seconds")
 RENAME: Final = _COLUMNS.index("rename")
 _OTHER_COLUMNS: Final = Row._fields[OTHERS]
 OTHERS_WIDTH: Final = len(_OTHER_COLUMNS)

@@ -60,7 +60,7 @@ class Row(NamedTuple):
     charged_bytes: int = 0
     """What counts for quotas. Content that the next row, the file or its new name has is charged there."""
     ttl_seconds: Annotated[int, Since(KEPT_DEADLINES_SINCE)] = 0
-    """The TTL with which a kept version comes back (:mod:`fileserver.model.keeping.ttls`)."""
+    """The TTL with which a kept version comes back, or a current one began (:mod:`fileserver.model.keeping.ttls`)."""
     rename: Annotated[int, Since(RENAMES_FOLLOWED_SINCE)] = 0
     """`RENAMED_AWAY` or `RENAMED_OVER`, if a rename has ended the kept version; or `DELETED_AFTER_RENAME`."""
     content: Content = b""

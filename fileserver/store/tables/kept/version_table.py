@@ -46,7 +46,7 @@ from fileserver.model.keeping.kept import (
     exptime_for,
 )
 from fileserver.model.keeping.tombstones import EXPIRED_MARK, recorded_ttl
-from fileserver.model.keeping.ttls import ttl_at_end
+from fileserver.model.keeping.ttls import ttl_at_end, with_undated_deadline
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.names import path_ranges, stem_of
 from fileserver.model.quotas import Growth
@@ -68,6 +68,7 @@ from fileserver.store.tables.kept.leaf import (
     SINCE,
     SINCE_US,
     SIZE,
+    TTL_SECONDS,
     UNTIL,
     UNTIL_US,
     VERSION,
@@ -260,11 +261,8 @@ class VersionTable:
         rule = self.rules.in_force(name)
         if rule is None:
             return
-        old = change.old
-        new = change.new
-        is_marked = (old and LOCK_MARK in old.attributes) or (new and LOCK_MARK in new.attributes)
-        if is_marked and self.skips_locks:
-            visible = without_locks(change, rule, self.index)
+        if (change.old and LOCK_MARK in change.old.attributes) or (change.new and LOCK_MARK in change.new.attributes):
+            visible = without_locks(change, rule, self.index) if self.skips_locks else change
             if visible is None:
                 return
             change = visible
@@ -364,11 +362,11 @@ class VersionTable:
             flags |= HAS_CONTENT
             content = change.old.content
         charged_bytes = change.kept_bytes()
-        ttl_seconds = UNRECORDED
-        if self.records_ttls:
-            ttl_seconds = FOREVER
-            if change.old.deadline_us:
-                ttl_seconds = ttl_at_end(change.old, change.clock_us, change.date_us)
+        ttl_seconds = FOREVER if self.records_ttls else UNRECORDED
+        if change.old.deadline_us and self.records_ttls:
+            ttl_seconds = ttl_at_end(change.old, change.clock_us, change.date_us)
+            if leaf.numbers[at * WIDTH + TTL_SECONDS] == UNRECORDED:
+                change = attrs.evolve(change, old=with_undated_deadline(change.old))
         leaf.keep(at, flags, change, content, charged_bytes, ttl_seconds)
         self._count_kept(leaf, at, charged_bytes, 1)
         self._sum_of_flags += flags - old_flags
@@ -400,6 +398,8 @@ class VersionTable:
             flags |= NULL
         numbers = (version, version, change.since, change.date_us, 0, 0, 0, size) + LATER_NUMBERS  # noqa: RUF005 - faster
         leaf.insert(at, name, flags, numbers, (content, attributes, change.client, ()))
+        if new is not None and new.deadline_us and self.records_ttls:
+            leaf.numbers[at * WIDTH + TTL_SECONDS] = new.exptime(change.clock_us)
         self.rows += 1
         self._sum_of_flags += flags
         self._sum_of_versions += version
