@@ -125,7 +125,11 @@ class Operations:
         """Return a file with its content; with ``version``, as that change left it."""
         query = _read_query(name, version, offset, length)
         if at is None:
-            reply = await self.session.call(query)
+            try:
+                reply = await self.session.call(query)
+            except GoneError as error:
+                await self._explain(error, query.name, version)
+                raise
         else:
             reply = await self._send_at(self.session.call, query, at)
         file = reply.file if isinstance(reply, Excerpt) else expect(Contents, reply).file
@@ -146,7 +150,11 @@ class Operations:
         query = _read_query(name, version, offset, length)
         send = partial(download, self.session, file=file)
         if at is None:
-            found = await send(query)
+            try:
+                found = await send(query)
+            except GoneError as error:
+                await self._explain(error, query.name, version)
+                raise
         else:
             found = await self._send_at(send, query, at)
         return File(found.version, found.size, found.deadline_us // MICROSECONDS)
@@ -450,6 +458,14 @@ class Operations:
         if not listed and not start:
             _warn_of_pattern(query.prefix)
         return [(name, file) for name, file in listed if name != start][:limit]
+
+    async def _explain(self, error: GoneError, name: bytes, version: int | None) -> None:
+        """Add to an error why the file's rule doesn't have a version."""
+        from fileserver.client.history.absence import explain_under_rule  # noqa: PLC0415 - few programs need it
+
+        absence = await explain_under_rule(self.session, name, version)
+        if absence is not None:
+            error.why = str(absence)
 
     async def _send_at(self, send: Callable[[_FileQuery], Awaitable[T]], query: _FileQuery, at: When) -> T:
         """Send a query about a file as it was at an instant, and explain a GoneError."""

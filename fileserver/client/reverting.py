@@ -113,6 +113,29 @@ async def revert_version(
     )
 
 
+async def log_changed_expiries(session: AnySession, commands: Sequence[Command]) -> None:
+    """Tell the user of a Python client if the reverts of a transaction have left files with another expiry."""
+    versions = {}
+    for command in commands:
+        if isinstance(command, Revert):
+            versions[command.name] = command.version
+        elif isinstance(command, Touch):  # The user has chosen the expiry.
+            versions.pop(command.name, None)
+    permanent = []
+    expiring = []
+    with suppress(ClientError):  # The transaction has succeeded, and the caller must learn that.
+        for name, version in versions.items():
+            after = await _current(session, name)
+            removals = await _removals_of(session, name, version)
+            if after.deadline_us:
+                if removals.may_have_been_permanent(name, Chosen(version)):
+                    expiring.append(name)
+            elif after.version and removals.may_have_had_ttl(name, Chosen(version)):
+                permanent.append(name)
+    log_permanent(permanent)
+    log_expiring(expiring)
+
+
 def revert_as_permanent(name: Name, version: int) -> tuple[Command, ...]:
     """Return the commands that bring back a deleted file without its TTL. They never change another file's deadline."""
     return Check(name, 0), Revert(name, version), Touch(name, 0)

@@ -101,6 +101,10 @@ class _Changes:
         except BadRequestError as refusal:
             await raise_if_unsupported(self._session, commands, refusal)
             raise
+        if Revert in map(type, commands):
+            from fileserver.client.reverting import log_changed_expiries  # noqa: PLC0415 - few programs need it
+
+            await log_changed_expiries(self._session, commands)
 
     async def _commit(self, commands: list[TransactionCommand]) -> int:
         if self._fence is not None:

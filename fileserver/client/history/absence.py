@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import NamedTuple
 
-from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError
+from fileserver.client.errors import BadRequestError, ClientError, GoneError, NoSuchFileError
 from fileserver.client.history.log import read_log
-from fileserver.client.history.past import AnySession
+from fileserver.client.history.past import AnySession, has_rule
 from fileserver.client.session import expect, status_in
 from fileserver.model.answers import Details
 from fileserver.model.files import Name
@@ -44,6 +45,14 @@ async def explain_absence(session: AnySession, name: Name, version: int) -> Abse
             return Absence(f"{text} doesn't exist at version {version}: it expired then")
         case _:
             return Absence(f"version {version} of {text} isn't kept", f"see versions {text}")
+
+
+async def explain_under_rule(session: AnySession, name: Name, version: int | None) -> Absence | None:
+    """Say why a version is gone although a rule covers its file. Return None if the history's start explains it."""
+    with suppress(ClientError):  # The caller has an error to report already.
+        if version is not None and await has_rule(session, name):
+            return await explain_absence(session, name, version)
+    return None
 
 
 async def _cause_without_history(session: AnySession, name: Name, version: int) -> str:

@@ -10,12 +10,13 @@ import time
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
+from io import BytesIO
 from pathlib import Path
 
 import pytest
 
 from fileserver import testing
-from fileserver.client import BadRequestError, Client
+from fileserver.client import BadRequestError, Client, GoneError
 from fileserver.client.history import removals
 from fileserver.client.sync import revert
 from fileserver.model.lock_marks import LOCK_MARK
@@ -557,6 +558,34 @@ def test_a_revert_says_when_it_leaves_a_deadline_that_nothing_dates(scene, way, 
     scene.client.keep(scene.folder)
     change(scene.client, scene.a)
     assert re.search(r'expires|will expire|"expiring":1', notices(scene.do(way), caplog))
+
+
+def test_a_transaction_says_when_its_revert_changes_an_expiry(scene, caplog):
+    with scene.client.transaction() as transaction:
+        transaction.revert(scene.a, scene.old)
+        transaction.touch(scene.a, TTL)
+    assert "expir" not in caplog.text
+    with scene.client.transaction() as transaction:
+        transaction.revert(scene.a, scene.old)
+    assert "will expire" in caplog.text
+    scene.client.write(scene.a, "permanent")
+    with scene.client.transaction() as transaction:
+        transaction.revert(scene.a, scene.now)
+    assert "restored without an expiry" in caplog.text
+
+
+def test_a_read_under_a_rule_does_not_blame_the_history(tmp_path):
+    with testing.cluster(history_bytes=0) as cluster, Client(cluster.servers) as client:
+        scene = Scene(cluster, client, None, tmp_path)
+        other = client.write(scene.b, "1")
+        client.write(scene.a, "3")
+        client.write(scene.b, "2")
+        with pytest.raises(GoneError, match="a change of another file"):
+            client.read(scene.a, version=other)
+        with pytest.raises(GoneError, match="a change of another file"):
+            client.read_into(scene.a, BytesIO(), version=other)
+        with pytest.raises(AssertionError, match=r"410.*a change of another file"):
+            scene.http(f"GET /files/{scene.a}?version={other}")
 
 
 def test_a_partial_restore(scene):

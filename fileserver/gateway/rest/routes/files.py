@@ -10,6 +10,7 @@ from typing import Final
 import attrs
 
 from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError, VersionError
+from fileserver.client.history.absence import explain_under_rule
 from fileserver.client.session import Reply, expect
 from fileserver.gateway.direct_reads import open_range
 from fileserver.gateway.http import content_types
@@ -43,7 +44,15 @@ async def read(request: Request, upstream: Upstream) -> Response:
     if "at" in given:
         response = await _read_at(request, upstream, name, given)
     else:
-        response = await _read_version(request, upstream, name, number(given, "version"))
+        version = number(given, "version")
+        try:
+            response = await _read_version(request, upstream, name, version)
+        except GoneError:
+            absence = await explain_under_rule(upstream, name, version)
+            if absence is None:
+                raise
+            why = f"{absence.cause}; /versions/<path> lists the versions that can be read"
+            raise Problem(HTTPStatus.GONE, why) from None
     if "preview" in given:
         # Whatever the content is, only the browser's viewer for PDFs gets it.
         response.headers.pop("Content-Disposition", None)
