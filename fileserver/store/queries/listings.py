@@ -15,7 +15,7 @@ from typing import Final
 
 from fileserver.model.events import EventKind
 from fileserver.model.files import FOLDER, File, Name
-from fileserver.model.keeping.kept import UNRECORDED, LATEST_ID, NULL_ID, Version, VersionKind
+from fileserver.model.keeping.kept import LATEST_ID, NULL_ID, UNRECORDED, Version, VersionKind
 from fileserver.model.names import path_of, path_ranges
 from fileserver.model.queries import ListAllVersions
 from fileserver.store.queries.past import after_entry, folder_of

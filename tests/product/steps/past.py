@@ -81,7 +81,9 @@ def _reverted(model, name, old):
     else:
         expires = False
     has_lock_mark = old.has_lock_mark and not expires
-    return old._replace(expires=expires, has_lock_mark=has_lock_mark, tags=None)  # The past has each version's last tags.
+    return old._replace(
+        expires=expires, has_lock_mark=has_lock_mark, tags=None
+    )  # The past has each version's last tags.
 
 
 def file_revert(model, name, old, may_fail):

@@ -298,7 +298,9 @@ class KeptModel:
                 entries[-1] = entries[-1]._replace(until=lock.version, until_clock_us=clock_us)
             self.entries[name] = (
                 *entries,
-                Entry(VersionKind.CURRENT, lock.version, lock.version, lock.version, is_null=False, began_expiring=True),
+                Entry(
+                    VersionKind.CURRENT, lock.version, lock.version, lock.version, is_null=False, began_expiring=True
+                ),
             )
 
     def growth(self, effects: Sequence[Effect]) -> tuple[int, int]:

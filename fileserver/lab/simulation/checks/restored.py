@@ -33,7 +33,11 @@ def check_restored(new: Store, old: Store, model: FilesModel, clocks_us: range, 
 
     def saved(file: FileState) -> FileState:
         file = attrs.evolve(file, modified_us=file.modified_us or model.first_date_us)
-        return file if has_origins else attrs.evolve(file, made_by=0, renamed_us=0, touched=(0, 0), persisted=(0, 0), is_undated=False)
+        return (
+            file
+            if has_origins
+            else attrs.evolve(file, made_by=0, renamed_us=0, touched=(0, 0), persisted=(0, 0), is_undated=False)
+        )
 
     _check_files(new, {name: saved(file) for name, file in model.present().items()})
     check_rules(_RESTORED, new, model.kept)
