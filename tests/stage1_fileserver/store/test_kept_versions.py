@@ -56,6 +56,7 @@ from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.kept.dump_view import SEPARATOR, DumpView
+from fileserver.store.tables.kept.former_names import FormerNames
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,
@@ -833,8 +834,23 @@ def test_a_writer_can_tag_a_kept_version_only_before_cluster_version_4(cluster_v
 # Against a plain record of every state
 
 
+@pytest.fixture
+def pruned(monkeypatch):
+    """Collect the names and lifetimes of the temporary files that are pruned with their saves."""
+    lifetimes = []
+    temporary_files = FormerNames.temporary_files
+
+    def recording(*arguments):
+        files = temporary_files(*arguments)
+        lifetimes.extend((rows[0].name, range(rows[0].since, rows[-1].until)) for rows in files)
+        return files
+
+    monkeypatch.setattr(FormerNames, "temporary_files", recording)
+    return lifetimes
+
+
 @pytest.mark.parametrize("seed", [0, 1, *full(2, 3, 4, 5)])
-def test_the_past_is_exact_or_unknown(seed, monkeypatch):
+def test_the_past_is_exact_or_unknown(seed, monkeypatch, pruned):
     monkeypatch.setattr("fileserver.store.tables.kept.row_index.LEAF_ROWS_MAX", 6)
     monkeypatch.setattr("fileserver.store.tables.kept.row_index.LEAF_ROWS_MIN", 2)
     chance, store, is_gentle = random.Random(seed), new_store(History(3000, 1)), seed < 2
@@ -862,10 +878,12 @@ def test_the_past_is_exact_or_unknown(seed, monkeypatch):
             assert (rows_of(loaded), [*loaded.quotas]) == (rows_of(store), [*store.quotas])
             assert loaded.kept.rules.rule_set() == store.kept.rules.rule_set()
         for at in {version, max(store.version - chance.randint(0, 4), 0)}:
+            omitted = {each for each, lifetime in pruned if at in lifetime}
+            then = {each: it for each, it in states[at].items() if each not in omitted}
             for prefix in (b"s/", b"s/a%", b"s/d/"):
                 found = state_at(store, prefix, at)
                 if is_gentle or not isinstance(found, Gone):
-                    assert found == {each: it for each, it in states[at].items() if each.startswith(prefix)}
+                    assert found == {each: it for each, it in then.items() if each.startswith(prefix)}
                     assert [*found] == sorted(found, key=path_of)
     for row in store.kept.index.all_rows():
         if (file := Past(store).version(row.name, row.version)) and 0 < row.since < (row.until or VERSION_MAX):
