@@ -140,7 +140,7 @@ def _encode_origin(packed: PackedOrigin, *, with_renamed: bool) -> str:
 
 
 def _origin_in(values: Any) -> PackedOrigin:
-    fields = {}
+    fields: dict[str, Any] = {}
     for key in values.keys() & _SHOWN_FIELDS:
         name = _SHOWN_FIELDS[key]
         if name.endswith("_us"):

@@ -16,6 +16,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.keeping.kept import RuleState
+from fileserver.model.keeping.ttls import Chosen, lost_deadline_after
 from fileserver.model.metadata_table import Origin
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.tables.kept.former_names import RENAMES_MAX
@@ -212,3 +213,10 @@ def test_a_deadline_from_before_the_upgrade_is_undated(ttl, changes, cluster_ver
     run(store, delete(NAME))
     assert Origin(*store.kept.find(NAME, 1).origin).deadline_undated is is_undated
     assert after(store, Revert(NAME, 1)) == (b"old", 50)
+
+
+@pytest.mark.parametrize(("at", "is_lost"), [(Chosen(1), True), (Chosen(2), False), (Chosen(1, NOW_US), False)])
+def test_the_removal_of_a_deadline_is_dated(at, is_lost):
+    store = store_with_file(50)
+    run(store, touch(0), delete(NAME), date_us=NOW_US)
+    assert lost_deadline_after(store.kept.find(NAME, 1).file(), at) is is_lost
