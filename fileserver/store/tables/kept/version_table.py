@@ -459,7 +459,10 @@ class VersionTable:
     def remove(self, row: Row) -> None:
         """Remove a row, and wake the search for what is due if that leaves a tombstone without an older row."""
         self.remove_at(self.index.place_of(row.name, row.id))
-        first = self.index.next_of(row.name)
+        self._wake_for_lone_tombstone(row.name)
+
+    def _wake_for_lone_tombstone(self, name: Name) -> None:
+        first = self.index.next_of(name)
         if first is not None and first.flags & TOMBSTONE:
             self.rules.revision += 1
 
@@ -531,6 +534,7 @@ class VersionTable:
                 self._remove_if_redundant(tombstone)
         first = rows[0]
         self.rules.forget_gap(first.name, first.identity, first.since)  # It may have exceeded the limit by itself.
+        self._wake_for_lone_tombstone(first.name)
 
     def _remove_if_redundant(self, tombstone: Row) -> None:
         """Remove a tombstone unless it follows a kept version. An earlier tombstone then lasts in its place."""
