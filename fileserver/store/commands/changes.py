@@ -251,9 +251,7 @@ class Changes:
 
     def set_attributes(self, name: Name, file: File, attributes: Attributes) -> File:
         """Give a file other attributes and a new version, and return it."""
-        origin = file.origin
-        if self._state.cluster_version >= ORIGINS_SINCE:
-            origin = Origin(*origin)._replace(identity=file.identity).packed
+        origin = Origin(*file.origin)._replace(identity=file.identity).packed
         new = file._replace(version=self._version + 1, attributes=attributes, origin=origin)
         return self._link(name, file, name, new, is_moved=True)
 

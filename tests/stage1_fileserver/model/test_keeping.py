@@ -6,6 +6,7 @@ import pytest
 
 from fileserver.model.files import File
 from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, KeepRule, RuleState, Version, VersionKind
+from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.rule_set import RuleSet
 from fileserver.store.formats.released.rule_lines import parse_rule_lines, rule_lines
 
@@ -24,3 +25,9 @@ def test_a_version_is_dated_by_when_its_name_got_it(since_us: int, date_us: int)
 def test_the_date_of_a_restore_survives_encoding() -> None:
     text = b"".join(rule_lines(RuleSet(restored_us={b"s/": 7})))
     assert parse_rule_lines(text).restored_us == {b"s/": 7}
+
+
+def test_the_lifecycle_rules_of_a_bucket_continue_on_the_next_page() -> None:
+    first, second = LifecycleRule("first"), LifecycleRule("second")
+    pages = [RuleSet(lifecycles={b"s/": [first]}), RuleSet(lifecycles={b"s/": [second], b"t/": [first]})]
+    assert RuleSet.joined(pages) == RuleSet([], {b"s/": [first, second], b"t/": [first]}, [], [])

@@ -20,6 +20,7 @@ from fileserver.model.commands import (
     DeleteVersion,
     ImportVersion,
     MarkDeleted,
+    Patch,
     Proposal,
     Purge,
     RemoveDue,
@@ -45,7 +46,7 @@ from fileserver.model.queries import ListAllVersions
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import BY_SERVER, Author
 from fileserver.model.versions import SUPPORTED_VERSION
-from fileserver.store.formats.dumped_rows import dumped_row, gap_without
+from fileserver.store.formats.dumped_rows import details_for, dumped_row, gap_without, has_undo_record, row_from
 from fileserver.store.formats.released import LAST_CLUSTER_VERSION
 from fileserver.store.formats.settings import settings_lines
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
@@ -55,8 +56,9 @@ from fileserver.store.queries.listings import all_versions, find_version, readab
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
-from fileserver.store.tables.kept.dump_view import SEPARATOR, DumpView
+from fileserver.store.tables.kept.dump_view import SEPARATOR, DumpView, is_charged_elsewhere
 from fileserver.store.tables.kept.former_names import FormerNames
+from fileserver.store.tables.kept.row import EDITED, KEPT
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,
@@ -761,6 +763,19 @@ def test_a_backup_has_the_versions_and_the_past(varied):
     new = from_backup(varied)  # The oldest format has no field for the TTL.
     assert rows_of(new) == [row._replace(origin=(), ttl_seconds=0) for row in rows_of(varied)]
     assert [state_at(new, b"s/", at) for at in (0, 1, 7)] == [state_at(varied, b"s/", at) for at in (0, 1, 7)]
+
+
+@pytest.mark.parametrize("dump_format", [WITH_ORIGINS, SUPPORTED_VERSION])
+def test_a_dumped_row_says_whether_it_is_charged_and_whether_it_is_an_undo_record(store, dump_format):
+    run(store, write(b"s/a", bytes(1000)), propose(Patch(b"s/a", 5, b"x", 1000)), rename(b"s/a", b"s/b"))
+    rows = [*store.kept.index.rows_of(b"s/a", mask=KEPT)]
+    assert any(row.flags & EDITED for row in rows)
+    assert any(is_charged_elsewhere(row) for row in rows)
+    for row in rows:
+        dumped_name, file = dumped_row(row, 0, SUPPORTED_VERSION)
+        details = details_for(dumped_name.partition(SEPARATOR)[2], dump_format)
+        assert has_undo_record(details) == bool(row.flags & EDITED)
+        assert is_charged_elsewhere(row_from(b"s/a", details, file, 0)) == is_charged_elsewhere(row)
 
 
 def test_a_backup_without_some_content_gives_no_version_the_wrong_content(store):
