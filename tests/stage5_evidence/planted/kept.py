@@ -13,7 +13,7 @@ from fileserver.store.commands import shortcut
 from fileserver.store.commands.changes import Changes
 from fileserver.store.queries.due import Due
 from fileserver.store.queries.past import Past
-from fileserver.store.tables.kept import version_table
+from fileserver.store.tables.kept import former_names, version_table
 from fileserver.store.tables.kept.file_change import FileChange
 from fileserver.store.tables.kept.former_names import FormerNames
 from fileserver.store.tables.kept.row import Row
@@ -157,3 +157,28 @@ class TemporaryFilesStay(BuggyServer):
     def patched(self) -> AbstractContextManager[object]:
         """Find no temporary file."""
         return patch.object(FormerNames, "temporary_files", lambda _names, _saved, _rule: [])
+
+
+class BackupsOfSavesStay(TemporaryFilesStay):
+    """An editor that moves each old version to a new backup name escapes the limit of versions."""
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Find no backup."""
+        return patch.object(FormerNames, "_backup_of", lambda _names, _saved: None)
+
+
+class SavesDestroyHistory(TemporaryFilesStay):
+    """A writer removes the kept versions of a draft by saving the file that it was renamed over."""
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Take every earlier version for a step in writing the file."""
+        return patch.object(former_names, "_is_unfinished", lambda _row, _last: True)
+
+
+class TemporaryFilesLeaveGaps(TemporaryFilesStay):
+    """The saves of one file make the past of its whole folder unknown."""
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Add a gap for every version that is removed."""
+        remove_at = VersionTable.remove_at
+        return patch.object(VersionTable, "remove_at", lambda table, place, **_options: remove_at(table, place))

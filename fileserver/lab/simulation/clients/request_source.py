@@ -120,6 +120,8 @@ class RequestSource:
             return self._on_contested(rng.choice(load.contested))
         if load.edits and rng.random() < load.edits:
             return self._edits()
+        if load.keepers and self._uses_folders() and rng.random() < 0.4:
+            return self._save()
         if rng.random() < load.transactions:  # The write makes its content unique.
             kinds = rng.choices((Write, Cas, Append, Delete), (5, 2, 2, 1), k=rng.randint(1, 3))
             first, *others = (self._change(kind, self._any_name()) for kind in (Write, *kinds))
@@ -198,6 +200,18 @@ class RequestSource:
         others = [Truncate(name, any_offset(), 0), self._change(rng.choice((Write, Append)), name)]
         commands = [*patches, *(each for each in others if rng.random() < 0.3)]
         return tuple(rng.sample(commands, len(commands)))
+
+    def _save(self) -> Operation:
+        """Replace a file through a temporary one in any folder, in one of the ways that editors have."""
+        rng = self._rng
+        name = self._top_name()
+        temporary = self._top_name() + rng.choice(ENDINGS)
+        backup = self._top_name() + rng.choice(ENDINGS)
+        write = self._change(Write, temporary)
+        if rng.random() < 0.5:
+            return write, Rename(name, backup), Rename(temporary, name), Delete(backup)
+        reserving = rng.choice(((), (Write(temporary, b""),), (Write(temporary, b""), Delete(temporary))))
+        return self._change(Write, name), *reserving, write, Rename(temporary, name)
 
     def _put(self) -> Operation:
         """Write a file if its bucket has files, as S3 does."""
