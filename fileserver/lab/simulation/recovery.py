@@ -26,7 +26,7 @@ from fileserver.lab.simulation.programs.program import Program
 from fileserver.model.blobs import BlobId
 from fileserver.model.contents import size_of
 from fileserver.model.files import StoredFile, as_file, attributes_bytes
-from fileserver.store.formats.snapshot_chunks import CLIENTS, ERASED, PURGED, QUOTAS, RULES, USERS
+from fileserver.store.formats.snapshot_chunks import CLIENTS, ERASED, PURGED, QUOTAS, RECORDS, RULES, USERS
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import EDITED_SHARE
 from fileserver.store.tables.history.slots import CHANGE_BYTES
@@ -238,7 +238,8 @@ class _Recovery:
         client_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] == CLIENTS)
         if client_bytes > CLIENT_BYTES_MAX * clients:
             return f"server {server.server_id} keeps {client_bytes} bytes for the numbers of {clients} clients"
-        lasting = CLIENTS, USERS, QUOTAS, RULES, PURGED, ERASED  # Only the operator removes users, quotas and rules.
+        # Only the operator removes users, quotas and rules.
+        lasting = CLIENTS, USERS, QUOTAS, RULES, RECORDS, PURGED, ERASED
         state_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] not in lasting)
         needed_bytes = server.store.bytes + FILE_BYTES_MAX * (server.store.files + 1)
         needed_bytes += sum(starmap(_details_bytes, server.store.table.files.items()))
