@@ -286,6 +286,8 @@ class Store(State):
         if cluster_version >= NAMED_FIELDS_SINCE:
             self.users.use_fingerprint(fingerprint_of)
             self.table.quotas.use_fingerprint(fingerprint_of)
+        else:
+            released_digests.use_released_fingerprints(self)
         if cluster_version >= STAGING_DEADLINES_SINCE:
             self.stagings.use_deadlines(self.clock_us)
         if cluster_version >= UNUSED_BYTES_COUNT_SINCE and not self.table.quotas.counts_unused:

@@ -18,7 +18,7 @@ from fileserver.store.tables.admissions import Admissions
 
 
 def use_released_fingerprints(state: State) -> None:
-    """Let a new state compute its digests as release 0.8.0 does."""
+    """Let a state compute its digests as release 0.8.0 does."""
     state.users.use_fingerprint(_user_fingerprint)
     state.table.quotas.use_fingerprint(_quota_fingerprint)
 
