@@ -18,6 +18,16 @@ from fileserver.model.versions import SUPPORTED_VERSION
 from tests.stage5_evidence.fuzzing.target import Target
 
 _CONTENT = b"abc"
+NAMED_DETAILS = b'{"flags":18,"id":2,"since":2,"since_us":1,"until":3,"until_clock_us":-5,"size":1,"ttl_seconds":9}'
+NAMED_SETTINGS = rb"""records 1
+user {"name":"anna","credential":1,"token":"","permissions":[["admin",""]],"token_set_us":5}
+user {"name":"anyone","credential":0,"token":"","permissions":[["admin",""]]}
+quota {"prefix":"a","bytes_max":1000,"files_max":20}
+rule {"prefix":"o","state":1,"versions":2,"known_since":{"version":1,"date_us":2}}
+lifecycle {"bucket":"b/","rule":{"id":"\ud800","days":1}}
+bucket {"bucket":"b/","settings":{"documents":{"cors":"x"},"public":[["get","b/"]]}}
+file-gaps {"name":"old","gaps":[{"start":{"version":1,"date_us":1},"end":{"version":2,"date_us":2}}]}
+"""
 
 
 def run_manifest(data: bytes) -> Hashable:
@@ -37,7 +47,9 @@ def run_manifest(data: bytes) -> Hashable:
 def _examples() -> list[bytes]:
     record = Record(sha256(_CONTENT).hexdigest().encode(), len(_CONTENT), 7, b"f" * 16, b"files/a").encode()
     file = b"FILE 2 %d 0 %%b #1,5 @7 {}\r\n%b\r\n" % (len(record), record)
+    named = file.replace(b"#1,5", b'#{"identity":1}') % (b"a\t" + NAMED_DETAILS)
     return [
+        b"SETTINGS %d\r\n%b\r\nDUMP 9 1 8 0.9.0\r\n%bEND\r\n" % (len(NAMED_SETTINGS), NAMED_SETTINGS, named),
         b"DUMP 9 3 1\r\n%bFILE 3 0 0 d/ @7 {}\r\n\r\nLOST b\r\nEND\r\n" % (file % b"a"),
         b"SETTINGS 7\r\nrows 1\n\r\nDUMP 9 1 1\r\n%bEND\r\n" % (file % b"a\t18,1,1,5,7,8,0,3,"),
     ]

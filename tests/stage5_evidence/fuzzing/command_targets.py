@@ -32,7 +32,9 @@ from fileserver.model.commands import (
     Extend,
     Fetch,
     Flush,
+    ImportFileWithOrigin,
     ImportVersion,
+    ImportVersionWithOrigin,
     Increment,
     MarkDeleted,
     NoteBackup,
@@ -129,6 +131,7 @@ from tests.stage1_fileserver.store.store_commands import (
     touch,
     write,
 )
+from tests.stage5_evidence.fuzzing.backup_targets import NAMED_DETAILS, NAMED_SETTINGS
 from tests.stage5_evidence.fuzzing.containers import join_parts, split_parts
 from tests.stage5_evidence.fuzzing.peer_targets import CBOR_TOKENS
 from tests.stage5_evidence.fuzzing.target import Target, with_constants
@@ -216,6 +219,12 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (begin_import(b"backup", 9), propose(ImportVersion(b"old", bytes(4), 1, b"66,1,1,1,2,2,0,1,anna"))),
     (begin_import(b"backup", 9), propose(ImportVersion(b"old", b"x", 1, b"18,1,1,1,2,2,0,1,anna"))),
     (begin_import(b"backup", 9), propose(ImportVersion(b"old", b"x", 2, b"+146,2,2,1,3,2,0,1,", (("", "7 1"),)))),
+    (
+        begin_import(b"backup", 9),
+        propose(ImportFileWithOrigin(b"old", b"x", 3, origin=b'{"identity":1,"deadline_since":2}')),
+        propose(ImportVersionWithOrigin(b"old", b"x", 2, NAMED_DETAILS, origin=b'{"renamed_us":7}')),
+        end_import(b"backup", NAMED_SETTINGS),
+    ),
     (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
 )
 

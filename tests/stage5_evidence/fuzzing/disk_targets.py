@@ -10,10 +10,18 @@ from struct import Struct
 from typing import Final
 from zlib import crc32
 
-from fileserver.model.commands import SealStaging, StageBlob, Write
+from fileserver.model.commands import SealStaging, SetRule, SetUser, StageBlob, Write
 from fileserver.model.users import Author
-from fileserver.server.backend.machine import StoreMachine
-from fileserver.store.formats import columns, history_chunks, results, shared_content, snapshot_chunks
+from fileserver.server.backend.machine import PREVIOUS, SUPPORTED, StoreMachine
+from fileserver.store.formats import (
+    columns,
+    history_chunks,
+    named_columns,
+    record_chunks,
+    results,
+    shared_content,
+    snapshot_chunks,
+)
 from fileserver.store.formats import snapshot as store_snapshot
 from fileserver.store.store import Store
 from raftnode.sessions import replica
@@ -57,7 +65,7 @@ from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.snapshot_format import CHUNK_HEAD, FOOTER_BYTES, FOOTER_MARK, Footer
 from raftnode.storage.snapshots import FoundSnapshots, SnapshotStore
 from raftnode.storage.storage import Storage
-from raftnode.versions import ReleaseTooOld
+from raftnode.versions import ClusterVersion, ReleaseTooOld
 from statemachine.interface.events import HardState, Stretch
 from tests.stage1_fileserver.store.store_commands import (
     by,
@@ -68,6 +76,8 @@ from tests.stage1_fileserver.store.store_commands import (
     once,
     part,
     propose,
+    quota,
+    rename,
     write,
 )
 from tests.stage5_evidence.fuzzing.cbor_changes import with_one_change
@@ -371,7 +381,7 @@ def run_snapshot(data: bytes) -> Hashable:
         raise
     chunks = list(kept.read(meta))
     store = Store()
-    target = Replica(StoreMachine(store))
+    target = Replica(StoreMachine(store), SUPPORTED.number)
     target.apply(1, encode_open_session(5, 1, 1))
     before = store.state_hash()
     try:
@@ -399,7 +409,7 @@ def _use(target: Replica, store: Store) -> None:
     for each in list(target.sessions):
         store.apply(0, each, BytesIO(encode(part(7, b"more"), cluster_version=1)))
     other_store = Store()
-    other = Replica(StoreMachine(other_store))
+    other = Replica(StoreMachine(other_store), SUPPORTED.number)
     restore = other.begin_restore()
     for chunk in target.snapshot():
         restore.feed(chunk)
@@ -411,9 +421,9 @@ def _use(target: Replica, store: Store) -> None:
     store.advance(2**63)
 
 
-def _state_chunks(payloads: tuple[bytes, ...]) -> tuple[bytes, ...]:
-    store = new_store()
-    state = Replica(StoreMachine(store))
+def _state_chunks(payloads: tuple[bytes, ...], version: ClusterVersion) -> tuple[bytes, ...]:
+    state = Replica(StoreMachine(new_store(cluster_version=version.number)), version.number)
+    state.upgrade(version)
     state.apply(1, encode_open_session(1_000_000, 1, 5))
     for sequence, payload in enumerate(payloads, start=1):
         state.apply(sequence + 1, encode_batch_entry(2_000_000, 1, sequence, 0, payload))
@@ -428,8 +438,14 @@ def snapshot_examples() -> list[bytes]:
     others = encode(described, write(b"e", flags=5), by(Author(b"anna"), write(b"f")), once(b"job", 1, cas(b"f", 0)))
     sealed = encode(*[part(1, b"abc"), propose(SealStaging(1, 2))] * 3, write(b"sealed", 1), copy(b"sealed", b"twin"))
     promised = encode(part(1, b"abc"), propose(StageBlob(1, 40, 1, b"big", 80)))
-    states = ((), (files,), (files, staged), (big, files, staged), (others,), (sealed,), (promised,))
-    return [_snapshot_file(_INDEX, _TERM, _state_chunks(state)) for state in states]
+    rules = propose(SetRule(b"", 1)), quota(b"a", 99), write(b"a", b"one", 9), rename(b"a", b"b")
+    records = encode(*rules, propose(SetUser(b"anna", b"admin ", exists=False)))
+    states = ((records,), (), (files,), (files, staged), (big, files, staged), (others,), (sealed,), (promised,))
+    return [
+        _snapshot_file(_INDEX, _TERM, _state_chunks(state, version))
+        for state in states
+        for version in (PREVIOUS, SUPPORTED)
+    ]
 
 
 def _chunks_of(data: bytes) -> list[bytes]:
@@ -481,6 +497,8 @@ SNAPSHOT = Target(
         snapshot_format,
         store_snapshot,
         snapshot_chunks,
+        record_chunks,
+        named_columns,
         history_chunks,
         shared_content,
         results,
