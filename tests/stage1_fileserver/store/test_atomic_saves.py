@@ -209,3 +209,11 @@ def test_a_file_with_a_long_past_is_no_temporary_file(monkeypatch):
     save(store, 1, "appends")
     run(store, *[write(NAME)] * 4)
     assert store.kept.versions == 6
+
+
+def test_an_earlier_file_that_ended_empty_stays(monkeypatch):
+    monkeypatch.setattr(former_names, "TEMPORARY_VERSIONS_MAX", 2)
+    store = keeping()
+    run(store, write(b"d/tmp", b"earlier"), *SAVES["reserved name"](b"d/tmp"), *[write(NAME)] * 4)
+    assert store.kept.usage(b"d/tmp")[0] == 2
+    check_invariants(store)

@@ -108,8 +108,8 @@ class FormerNames:
 
     def _temporary_versions(self, last: Row, rule: KeepRule) -> list[Row]:
         """Return the versions of a file up to ``last``; none if it has a history of its own, or another rule."""
-        rows = islice(self._index.rows_of(last.name, last=last.id, reverse=True), TEMPORARY_VERSIONS_MAX + 1)
-        own = [*takewhile(_is_kept, rows)]
+        rows = self._index.rows_of(last.name, last=last.id, reverse=True)
+        own = [*islice(takewhile(_is_kept, rows), TEMPORARY_VERSIONS_MAX + 1)]
         if len(own) > TEMPORARY_VERSIONS_MAX or not all(_is_unfinished(row, last) for row in own[1:]):
             return []
         # Some programs first reserve the name with an empty file, and delete that again.

@@ -531,16 +531,14 @@ class VersionTable:
             tombstone = self.former_names.tombstone_after(row)
             self.remove_at(self.index.place_of(row.name, row.id), leaves_gap=False)
             if tombstone is not None:
-                self._remove_if_redundant(tombstone)
+                self._remove_tombstone(tombstone)
         first = rows[0]
         self.rules.forget_gap(first.name, first.identity, first.since)  # It may have exceeded the limit by itself.
         self._wake_for_lone_tombstone(first.name)
 
-    def _remove_if_redundant(self, tombstone: Row) -> None:
-        """Remove a tombstone unless it follows a kept version. An earlier tombstone then lasts in its place."""
+    def _remove_tombstone(self, tombstone: Row) -> None:
+        """Remove the tombstone of a file whose versions are all gone. An earlier tombstone then lasts in its place."""
         previous = self.index.last_of(tombstone.name, tombstone.id - 1)
-        if previous is not None and not previous.flags & TOMBSTONE:
-            return
         self.remove_at(self.index.place_of(tombstone.name, tombstone.id))
         if previous is not None:
             self.put(previous.ended(tombstone.until, tombstone.until_us, tombstone.until_clock_us))
