@@ -35,7 +35,7 @@ class Removals:
     expired: set[Name] = attrs.Factory(set)
     """The files whose first removal after the version was an expiry."""
     unmarked: set[Name] = attrs.Factory(set)
-    """Those of them that only the history shows as expired, so that the store would bring them back."""
+    """The expired files that only the history shows as expired, so that the store would bring them back."""
     versions: dict[Name, Version] = attrs.Factory(dict)
     """The versions that are current or kept."""
     tombstones: dict[Name, Version] = attrs.Factory(dict)

@@ -306,7 +306,7 @@ class Commit:
 
 
 def _note_former_lock(touch: Effect, changes: dict[int, FileChange], former_locks: dict[Name, File]) -> None:
-    """Have a lock treated as data, since a touch has left its file permanent."""
+    """Treat a lock as data, since a touch has left its file permanent."""
     old = touch.old
     if old is None or not was_written_as_lock(old):
         return

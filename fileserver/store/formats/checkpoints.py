@@ -19,7 +19,7 @@ from fileserver.store.tables.kept.dump_view import DumpView
 
 
 def rule_lines_of(state: State) -> Iterator[bytes]:
-    """Yield the rules as the digest has them. There can be so many that the caller has to pause in between."""
+    """Yield the rules as they enter the digest, one by one, so that the caller can pause in between."""
     if state.cluster_version < NAMED_FIELDS_SINCE:
         return rule_lines(state.rule_set())
     return record_lines(records_of(state.rule_set()), state.cluster_version)
