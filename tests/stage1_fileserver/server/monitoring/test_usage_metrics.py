@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from fileserver.model.quotas import Quota
 from fileserver.server.monitoring.usage_metrics import Rankings, usage_metrics
 from fileserver.server.service.accounting.user_counts import UserCounts
 from tests.stage1_fileserver.store.store_commands import new_store, run, write
@@ -32,11 +33,11 @@ def test_many_quotas_are_ranked_over_several_scrapes() -> None:
         return {sample.labels["quota"]: sample.value for sample in used.samples if sample.value}
 
     for number in reversed(range(500)):
-        store.set_quota(b"%03d/" % number, 0, 10)
+        store.set_quota(Quota(b"%03d/" % number, 0, 10))
     run(store, write(b"150/a", b""), write(b"499/a", b""))
     first, both = {"#151": 1}, {"#151": 1, "#500": 1}
     assert [used_files() for _ in range(4)] == [first, first, both, both]
-    store.set_quota(b"150/", 0, 0)
+    store.set_quota(Quota(b"150/", 0, 0))
     assert used_files() == {"#499": 1}
 
 
