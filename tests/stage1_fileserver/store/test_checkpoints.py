@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
+
 from fileserver.model.commands import (
     Checkpoint,
     Proposal,
     ReportDigest,
 )
 from fileserver.model.files import File
+from fileserver.model.versions import NAMED_FIELDS_SINCE, REAL_FILES_SINCE
 from tests.stage1_fileserver.store.store_commands import (
     delete,
     new_store,
@@ -57,3 +60,11 @@ def test_newer_files_are_passed_in_slices() -> None:
     run(store, write(b"z"), checkpoint(b"x"), *[write(b"%d" % number) for number in range(30)])
     assert store.checkpoint is not None
     assert [store.checkpoint.next_slice(10, 99) for _ in range(5)] == [[], [], [], [(b"z", File(1, 0, 0, b""))], None]
+
+
+@pytest.mark.parametrize("cluster_version", [REAL_FILES_SINCE - 1, REAL_FILES_SINCE, NAMED_FIELDS_SINCE])
+def test_deadlines_enter_the_digest_from_the_version_at_which_all_servers_add_them(cluster_version: int) -> None:
+    store = new_store(cluster_version=cluster_version)
+    run(store, write(b"a", b"1"), write(b"b", b"1", 60), checkpoint(b"x"))
+    permanent, expiring = (store.checkpoint.details_of(file) for _, file in store.checkpoint.next_slice(10, 99))
+    assert (permanent != expiring) == (cluster_version >= REAL_FILES_SINCE)
