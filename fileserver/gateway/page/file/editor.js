@@ -295,7 +295,7 @@ export class Editor {
       this.#keep();
       fill(this.#note);
       const notice = `Saved ${shownPath(this.#path)}`;
-      if (wasGone) notifyRestored(this.#page, this.#path, notice, false);
+      if (wasGone) notifyRestored(this.#page, this.#path, notice, { isBackPermanent: true });
       else notify(notice);
       this.#onsave(version, bytes);
       return true;
