@@ -81,7 +81,7 @@ COPY: Final = Survives.COPY
 OVERWRITE: Final = Survives.OVERWRITE
 
 
-class Field(NamedTuple):
+class OriginField(NamedTuple):
     """The rules for a field of `Origin`. Only the store sets these."""
 
     name: str
@@ -101,14 +101,14 @@ class Attribute(NamedTuple):
 
 
 # fmt: off
-TABLE: Final[tuple[Field | Attribute, ...]] = (
-    Field("identity",                   EDIT | RENAME),
-    Field("renamed_us",                 Survives.NOTHING),
-    Field("deadline_since",             EDIT | RENAME),
-    Field("deadline_set_us",            EDIT | RENAME),
-    Field("permanent_since",            Survives.NOTHING),
-    Field("permanent_set_us",           Survives.NOTHING),
-    Field("deadline_undated",           Survives.NOTHING),
+TABLE: Final[tuple[OriginField | Attribute, ...]] = (
+    OriginField("identity",             EDIT | RENAME),
+    OriginField("renamed_us",           Survives.NOTHING),
+    OriginField("deadline_since",       EDIT | RENAME),
+    OriginField("deadline_set_us",      EDIT | RENAME),
+    OriginField("permanent_since",      Survives.NOTHING),
+    OriginField("permanent_set_us",     Survives.NOTHING),
+    OriginField("deadline_undated",     Survives.NOTHING),
     Attribute(FLAGS_ATTRIBUTE,          EDIT | RENAME | COPY, is_hidden=True, is_server_set=True),
     Attribute(SOURCE_ATTRIBUTE,         EDIT | RENAME | COPY, is_hidden=True),
     Attribute(f"{CHECKSUM_PREFIX}*",    RENAME | COPY),
@@ -120,7 +120,7 @@ TABLE: Final[tuple[Field | Attribute, ...]] = (
 """Every other attribute is set by clients, is shown, and survives all changes but an overwrite."""
 # fmt: on
 
-FIELDS: Final = {row.name: row for row in TABLE if isinstance(row, Field)}
+FIELDS: Final = {row.name: row for row in TABLE if isinstance(row, OriginField)}
 _ATTRIBUTES: Final = [row for row in TABLE if isinstance(row, Attribute)]
 assert FIELDS.keys() == {*Origin._fields}, "each field of an origin needs a row in the table"
 
