@@ -231,7 +231,7 @@ def test_secrets_stay_out_of_logs_and_backups(site, tmp_path):
     site.audited(event="denied", user="carl", name="b/k", address="127.0.0.1")
     audit = site.audited(event="sign-in failed", user="carl", address="127.0.0.1")
     backup = fs("backup", "-").decode("latin-1")
-    assert "user carl read b/" in backup
+    assert 'user {"name":"carl"' in backup
     assert key not in audit + backup + site.servers.log(1) + str(site.admin.users.list())
     fs("users", "key", "carl", "--none")
     assert refusal(read, s3) == "InvalidAccessKeyId"
