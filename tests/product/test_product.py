@@ -28,7 +28,7 @@ from tests.support.mounts import require_mounts, why_no_mounts
 SECONDS = float(os.environ.get("PRODUCT_SECONDS") or 0)
 FOCUS = os.environ.get("PRODUCT_SUBJECTS", "").replace(",", " ").split()
 SHORTEN_SECONDS = float(os.environ.get("PRODUCT_SHORTEN_SECONDS") or 60)
-QUICK_SITUATIONS = ("ordinary-file", "administration")
+QUICK_SITUATIONS = ("ordinary-file",)
 RANDOM_EXAMPLES = 8
 
 pytestmark = pytest.mark.timeout(SECONDS + SHORTEN_SECONDS + 1800)
