@@ -80,6 +80,8 @@ class ClusterConfig:
     """Close a connection if a request or reply makes no progress for this long."""
     tls: Mapping[str, Any] = attrs.field(factory=dict, hash=False)
     """The object in the file; see :meth:`tls_of`."""
+    encrypted_disks: bool = False
+    """The operator's statement that this server's disk is encrypted. Nothing verifies it."""
     authority_key: str = ""
     """The file with the key of the authority in ``tls``. With it, a server renews its certificate and admits others."""
     certificate_lifetime_seconds: int = CERTIFICATE_LIFETIME_SECONDS
@@ -171,6 +173,8 @@ class ClusterConfig:
             document["log_file_bytes"] = self.log_file_bytes
         if self.tls:
             document["tls"] = self.tls
+        if self.encrypted_disks:
+            document["encrypted_disks"] = True
         if self.wants_vote:
             document["wants_vote"] = True
         if self.replaces:

@@ -148,6 +148,7 @@ _SETTINGS: tuple[tuple[str, str, Callable[[str, Any], Any]], ...] = (
     ("idle_timeout", "idle_timeout_us", _seconds_or_never),
     ("request_progress_timeout", "request_progress_timeout_us", _seconds),
     ("tls", "tls", check_tls),
+    ("encrypted_disks", "encrypted_disks", _flag),
     ("authority_key", "authority_key", _path),
     ("certificate_lifetime", "certificate_lifetime_seconds", _lifetime),
     ("wants_vote", "wants_vote", _flag),
