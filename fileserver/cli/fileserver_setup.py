@@ -79,6 +79,12 @@ def _machine_options(command: Callable[..., None]) -> Callable[..., None]:
             help="Where the server will listen, if --host isn't an address of this machine; '*' means everywhere.",
         ),
         click.option(
+            "--encrypted-disks",
+            is_flag=True,
+            help="Declare that --dir is on an encrypted disk. If all servers do, S3 clients can ask for AES256. "
+            "Quintet neither encrypts the disk nor verifies this.",
+        ),
+        click.option(
             "--service",
             "as_service",
             is_flag=True,
@@ -116,6 +122,7 @@ def init(
     host: str | None,
     port: int | None,
     listen: str | None,
+    encrypted_disks: bool,
     as_service: bool,
     aliases: tuple[str, ...],
     admin_token_file: str | None,
@@ -132,11 +139,13 @@ def init(
         if config := prepared(directory):
             if config.wants_vote:
                 raise SetupError(f"the server in {directory} has joined a cluster: choose another --dir for a new one")
-            _confirm_unchanged(config, host, port)
+            _confirm_unchanged(config, host, port, encrypted_disks=encrypted_disks)
         else:
             admin_token = _admin_token(admin_token_file)
             server, listening = addresses.new_server(host, port or DEFAULT_PORT, listen)
-            config, join_token = founding.found(directory, server, listening, admin_token, lifetime_seconds, aliases)
+            config, join_token = founding.found(
+                directory, server, listening, admin_token, lifetime_seconds, aliases, encrypted_disks=encrypted_disks
+            )
             print(f"admin token: {admin_token if admin_token_file is None else f'(in {admin_token_file})'}")
             print(f"join token: {join_token.text()}")
         login = (
@@ -167,6 +176,7 @@ def join(
     host: str | None,
     port: int | None,
     listen: str | None,
+    encrypted_disks: bool,
     as_service: bool,
     replaces: int | None,
 ) -> None:
@@ -188,10 +198,10 @@ def join(
                 raise SetupError(
                     f"the server in {directory} has joined already, so it can't replace another: use {how}"
                 )
-            _confirm_unchanged(config, host, port)
+            _confirm_unchanged(config, host, port, encrypted_disks=encrypted_disks)
         else:
             server, listening = addresses.new_server(host, port or DEFAULT_PORT, listen)
-            config = joining.join(directory, server, listening, token, replaces or 0)
+            config = joining.join(directory, server, listening, token, replaces or 0, encrypted_disks=encrypted_disks)
             print(f"joined as server {config.servers[0].server_id} at {server.client}")
 
 
@@ -228,13 +238,18 @@ def _setting_up(directory: Path, listen: str | None, *, as_service: bool) -> Ite
     start()
 
 
-def _confirm_unchanged(config: ClusterConfig, host: str | None, port: int | None) -> None:
-    """Say that a directory is prepared already, unless the command line asks for another address."""
+def _confirm_unchanged(config: ClusterConfig, host: str | None, port: int | None, *, encrypted_disks: bool) -> None:
+    """Say that a directory is prepared already, unless the command line asks for other settings."""
     (server,) = config.servers
     if host not in (None, server.client.host) or port not in (None, server.client.port):
         raise SetupError(
             f"{config.directory} has server {server.server_id} at {server.client}: "
             "choose another --dir, or change the addresses in its cluster.json to move that server"
+        )
+    if encrypted_disks and not config.encrypted_disks:
+        raise SetupError(
+            f"{config.directory} was prepared without --encrypted-disks: if its disk is encrypted, "
+            'add "encrypted_disks": true to its cluster.json and restart the server'
         )
     print(f"{config.directory} is prepared already, for server {server.server_id} at {server.client}")
 

@@ -67,6 +67,9 @@ class MemberStatus(_JsonObject):
     supported_version: int | None = None
     match_index: int | None = None
     alive: bool | None = None
+    encrypted_disks: bool | None = None
+    plain_ports: Sequence[str] | None = None
+    """What the member has last declared (:mod:`fileserver.model.protection`)."""
 
 
 class Room(_JsonObject):
@@ -141,6 +144,7 @@ class ServerStatus(_JsonObject):
     users: int | None = None
     open_to_anyone: bool = False
     """Whether ``init`` has made the cluster, and clients can change files without signing in."""
+    encrypted_disks: bool = False
     last_backup: str | None = None
     backup_age_max_seconds: float = 0
     save_us: int = 0
@@ -178,7 +182,7 @@ class ServerStatus(_JsonObject):
 _is_public_text: Final = partial(
     re.fullmatch,
     "cluster|cluster_id|predecessors|release|build|role|state_hash|failure|last_backup|date|client|peer|http|memcached"
-    "|s3|s3_url|why|name|digest|ports|refused|addresses|host|kind|severity|message|advice",
+    "|s3|s3_url|why|name|digest|ports|plain_ports|refused|addresses|host|kind|severity|message|advice",
 )
 
 

@@ -18,6 +18,7 @@ from fileserver.config import Address, ClusterConfig
 from fileserver.host.ports.tls import Encryption
 from fileserver.host.process.free_memory import usable_bytes
 from fileserver.host.process.unreleased import enabled_version
+from fileserver.model.protection import Protection
 from fileserver.server.backend.cluster_backend import ClusterBackend
 from fileserver.server.backend.machine import PREVIOUS, served_versions
 from fileserver.server.backend.members import announcement_of
@@ -27,6 +28,7 @@ from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.directory import copy_marks, identity, members_file
 from fileserver.server.directory.member_watch import has_moved, watch_members
 from fileserver.server.directory.members_file import Members, first_members
+from fileserver.server.directory.protections import Protections, declaration_of
 from fileserver.server.directory.quarantine import stop_if_different, stop_if_replaced, stop_if_superseded
 from fileserver.server.directory.recovery import recover
 from fileserver.server.resources.eraser import Eraser
@@ -75,6 +77,7 @@ class Member:
     storage: Storage
     node: Node
     backend: ClusterBackend
+    protections: Protections
     admit: Admit | None
     _tasks: Tasks
 
@@ -138,6 +141,7 @@ async def open_member(
     options = _blob_options(config)
     blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
     blobs = BlobStore(blob_directory, store, node, options, runtime, _log_event)
+    protections = Protections(Protection.of(config, server_id), directory, node, transport)
     backend = ClusterBackend(
         config,
         node,
@@ -148,14 +152,16 @@ async def open_member(
         certificates=encryption.status,
         duplicates=transport.duplicates,
         rivals=transport.rivals,
+        protection_of=protections.of,
     )
-    admit, admitting = _admissions(config, node, store, runtime)
+    admit, admitting = _admissions(config, node, store, runtime, protections)
     chores: Tasks = (
         partial(backend.memory.watch, store, blobs),
         partial(backend.disk.watch, directory),
         partial(backend.date_exchange.run, _log_event),
         partial(backend.survey.run, store, directory),
         encryption.follow_files,
+        protections.keep_saved,
         *renewing,
     )
     tasks: Tasks = (
@@ -167,7 +173,9 @@ async def open_member(
         *sealing_job_for(store, node, blobs, runtime, options.memory_bytes).tasks(),
         *admitting,
     )
-    return Member(config, directory, runtime, loop, encryption, transport, storage, node, backend, admit, tasks)
+    return Member(
+        config, directory, runtime, loop, encryption, transport, storage, node, backend, protections, admit, tasks
+    )
 
 
 def _renew_certificate(config: ClusterConfig, server_id: int) -> Tasks:
@@ -181,13 +189,15 @@ def _renew_certificate(config: ClusterConfig, server_id: int) -> Tasks:
     return (renewal.run,)
 
 
-def _admissions(config: ClusterConfig, node: Node, store: Store, runtime: TrioRuntime) -> tuple[Admit | None, Tasks]:
+def _admissions(
+    config: ClusterConfig, node: Node, store: Store, runtime: TrioRuntime, protections: Protections
+) -> tuple[Admit | None, Tasks]:
     """Return what makes and accepts join tokens, and its tasks."""
     if not config.authority_key:
         return None, ()
     from fileserver.server.backend.admissions import AdmissionDesk  # noqa: PLC0415 - it takes time and memory
 
-    desk = AdmissionDesk(config, node, store, runtime)
+    desk = AdmissionDesk(config, node, store, runtime, protections)
     return desk.answer, (desk.run,)
 
 
@@ -239,6 +249,7 @@ def _transport(
             addresses=announcement_of(config, server_id),
             supported_version=enabled_version(),
             nonce=random.SystemRandom().randrange(1, 1 << 63),
+            declaration=declaration_of(Protection.of(config, server_id)),
             oldest_version=PREVIOUS,
         ),
         copies=copy_marks.load(directory),

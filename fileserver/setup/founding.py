@@ -46,6 +46,8 @@ def found(
     admin_token: str,
     lifetime_seconds: int,
     aliases: tuple[str, ...] = (),
+    *,
+    encrypted_disks: bool = False,
 ) -> tuple[ClusterConfig, JoinToken]:
     """Prepare a cluster of one server, and return its configuration and a token for further servers.
 
@@ -60,6 +62,7 @@ def found(
         new_cluster=False,
         audit_log=True,
         tls=TLS,
+        encrypted_disks=encrypted_disks,
         authority_key=AUTHORITY_KEY_NAME,
         certificate_lifetime_seconds=lifetime_seconds,
         directory=directory,

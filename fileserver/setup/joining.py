@@ -39,7 +39,13 @@ TIMEOUT_SECONDS: Final = 40.0
 
 
 def join(
-    directory: Path, server: ServerConfig, listening: ServerConfig, token: JoinToken, replaces: int
+    directory: Path,
+    server: ServerConfig,
+    listening: ServerConfig,
+    token: JoinToken,
+    replaces: int,
+    *,
+    encrypted_disks: bool = False,
 ) -> ClusterConfig:
     """Make this machine a member without a vote, and return its configuration.
 
@@ -48,7 +54,7 @@ def join(
         OSError, StorageError, CertificateError: the directory can't be written.
     """
     with preparing(directory):
-        welcome = _ask(server, listening, token, replaces)
+        welcome = _ask(server, listening, token, replaces, encrypted_disks=encrypted_disks)
         theirs = parse_config(welcome["configuration"])
         config = attrs.evolve(
             theirs,
@@ -56,6 +62,7 @@ def join(
             new_cluster=False,
             tls=_without_files(theirs.tls) | TLS,
             authority_key=AUTHORITY_KEY_NAME,
+            encrypted_disks=encrypted_disks,
             wants_vote=True,
             replaces=0 if replaces == welcome["id"] else replaces,
             directory=directory,
@@ -104,7 +111,9 @@ def _without_files(tls: Mapping[str, Any]) -> dict[str, Any]:
     return {key: _without_files(value) if isinstance(value, dict) else value for key, value in kept.items()}
 
 
-def _ask(server: ServerConfig, listening: ServerConfig, token: JoinToken, replaces: int) -> Mapping[str, Any]:
+def _ask(
+    server: ServerConfig, listening: ServerConfig, token: JoinToken, replaces: int, *, encrypted_disks: bool
+) -> Mapping[str, Any]:
     servers, context = _verified(token)
     nonce = new_nonce()
     try:
@@ -116,6 +125,7 @@ def _ask(server: ServerConfig, listening: ServerConfig, token: JoinToken, replac
                 "replaces": replaces,
                 "clock": int(time.time()),
                 "supported_version": enabled_version(),
+                "encrypted_disks": encrypted_disks,
             }
             with answering(listening.peer, nonce):
                 request = Join(token.ticket.hex().encode(), json.dumps(document).encode())

@@ -42,7 +42,7 @@ CLUSTER_NAME_BYTES_MAX = 250
 _HELLO_BYTES_MAX = 4096
 _REFUSAL_LENGTH_MAX = 500
 _MAGIC = "raftnode"
-_FIELD_TYPES = (int, str, int, int, int, str, int, str, int, int, int, str, int, str, int, str, *[int] * 6)
+_FIELD_TYPES = (int, str, int, int, int, str, int, str, int, int, int, str, int, str, int, str, *[int] * 6, str)
 _REQUIRED_FIELDS = 5
 """Version 8 sent these, and a refusal in answers only."""
 _TLS_RECORDS = (b"\x16\x03", b"\x15\x03")
@@ -96,6 +96,8 @@ class Hello:
     recovered_server: int = 0
     recovery_age_ms: int = 0
     """Which server of which ended cluster was recovered, and how long ago; all 0 if the sender doesn't know."""
+    declaration: str = ""
+    """What the sender's application wants its peers to know before they send it any data."""
     oldest_version: ClusterVersion = FIRST_VERSION
     """The cluster version that this server requires its peers to support. It isn't sent."""
 

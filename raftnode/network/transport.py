@@ -101,6 +101,10 @@ class Transport:
     """Called when a connection to a peer was made. Messages sent earlier may be lost."""
     on_disconnect: Callable[[int], None] = _ignore
     """Called when a connection to or from a peer was lost: up to twice if the peer went down."""
+    on_greeted: Callable[[Hello], None] = lambda _theirs: None
+    """Called with a peer's hello after each successful handshake, before any message passes."""
+    on_peers_set: Callable[[], None] = lambda: None
+    """Called at the end of :meth:`set_peers`."""
     on_refused_as_removed: Callable[[int], None] = _ignore
     """Called when a peer knows of a later change of the members, and says that this server isn't one any more."""
     is_quorum: Callable[[set[int]], bool] | None = None
@@ -166,6 +170,7 @@ class Transport:
             peer.scope.cancel()
         for server_id in addresses.keys() - self._peers.keys():
             self._add_peer(server_id)
+        self.on_peers_set()
 
     def _add_peer(self, server_id: int) -> Peer:
         outbox = Outbox(self.limits.outbox_bytes_max, self.limits.outbox_urgent_count_max)
@@ -415,6 +420,7 @@ class Transport:
 
     def _greet(self, peer: Peer, theirs: Hello) -> None:
         peer.greeted(theirs)
+        self.on_greeted(theirs)
         if self.copies.recovery is None:
             self.copies.recovery = Recovery.named_in(theirs)
 

@@ -205,7 +205,7 @@ class Node:
         self._barrier_asked_of = _Leader(server_id=None, term=0)
         """The leader and term that were last asked for a barrier."""
         self._watching_flag = 0
-        self.on_connected: Callable[[int], None] = lambda _server_id: None
+        self.on_connected: Final[list[Callable[[int], None]]] = []
         self.on_date_report: Callable[[int, DateReport], None] = lambda _server_id, _report: None
         self.receivers: dict[int, Callable[[int, ApplicationMessage], None]] = {}
         """What handles each kind of the application's messages, other than those about attachments."""
@@ -443,7 +443,8 @@ class Node:
                     self.removed.set()
             elif arrival is LinkChange.CONNECTED:
                 self.raft.step(PeerConnected(server_id), now_us)
-                self.on_connected(server_id)
+                for callback in self.on_connected:
+                    callback(server_id)
                 if server_id == self.raft.leader_id:
                     self._proposer.connected_to_leader()
             else:

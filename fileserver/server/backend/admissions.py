@@ -29,10 +29,12 @@ from fileserver.model.answers import Status
 from fileserver.model.commands import Proposal, ReserveServerId
 from fileserver.model.errors import Busy, Denied, Error, Reason, invalid
 from fileserver.model.join_tokens import VALID_SECONDS_MAX, JoinToken, Terms, maker_of, pin_of
+from fileserver.model.protection import Protection
 from fileserver.model.users import ANONYMOUS, Author
 from fileserver.server.backend.members import configuration_of, members_of, to_document
 from fileserver.server.backend.unavailability import redirect_to_leader
 from fileserver.server.certificates.authority import Authority, own_files
+from fileserver.server.directory.protections import Protections
 from fileserver.server.resources.own_batches import execute_batch
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
@@ -67,6 +69,7 @@ class _Applicant:
     replaces: int
     clock_seconds: float = attrs.field(eq=False)
     supported_version: int = attrs.field(eq=False)
+    encrypted_disks: bool
 
     @classmethod
     def parse(cls, document: bytes) -> _Applicant:
@@ -75,7 +78,14 @@ class _Applicant:
             fields = json.loads(document)
             client = Address.parse(fields["client"])
             nonce = bytes.fromhex(fields["nonce"])
-            return cls(client, nonce, int(fields["replaces"]), int(fields["clock"]), int(fields["supported_version"]))
+            return cls(
+                client,
+                nonce,
+                replaces=int(fields["replaces"]),
+                clock_seconds=int(fields["clock"]),
+                supported_version=int(fields["supported_version"]),
+                encrypted_disks=fields.get("encrypted_disks") is True,
+            )
         except (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError) as error:
             raise _RefusedError("the request to join can't be read") from error
 
@@ -83,11 +93,14 @@ class _Applicant:
 class AdmissionDesk:
     """Answers `Invite` and `Join` on a server that has the authority's key. Its owner runs `run`."""
 
-    def __init__(self, config: ClusterConfig, node: Node, store: Store, runtime: Runtime) -> None:
+    def __init__(
+        self, config: ClusterConfig, node: Node, store: Store, runtime: Runtime, protections: Protections
+    ) -> None:
         self._config: Final = config
         self._node: Final = node
         self._store: Final = store
         self._runtime: Final = runtime
+        self._protections: Final = protections
         self._outcomes: Final[dict[_Applicant, int | Error]] = {}
         """The id of each admitted machine, or why it hasn't been admitted."""
         self._queue, self._arrivals = trio.open_memory_channel[_Applicant](math.inf)
@@ -155,6 +168,11 @@ class AdmissionDesk:
         version = self._node.replica.version
         if applicant.supported_version < version.number:
             raise _RefusedError(f"the cluster needs release {version.release} or later: upgrade this machine")
+        if self._config.encrypted_disks and not applicant.encrypted_disks:
+            raise _RefusedError(
+                "the cluster declares encrypted_disks, and every server stores every file: "
+                "put --dir on an encrypted disk, and join with --encrypted-disks"
+            )
 
     def _welcome(self, authority: Authority, server_id: int) -> Status:
         node = self._node
@@ -198,6 +216,8 @@ class AdmissionDesk:
                         return server.server_id
                 elif not server_id:
                     server_id = await self._reserve_id(server.server_id)
+                    # Otherwise encrypted uploads would be refused until the new server starts.
+                    self._protections.record(server_id, Protection(encrypted_disks=applicant.encrypted_disks))
                     continue
                 else:
                     why = node.change_members(_with_learner(present, attrs.evolve(server, server_id=server_id))) or why

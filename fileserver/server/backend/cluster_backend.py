@@ -17,6 +17,7 @@ from fileserver.model.blobs import BlobId, BlobIds, Extent
 from fileserver.model.commands import Proposal
 from fileserver.model.errors import Busy, Error, Invalid, NotApplied, Reason, WrongVersion, invalid
 from fileserver.model.problems import with_problems
+from fileserver.model.protection import Protection
 from fileserver.model.status import ServerStatus
 from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.comparison import Comparison
@@ -75,6 +76,7 @@ class ClusterBackend:
         certificates: Callable[[], Sequence[Mapping[str, object]]] = list,
         duplicates: Callable[[], Sequence[Mapping[str, object]]] = list,
         rivals: Callable[[], Sequence[Mapping[str, object]]] = list,
+        protection_of: Callable[[int], Protection] = lambda _server_id: Protection(),
     ) -> None:
         """``store`` is what the node's machine changes. ``wall_us`` reads the wall clock, for the dates of files.
 
@@ -91,6 +93,7 @@ class ClusterBackend:
         self._certificates: Final = certificates
         self._duplicates: Final = duplicates
         self._rivals: Final = rivals
+        self._protection_of: Final = protection_of
         self._node: Final = node
         self._runtime: Final = runtime
         self._last_index_at_start: Final = node.raft.log.last_index
@@ -311,7 +314,15 @@ class ClusterBackend:
         """Return the server's status, ready for JSON."""
         times = self.answer_times, self._queries.status_times
         most = status_of(
-            self._config, self._node, self.store, self.blobs, self.clock_us(), self.memory, self.disk, *times
+            self._config,
+            self._node,
+            self.store,
+            self.blobs,
+            self.clock_us(),
+            self.memory,
+            self.disk,
+            *times,
+            self._protection_of,
         )
         status = ServerStatus(
             **most.json,

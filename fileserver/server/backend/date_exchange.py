@@ -28,7 +28,7 @@ class DateExchange:
     def __attrs_post_init__(self) -> None:
         self._node.on_date_report = self._receive
         # Reporting at once lets servers know the date by the time that they have elected a leader.
-        self._node.on_connected = self._report_to
+        self._node.on_connected.append(self._report_to)
 
     def batch_date_us(self) -> int:
         """Return the date for a batch, or 0 if it isn't known. The store then goes on from the last date."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import attrs
 
@@ -12,6 +12,7 @@ from fileserver.build import build_id
 from fileserver.config import ClusterConfig
 from fileserver.model.errors import IMPORTING, Explained, NotApplied, Reason
 from fileserver.model.problems import describe_hung_disk
+from fileserver.model.protection import Protection
 from fileserver.model.status import ContentStatus, MemberStatus, Overhead, Room, ServerStatus
 from fileserver.protocol.details import format_date
 from fileserver.server.backend.members import members_of
@@ -39,6 +40,7 @@ def status_of(
     disk: DiskUsage,
     times: AnswerTimes,
     status_times: Histogram,
+    protection_of: Callable[[int], Protection],
 ) -> ServerStatus:
     """Return most of the status. ``clock_us`` is the cluster clock as this server extrapolates it."""
     raft = node.raft
@@ -46,7 +48,7 @@ def status_of(
     failure = describe_hung_disk(raft.server_id, disk_wait_seconds)
     if failure is None and (error := _failure(node, store, blobs)):
         failure = error.message
-    servers = _status_of_members(node, config)
+    servers = _status_of_members(node, config, protection_of)
     return ServerStatus(
         id=raft.server_id,
         cluster=config.cluster,
@@ -78,6 +80,7 @@ def status_of(
         users=len(store.users.by_name),
         # A server that has just joined has never had users.
         open_to_anyone=bool(config.authority_key and store.users and store.users.rights(None).write),
+        encrypted_disks=config.encrypted_disks,
         last_backup=format_date(store.last_backup_us),
         backup_age_max_seconds=config.backup_age_max_seconds,
         save_us=round(node.disk_speed.average_us),
@@ -143,7 +146,9 @@ def _role(raft: Raft) -> str:
     return "candidate" if raft.role is Role.PRE_CANDIDATE else raft.role.value
 
 
-def _status_of_members(node: Node, config: ClusterConfig) -> list[MemberStatus]:
+def _status_of_members(
+    node: Node, config: ClusterConfig, protection_of: Callable[[int], Protection]
+) -> list[MemberStatus]:
     """Return what the status of this server says about each member."""
     raft = node.raft
     present = raft.configuration
@@ -159,6 +164,7 @@ def _status_of_members(node: Node, config: ClusterConfig) -> list[MemberStatus]:
             wanted=server.server_id in present.wanted,
             supported_version=node.supported_version(server.server_id),
             **attrs.asdict(PeerStatus.as_seen_by(raft, server.server_id)),
+            **attrs.asdict(protection_of(server.server_id)),
         )
         for server in map(config.completed, members_of(present).values())
     ]

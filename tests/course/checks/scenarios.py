@@ -59,7 +59,8 @@ def play(test, seed, story):
     # Servers learn the date when they connect. A leader that doesn't know it would flood the log with empty batches.
     for server in map(cluster.server, cluster.ids):
         for other in cluster.others(server.server_id):
-            server.soon(partial(server.node.on_connected, other))
+            for callback in server.node.on_connected:
+                server.soon(partial(callback, other))
     test.script(cluster)
     # The simulator's last checks allow only the time that our own Raft needs to recover.
     story.narrate("all faults end")
