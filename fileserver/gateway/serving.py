@@ -53,7 +53,7 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     listeners: dict[str, list[socket.socket]] = {"http": [], "s3": []}
     for port, descriptor in zip(ports, descriptors, strict=False):
         listeners[port].append(socket.socket(fileno=descriptor))
-    rule_generation = SharedNumber(descriptors[len(ports)])
+    rule_generation, disks_flag = map(SharedNumber, descriptors[len(ports) :])
     config = attrs.evolve(parse_config(text), directory=Path(directory))
     metrics = HttpMetrics()
     probes = Probes(reader, writer, partial(text_of, metrics))
@@ -71,7 +71,14 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     budget = Budget()
     turns = Turns()
     http_port = Shared(rest, limits, metrics.http, ledger, budget, turns, RAW_PATHS)
-    s3 = S3Api(config, s3_upstreams(config, connect, Path(blobs)), guard, rule_generation.get, probes.answer_as_minio)
+    s3 = S3Api(
+        config,
+        s3_upstreams(config, connect, Path(blobs)),
+        guard,
+        rule_generation.get,
+        probes.answer_as_minio,
+        are_disks_encrypted=lambda: bool(disks_flag.get()),
+    )
     s3_port = Shared(s3, limits, metrics.s3, ledger, budget, turns, MINIO_PATHS)
 
     async def follow_server() -> None:

@@ -81,6 +81,11 @@ class Ports:
         self.gateway: Final = GatewayProcess(
             config, node.raft.server_id, web, directory, backend.status, metrics.text, self._clients, member.encryption
         )
+        member.protections.on_change = self._note_disks
+        self._note_disks()
+
+    def _note_disks(self) -> None:
+        self.gateway.note_disks(are_encrypted=self._member.protections.all_disks_encrypted())
 
     def start(self, nursery: trio.Nursery) -> None:
         """Run the event loop, and the jobs that propose through the service. The member must have started."""

@@ -72,9 +72,11 @@ class S3Api:
         guard: Guard,
         rule_generation: Callable[[], int] = lambda: 0,
         probe: Callable[[Request], Awaitable[Response]] | None = None,
+        are_disks_encrypted: Callable[[], bool] = lambda: False,
     ) -> None:
         """See :mod:`fileserver.gateway.s3.bucket_rules` for ``rule_generation``. ``probe`` answers MinIO's probes."""
         self._probe: Final = probe
+        self._are_disks_encrypted: Final = are_disks_encrypted
         self._rules: Final = RuleCache(rule_generation)
         self._config: Final = config
         self._guard: Final = guard
@@ -157,7 +159,8 @@ class S3Api:
         sender = await self._authenticator.authenticate_form(request, form_signature(form.fields))
         request.cleanups.append(sender.upstream.close)
         request.user = sender.upstream.user
-        call = S3Call(request, sender, self._config, Location.parse(request.resource), {}, self._rules)
+        target = Location.parse(request.resource)
+        call = S3Call(request, sender, self._config, target, {}, self._rules, self._are_disks_encrypted)
         await cross_site.admit(call)
         return await post_object(call, form)
 
@@ -166,7 +169,8 @@ class S3Api:
         request.cleanups.append(sender.upstream.close)
         request.user = sender.upstream.user
         query = _parse_query(request.raw_query) if request.raw_query else {}
-        call = S3Call(request, sender, self._config, Location.parse(request.resource), query, self._rules)
+        target = Location.parse(request.resource)
+        call = S3Call(request, sender, self._config, target, query, self._rules, self._are_disks_encrypted)
         if request.is_from_other_site:
             if not (sender.user or fresh) and is_signed(request):  # The first user may have been added meanwhile.
                 return await self._execute(request, fresh=True)

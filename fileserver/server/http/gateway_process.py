@@ -7,7 +7,8 @@ The two processes talk over a pair of Unix sockets:
 
 1. The gateway sends an empty line when it is ready.
 2. The server sends the listening sockets, the shared memory with the generation of the rules
-   (:mod:`fileserver.gateway.s3.bucket_rules`), and a line with the configuration.
+   (:mod:`fileserver.gateway.s3.bucket_rules`), another that says whether all disks are declared encrypted, and a line
+   with the configuration.
 3. The gateway sends an empty line every half second, and a line for each probe, which the server answers
    with one line. So probes always say how the server itself is.
 4. The gateway also sends sockets: connections for the line protocol, each with the address and the user of the
@@ -116,8 +117,16 @@ class GatewayProcess:
         """Whether the current gateway has finished its start."""
         self._rule_changes = 0
         self._rule_generation: SharedNumber | None = None
-        """Exists while a gateway runs."""
+        self._disks_flag: SharedNumber | None = None
+        """Both exist while a gateway runs."""
+        self._are_disks_encrypted = config.encrypted_disks
         self._store.on_rules_changed = self._note_rules
+
+    def note_disks(self, *, are_encrypted: bool) -> None:
+        """Tell the gateway whether every member declares its disk encrypted."""
+        self._are_disks_encrypted = are_encrypted
+        if self._disks_flag is not None:
+            self._disks_flag.set(are_encrypted)
 
     def _note_rules(self) -> None:
         """Invalidate the gateway's cache of rules. The store calls this before any reply that follows their change."""
@@ -127,14 +136,16 @@ class GatewayProcess:
             self._rule_generation.set(self._rule_changes if rules.by_prefix or rules.lifecycles else 0)
 
     @contextmanager
-    def _sharing_rules(self) -> Iterator[int]:
-        """Publish the generation of the rules during a ``with`` block, and yield its descriptor."""
-        with closing(SharedNumber()) as self._rule_generation:
+    def _sharing_numbers(self) -> Iterator[tuple[int, int]]:
+        """Publish the shared numbers during a ``with`` block, and yield their descriptors."""
+        with closing(SharedNumber()) as self._rule_generation, closing(SharedNumber()) as self._disks_flag:
             try:
                 self._note_rules()
-                yield self._rule_generation.descriptor
+                self.note_disks(are_encrypted=self._are_disks_encrypted)
+                yield self._rule_generation.descriptor, self._disks_flag.descriptor
             finally:
                 self._rule_generation = None
+                self._disks_flag = None
 
     # The gateway's life
 
@@ -276,13 +287,13 @@ class GatewayProcess:
         """Send the gateway what it needs, and answer its probes until it ends."""
         unread = b""
         has_listeners = False
-        with suppress(OSError, trio.BrokenResourceError), self._sharing_rules() as generation:
+        with suppress(OSError, trio.BrokenResourceError), self._sharing_numbers() as numbers:
             while received := await self._receive(channel):
                 self._is_serving = has_listeners  # The first message only asks for the sockets.
                 self._heard.set()
                 self._heard = trio.Event()
                 if not has_listeners:
-                    descriptors = array("i", [*(each.fileno() for each in self._listeners), generation])
+                    descriptors = array("i", [*(each.fileno() for each in self._listeners), *numbers])
                     await channel.socket.sendmsg([b"\n"], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, descriptors)])
                     ports = list(self._listeners.values())
                     directories = self._config.directory, self._directory.absolute() / DIRECTORY_NAME

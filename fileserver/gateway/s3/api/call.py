@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 from urllib.parse import quote, unquote_to_bytes
@@ -11,7 +11,7 @@ from xml.etree.ElementTree import Element
 import attrs
 
 from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
-from fileserver.client.session import Reply, files_in, versions_in
+from fileserver.client.session import Reply, files_in, status_in, versions_in
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3 import checksums, xml
@@ -22,8 +22,9 @@ from fileserver.gateway.s3.payload import Payload
 from fileserver.model.commands import Cas, CheckPrefix, Command, Proposal
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.names import name_of
-from fileserver.model.queries import GetBucket, ListAllVersions, ListFiles, ListUploads, MayWrite, Stat
+from fileserver.model.queries import GetBucket, GetStatus, ListAllVersions, ListFiles, ListUploads, MayWrite, Stat
 from fileserver.model.s3.buckets import BucketSettings, bucket_of
+from fileserver.model.status import MemberStatus
 
 OWNER_ID: Final = "quintet"
 """Files have no owners, so everything belongs to the cluster."""
@@ -111,6 +112,8 @@ class S3Call:
     target: Location
     query: dict[str, str]
     _rule_cache: RuleCache
+    are_disks_encrypted: Callable[[], bool]
+    """Returns whether every member currently declares its disk encrypted."""
 
     def rules(self, location: Location) -> Awaitable[BucketRules]:
         """Return the rules of a bucket. They are up to date only if this request has had a reply from the server."""
@@ -123,6 +126,10 @@ class S3Call:
     def settings(self) -> Awaitable[BucketSettings]:
         """Return the present settings of the target's bucket, whatever the sender may do. Show them only to admins."""
         return self.sender.upstream.ask(GetBucket(self.target.marker, is_for_gateway=True), BucketSettings)
+
+    async def members(self) -> Sequence[MemberStatus]:
+        """Return what this server knows of the cluster's members."""
+        return status_in(await self.sender.upstream.call(GetStatus())).servers
 
     def target_url(self) -> str:
         """Return the URL of the target, at the host that the request names."""

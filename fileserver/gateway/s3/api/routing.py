@@ -24,7 +24,16 @@ from fileserver.gateway.s3.api import (
 )
 from fileserver.gateway.s3.api.call import OWNER_ID, Location, S3Call, invalid_argument
 from fileserver.gateway.s3.api.conditions import COPY_SOURCE
-from fileserver.gateway.s3.api.subresources import acls, cors, lifecycle, public_access, settings, tagging, versioning
+from fileserver.gateway.s3.api.subresources import (
+    acls,
+    cors,
+    encryption,
+    lifecycle,
+    public_access,
+    settings,
+    tagging,
+    versioning,
+)
 from fileserver.gateway.s3.api.subresources.bucket_settings import delete_document
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.keeping.kept import NULL_ID
@@ -61,6 +70,9 @@ _ROUTES: Final = {
     "GET bucket cors": _Route(cors.get_cors),
     "PUT bucket cors": _Route(cors.put_cors),
     "DELETE bucket cors": _Route(partial(delete_document, name=cors_rules.NAME)),
+    "GET bucket encryption": _Route(encryption.get_encryption),
+    "PUT bucket encryption": _Route(encryption.put_encryption),
+    "DELETE bucket encryption": _Route(partial(settings.confirm, status=204)),  # As at Amazon, the default remains.
     "GET bucket tagging": _Route(tagging.get_bucket_tags),
     "PUT bucket tagging": _Route(tagging.put_bucket_tags),
     "DELETE bucket tagging": _Route(partial(delete_document, name=tagging.DOCUMENT)),
@@ -84,17 +96,21 @@ _ROUTES: Final = {
     "HEAD object": _Route(downloads.get_object, _ON_READ),
     "GET object partNumber": _Route(downloads.get_object, _ON_READ),
     "HEAD object partNumber": _Route(downloads.get_object, _ON_READ),
-    "PUT object": _Route(objects.put_object, (*_ON_WRITE, tags.HEADER)),
-    "COPY object": _Route(objects.copy_object, (*_ON_WRITE, *_ON_SOURCE, tags.HEADER, objects.TAGGING_DIRECTIVE)),
+    "PUT object": _Route(objects.put_object, (*_ON_WRITE, tags.HEADER, encryption.HEADER)),
+    "COPY object": _Route(
+        objects.copy_object, (*_ON_WRITE, *_ON_SOURCE, tags.HEADER, objects.TAGGING_DIRECTIVE, encryption.HEADER)
+    ),
     "DELETE object": _Route(deletions.delete_object, (*_ON_WRITE, deletions.IF_SIZE, deletions.IF_DATE)),
     "GET object attributes": _Route(objects.get_attributes),
     "GET object tagging": _Route(tagging.get_object_tags),
     "PUT object tagging": _Route(tagging.put_object_tags),
     "DELETE object tagging": _Route(tagging.delete_object_tags),
-    "POST object uploads": _Route(multipart.create_upload, (tags.HEADER,)),
-    "PUT object partNumber uploadId": _Route(multipart.upload_part),
-    "COPY object partNumber uploadId": _Route(multipart.copy_part, (*_ON_SOURCE, f"{COPY_SOURCE}-range")),
-    "POST object uploadId": _Route(multipart.complete_upload, _ON_WRITE),
+    "POST object uploads": _Route(multipart.create_upload, (tags.HEADER, encryption.HEADER)),
+    "PUT object partNumber uploadId": _Route(multipart.upload_part, (encryption.HEADER,)),
+    "COPY object partNumber uploadId": _Route(
+        multipart.copy_part, (*_ON_SOURCE, f"{COPY_SOURCE}-range", encryption.HEADER)
+    ),
+    "POST object uploadId": _Route(multipart.complete_upload, (*_ON_WRITE, encryption.HEADER)),
     "DELETE object uploadId": _Route(multipart.abort_upload),
     "GET object uploadId": _Route(multipart_listings.list_parts),
     "GET bucket uploads": _Route(multipart_listings.list_uploads),
@@ -104,6 +120,11 @@ _ROUTES: Final = {
     **{f"PUT {each}": _Route(partial(settings.put_setting, each)) for each in settings.WRITABLE},
     **{f"DELETE {each}": _Route(partial(settings.confirm, status=204)) for each in settings.DELETABLE},
 }
+_CONTENT_HANDLERS: Final = {
+    downloads.get_object,
+    *(route.handler for route in _ROUTES.values() if encryption.HEADER in route.headers),
+}
+"""The handlers whose responses say how the content is encrypted."""
 _SUBRESOURCES: Final = {
     *(name for route in _ROUTES if " service " not in route for name in route.split()[2:3]),
     *("events", "part", "restore", "select", "session", "torrent"),
@@ -176,10 +197,21 @@ def handler_for(call: S3Call) -> Handler:
             value = request.headers[name]
             is_default = value.lower() in _DEFAULTS.get(name, ()) or (not value and "if-" not in name)
             if not is_default:
-                raise S3Error("NotImplemented", f"The header {name} isn't supported in this request.", Header=name)
+                raise _unsupported_header(name)
+    handler = route.handler
+    involves_encryption = call.config.encrypted_disks or encryption.HEADER in request.headers
+    if involves_encryption and handler in _CONTENT_HANDLERS:
+        handler = partial(encryption.with_encryption, handler)
     if is_storing and acls.HEADER in request.headers:
-        return partial(_with_acl, route.handler)
-    return route.handler
+        return partial(_with_acl, handler)
+    return handler
+
+
+def _unsupported_header(name: str) -> S3Error:
+    why = f"The header {name} isn't supported in this request."
+    if "server-side-encryption-" in name:
+        why += f" {encryption.ONLY_AES256}"
+    return S3Error("NotImplemented", why, Header=name)
 
 
 async def _with_acl(handler: Handler, call: S3Call) -> Response:

@@ -12,7 +12,6 @@ from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.queries import MayWrite
 
 _ERRORS: Final = {
-    "bucket encryption": "ServerSideEncryptionConfigurationNotFoundError",
     "bucket metadataConfiguration": "MetadataConfigurationNotFound",
     "bucket metadataTable": "MetadataTableConfigurationNotFound",
     "bucket object-lock": "ObjectLockConfigurationNotFoundError",

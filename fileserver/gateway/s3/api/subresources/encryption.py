@@ -1,0 +1,81 @@
+"""Server-side encryption. Quintet encrypts nothing itself: it reports AES256 while all disks are declared encrypted."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from fileserver.gateway.http.messages import Response
+from fileserver.gateway.s3 import xml
+from fileserver.gateway.s3.api.call import S3Call, xml_response
+from fileserver.gateway.s3.api.subresources.settings import confirm
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.problems import named
+
+HEADER: Final = "x-amz-server-side-encryption"
+_ALGORITHM: Final = "AES256"
+_ROOT: Final = "ServerSideEncryptionConfiguration"
+_DEFAULT: Final = "ApplyServerSideEncryptionByDefault"
+_ACCEPTED_TEXTS: Final = {
+    _ROOT: ("",),
+    "Rule": ("",),
+    _DEFAULT: ("",),
+    "SSEAlgorithm": (_ALGORITHM,),
+    "KMSMasterKeyID": ("",),
+    "BucketKeyEnabled": ("false", "true"),  # It affects only KMS, but many modules always set it.
+    "BlockedEncryptionTypes": ("",),
+    "EncryptionType": ("SSE-C",),
+}
+"""The elements of a configuration that asks for nothing but `_ALGORITHM`."""
+_UNDECLARED: Final = (
+    "This cluster's disks aren't declared encrypted. "
+    "Turn off the client's encryption setting, or encrypt the disks and set encrypted_disks."
+)
+ONLY_AES256: Final = (
+    "KMS and customer keys aren't supported. Ask for AES256, which needs encrypted_disks, or encrypt in the client."
+)
+
+
+async def with_encryption(handler: Callable[[S3Call], Awaitable[Response]], call: S3Call) -> Response:
+    """Run a handler that reads or writes content. Check the header first, so that a refused request stores nothing."""
+    if algorithm := call.request.headers.get(HEADER):
+        if algorithm != _ALGORITHM:
+            raise S3Error("NotImplemented", f"{HEADER} can't be {algorithm!r}. {ONLY_AES256}", Header=HEADER)
+        if not call.are_disks_encrypted():
+            raise S3Error("NotImplemented", await _why_undeclared(call), Header=HEADER)
+    response = await handler(call)
+    if call.are_disks_encrypted():
+        response.headers[HEADER] = _ALGORITHM
+    return response
+
+
+async def get_encryption(call: S3Call) -> Response:
+    """Answer GetBucketEncryption."""
+    await call.require_readable_bucket()
+    if not call.are_disks_encrypted():
+        why = "The bucket encryption isn't set."
+        raise S3Error("ServerSideEncryptionConfigurationNotFoundError", why, BucketName=call.target.bucket)
+    default = xml.element(_DEFAULT, xml.fields(SSEAlgorithm=_ALGORITHM))
+    return xml_response(_ROOT, xml.element("Rule", default, xml.fields(BucketKeyEnabled=False)))
+
+
+async def put_encryption(call: S3Call) -> Response:
+    """Answer PutBucketEncryption, which can only confirm what GetBucketEncryption reports."""
+    if not call.are_disks_encrypted():
+        raise S3Error("NotImplemented", await _why_undeclared(call))
+    document = await call.document(_ROOT)
+    if document is None or document.find(f"Rule/{_DEFAULT}/SSEAlgorithm") is None:
+        raise S3Error("MalformedXML", f"The configuration needs a Rule with {_DEFAULT} and SSEAlgorithm.")
+    for element in document.iter():
+        text = (element.text or "").strip()
+        if text not in _ACCEPTED_TEXTS.get(element.tag, ()):
+            raise S3Error("NotImplemented", f"{element.tag:.100} can't be {text[:100]!r}. {ONLY_AES256}")
+    return await confirm(call, 200)
+
+
+async def _why_undeclared(call: S3Call) -> str:
+    members = await call.members()
+    lacking = [member.id for member in members if not member.encrypted_disks]
+    if 0 < len(lacking) < len(members):
+        return f"{_UNDECLARED} The declaration is missing from {named(lacking)}."
+    return _UNDECLARED
