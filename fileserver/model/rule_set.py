@@ -11,6 +11,7 @@ from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Gap, Instant, KeepRule
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.s3.buckets import BucketSettings
+from fileserver.model.users import Permission
 from fileserver.model.values import frozen
 
 SKIPPED: Final = b"skipped versions"
@@ -39,6 +40,11 @@ class RuleSet:
 
     def __bool__(self) -> bool:
         return bool(self.rules or self.lifecycles or self.buckets or self.restored_us)
+
+    def summarized_permissions(self) -> list[Permission]:
+        """Return what everybody may do, according to a reply to ``rules``."""
+        buckets = map(BucketSettings.from_summary, self.buckets.values())
+        return [permission for each in buckets for permission in each.shown_permissions]
 
     @classmethod
     def joined(cls, parts: Sequence[RuleSet]) -> RuleSet:

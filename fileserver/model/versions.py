@@ -137,3 +137,5 @@ LOCKS_NOT_KEPT_SINCE: Final = 8
 """Retention rules don't keep locks, and no revert turns a file into one."""
 RENAMES_FOLLOWED_SINCE: Final = 8
 """An expiry, and the limit of versions, also affect the names that a file had before it was renamed."""
+PUBLIC_FILES_SINCE: Final = 8
+"""A bucket's settings can make single files public, besides prefixes."""

@@ -27,3 +27,15 @@ def listing(bucket: str, **prefixes: object) -> dict[str, Any]:
     """Return a statement for ListBucket, with a condition on the prefix for each operator."""
     conditions = {operator: {"s3:prefix": each} for operator, each in prefixes.items()}
     return statement("s3:ListBucket", ARN + bucket) | ({"Condition": conditions} if conditions else {})
+
+
+def for_root(bucket: str) -> dict[str, Any]:
+    """Return a statement that allows the account's root everything."""
+    everything = statement("s3:*", [ARN + bucket, f"{ARN}{bucket}/*"])
+    return everything | {"Principal": {"AWS": "arn:aws:iam::000000000000:root"}}
+
+
+def tls_only(bucket: str) -> dict[str, Any]:
+    """Return a statement that denies all requests without TLS."""
+    condition = {"Bool": {"aws:SecureTransport": "false"}}
+    return for_root(bucket) | {"Effect": "Deny", "Principal": "*", "Condition": condition}

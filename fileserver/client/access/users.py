@@ -74,9 +74,9 @@ class AsyncUsers:
         return expect(answers.Users, await self._session.call(ListUsers(is_complete=True)))
 
     async def public(self) -> Sequence[tuple[str, bytes]]:
-        """Return what bucket policies allow everybody: ``get`` or ``list``, each with a prefix."""
-        buckets = rule_set_in(await self._session.call(ListRules())).buckets
-        return [(level.decode(), prefix) for each in buckets.values() for level, prefix in each.public]
+        """Return what bucket policies allow everybody: ``get`` or ``list`` a prefix, or ``get-file`` a name."""
+        rule_set = rule_set_in(await self._session.call(ListRules()))
+        return [(level.decode(), prefix) for level, prefix in rule_set.summarized_permissions()]
 
     async def add(
         self,
@@ -190,7 +190,7 @@ class Users:
         return run(self._core.list())
 
     def public(self) -> Sequence[tuple[str, bytes]]:
-        """Return what bucket policies allow everybody: ``get`` or ``list``, each with a prefix."""
+        """Return what bucket policies allow everybody: ``get`` or ``list`` a prefix, or ``get-file`` a name."""
         return run(self._core.public())
 
     def add(

@@ -70,6 +70,10 @@ class S3Error(Exception):
         self.headers: Final = headers or {}
         self.fields: Final = fields
 
+    def with_remark(self, remark: str) -> S3Error:
+        """Return the same error with a further sentence in its message."""
+        return S3Error(self.code, f"{self.message.removesuffix('.')}. {remark}", self.headers, **self.fields)
+
 
 def translated(error: S3Error | ClientError | Problem) -> S3Error:
     """Return the S3 error for one of the client or the HTTP server. Only 500 leaves open whether a change was made."""

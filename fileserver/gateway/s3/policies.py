@@ -2,12 +2,15 @@
 
 A policy that Amazon would refuse gets MalformedPolicy. A valid one gets NotImplemented unless the permissions express
 it exactly, since granting more would leak files, and granting less would break the application later.
+Two kinds of statement need no permission, because they can be true already: access for the account's root, and
+denying requests without TLS.
 """
 
 from __future__ import annotations
 
 import json
 import re
+import shlex
 from typing import Any, Final, NamedTuple
 
 from fileserver.gateway.s3.errors import S3Error
@@ -17,10 +20,14 @@ from fileserver.model.names import name_of, stem_of
 from fileserver.model.users import GET, LIST, Permission
 
 POLICY_BYTES_MAX: Final = 20 * 1024
+ACCOUNT: Final = "000000000000"
+"""The AWS account to which all users and buckets belong."""
+_ROOT_ARN: Final = f"arn:aws:iam::{ACCOUNT}:root"
 _ARN: Final = "arn:aws:s3:::"
 _GET: Final = "s3:getobject"
 _LIST: Final = "s3:listbucket"
 _LOCATION: Final = "s3:getbucketlocation"
+_WRITES: Final = ("s3:putobject", "s3:deleteobject", "s3:*", "*")
 _OLD_VERSION: Final = "2008-10-17"
 """The default. It has no variables."""
 _VERSIONS: Final = (_OLD_VERSION, "2012-10-17")
@@ -35,9 +42,18 @@ _is_action: Final = re.compile(r"\*|s3:[a-z0-9*?]+", re.ASCII | re.IGNORECASE).f
 class Grants(NamedTuple):
     """What a policy allows everybody."""
 
-    permissions: tuple[Permission, ...]
-    has_location: bool
+    permissions: tuple[Permission, ...] = ()
+    has_location: bool = False
     """Whether that includes GetBucketLocation, which only the gateway answers."""
+    files: tuple[Name, ...] = ()
+    """The single objects that everybody may get."""
+    requires_tls: bool = False
+    """Whether the policy denies requests without TLS. The caller has to check that there can't be any."""
+
+    @property
+    def is_public(self) -> bool:
+        """Whether everybody is allowed anything."""
+        return bool(self.permissions or self.files or self.has_location)
 
 
 def text_of(body: bytes) -> str:
@@ -58,10 +74,18 @@ def grants_of(text: str, bucket: str) -> Grants:
         raise _malformed("It needs at least one Statement")
     for statement in statements:
         _check_form(statement, bucket)
+    for statement in statements:  # Of all reasons to refuse a policy, this one explains the most.
+        _refuse_public_writes(statement, bucket)
     has_variables = policy.get("Version", _OLD_VERSION) != _OLD_VERSION
     grants = [_translate(each, bucket, has_variables=has_variables) for each in statements]
     permissions = {permission for each in grants for permission in each.permissions}
-    return Grants(tuple(sorted(permissions)), any(each.has_location for each in grants))
+    files = {name for each in grants for name in each.files}
+    return Grants(
+        permissions=tuple(sorted(permissions)),
+        has_location=any(each.has_location for each in grants),
+        files=tuple(sorted(files)),
+        requires_tls=any(each.requires_tls for each in grants),
+    )
 
 
 def _malformed(why: str) -> S3Error:
@@ -143,7 +167,53 @@ def _either(statement: dict[str, Any], name: str) -> object:
 # The meaning
 
 
+def _aws_principals(statement: dict[str, Any]) -> list[str]:
+    principal = statement.get("Principal", {})
+    return ["*"] if principal == "*" else _strings("AWS", principal.get("AWS", ""))
+
+
+def _refuse_public_writes(statement: dict[str, Any], bucket: str) -> None:
+    """Explain what to use instead of ``mc anonymous set public`` or ``upload``."""
+    if statement["Effect"] != "Allow" or "*" not in _aws_principals(statement) or statement.get("Condition"):
+        return
+    if not any(action.lower() in _WRITES for action in _strings("Action", statement.get("Action", ""))):
+        return
+    keys = [each.partition("/")[2] for each in _strings("Resource", statement.get("Resource", ""))]
+    prefix = max(keys, key=len).rstrip("*")  # The advice mustn't open more than the policy would.
+    command = shlex.join([as_typed("bin/fs"), "users", "add", "anyone", "--write", f"{bucket}/{prefix}"])
+    why = (
+        "This policy would let everybody write, but a policy can only allow reading, as `mc anonymous set download` "
+        f"does. If you do want everybody to read and write, run `{command}`."
+    )
+    raise S3Error("NotImplemented", why)
+
+
+def _allows_root(statement: dict[str, Any]) -> bool:
+    """Return whether a statement allows the account something, which at Amazon defers to its users' permissions."""
+    if statement["Effect"] != "Allow" or statement.get("Condition"):
+        return False
+    return {*_aws_principals(statement)} <= {_ROOT_ARN, ACCOUNT} and len(statement["Principal"]) == 1
+
+
+def _denies_plain_requests(statement: dict[str, Any]) -> bool:
+    if statement["Effect"] != "Deny" or "*" not in _aws_principals(statement):
+        return False
+    match _tests_in(statement.get("Condition", {})):
+        case [("Bool" | "BoolIfExists", "aws:securetransport", "false" | False | ["false" | False])]:
+            return True
+    return False
+
+
+def _tests_in(conditions: dict[str, dict[str, Any]]) -> list[tuple[str, str, Any]]:
+    """Return the operator, the key in lower case and the value of each condition."""
+    return [(operator, key.lower(), value) for operator, keys in conditions.items() for key, value in keys.items()]
+
+
 def _translate(statement: dict[str, Any], bucket: str, *, has_variables: bool) -> Grants:
+    if _allows_root(statement):
+        return Grants()
+    if _denies_plain_requests(statement):
+        return Grants(requires_tls=True)
     actions = _supported_actions(statement)
     resources = [each.removeprefix(_ARN).partition("/") for each in _strings("Resource", statement["Resource"])]
     if any(named != bucket for named, _, _ in resources):
@@ -155,16 +225,20 @@ def _translate(statement: dict[str, Any], bucket: str, *, has_variables: bool) -
         raise _malformed(f"s3:ListBucket and s3:GetBucketLocation need the resource {_ARN}{bucket}")
     conditions = statement.get("Condition")
     permissions = []
+    files = []
     listed = _listed_prefixes(conditions, actions, has_variables=has_variables) if conditions else [""]
     if _LIST in actions:
         permissions += [(LIST, _name_prefix(bucket, each)) for each in listed]
     if _GET in actions:
         for pattern in patterns:
-            if not pattern.endswith("*"):
-                raise _unsupported(f"the single key {_shown(pattern)}", "Name a prefix, which ends in *")
-            prefix = _literal(pattern.rstrip("*"), "*?", has_variables)
-            permissions.append((GET, _name_prefix(bucket, prefix)))
-    return Grants(tuple(permissions), _LOCATION in actions)
+            literal = _literal(pattern.rstrip("*"), "*?", has_variables)
+            if pattern.endswith("*"):
+                permissions.append((GET, _name_prefix(bucket, literal)))
+            elif literal:
+                files.append(name_of(_path(bucket, literal)))
+            else:
+                raise _unsupported("an empty key", f"For all objects, write {_ARN}{bucket}/*")
+    return Grants(tuple(permissions), _LOCATION in actions, tuple(files))
 
 
 def _supported_actions(statement: dict[str, Any]) -> set[str]:
@@ -173,10 +247,10 @@ def _supported_actions(statement: dict[str, Any]) -> set[str]:
     if negations := [each for each in statement if each.startswith("Not")]:
         raise _unsupported(negations[0], advice)
     if statement["Effect"] != "Allow":
-        raise _unsupported("the Effect Deny", advice)
+        raise _unsupported("the Effect Deny, except for all requests without TLS", advice)
     principal = statement["Principal"]
-    if principal != "*" and "*" not in _strings("AWS", principal.get("AWS", "")):
-        raise _unsupported(f"the Principal {_shown(principal)}", advice)
+    if "*" not in _aws_principals(statement):
+        raise _unsupported(f"the Principal {_shown(principal)}, only * or, without a Condition, {_ROOT_ARN}", advice)
     actions = _strings("Action", statement["Action"])
     for action in actions:
         if action.lower() not in (_GET, _LIST, _LOCATION):
@@ -187,8 +261,7 @@ def _supported_actions(statement: dict[str, Any]) -> set[str]:
 
 def _listed_prefixes(conditions: dict[str, dict[str, Any]], actions: set[str], *, has_variables: bool) -> list[str]:
     """Return the prefixes that conditions allow. A longer prefix lists only keys that the allowed one lists too."""
-    tests = [(operator, key.lower(), value) for operator, keys in conditions.items() for key, value in keys.items()]
-    match tests:
+    match _tests_in(conditions):
         case [("StringEquals", "s3:prefix", value)] if actions == {_LIST}:
             return [_literal(each, "", has_variables) for each in _strings("s3:prefix", value)]
         case [("StringLike", "s3:prefix", value)] if actions == {_LIST}:
@@ -202,16 +275,21 @@ def _literal(pattern: str, wildcards: str, has_variables: bool) -> str:
     plain = _ESCAPE.sub("_", pattern) if has_variables else pattern
     if any(each in plain for each in wildcards) or (has_variables and "${" in plain):
         raise _unsupported(
-            f"a wildcard or a variable within {_shown(pattern)}", "Name a prefix, with * only at its end"
+            f"a wildcard or a variable within {_shown(pattern)}", "Name a key, or a prefix with * only at its end"
         )
     return _ESCAPE.sub(r"\1", pattern) if has_variables else pattern
 
 
+def _path(bucket: str, key: str) -> bytes:
+    path = f"{bucket}/{key}".encode()
+    if len(path) > PATH_BYTES_MAX:
+        raise _malformed(f"The bucket, a slash and a key or prefix can have {PATH_BYTES_MAX} bytes together")
+    return path
+
+
 def _name_prefix(bucket: str, prefix: str) -> Name:
     """Return the prefix of exactly those names whose keys have a prefix."""
-    path = f"{bucket}/{prefix}".encode()
-    if len(path) > PATH_BYTES_MAX:
-        raise _malformed(f"The bucket, a slash and a prefix can have {PATH_BYTES_MAX} bytes together")
+    path = _path(bucket, prefix)
     if stem_of(path) != path:  # The name prefix a% would also cover the key "a b", whose name is a%20b.
         raise _unsupported(f"the prefix {_shown(prefix)}, whose end looks like an escape", "End it with a slash")
     return name_of(path)

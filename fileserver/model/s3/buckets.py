@@ -9,19 +9,24 @@ from __future__ import annotations
 import re
 import zlib
 from collections.abc import Mapping
-from typing import Final
+from typing import Annotated, Final
 
 import attrs
 
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import NAME_BYTES_MAX, Name
-from fileserver.model.schema import from_json, to_json
-from fileserver.model.users import PUBLIC_LEVELS, Permission, is_within, without_repetitions
+from fileserver.model.schema import Since, from_json, to_json
+from fileserver.model.users import GET, PUBLIC_LEVELS, Permission, is_within, without_repetitions
 from fileserver.model.values import frozen
-from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.model.versions import PUBLIC_FILES_SINCE, SUPPORTED_VERSION
 
 BUCKET_SETTINGS_BYTES_MAX: Final = PIECE_BYTES
 ALL_BUCKET_SETTINGS_BYTES_MAX: Final = 8 << 20
+TLS_ONLY: Final = "tlsOnly"
+"""An empty document, which a bucket has while its policy denies requests without TLS."""
+_GET_FILE: Final = b"get-file"
+"""The level under which a single public file is shown."""
+_FILES_DOCUMENT: Final = "publicFiles"
 
 
 def is_bucket(prefix: Name) -> bool:
@@ -51,10 +56,17 @@ class BucketSettings:
     """By the name of S3's subresource, such as ``cors``."""
     public: tuple[Permission, ...] = ()
     """What everybody may do. The levels are `PUBLIC_LEVELS`, and the prefixes begin with that of the bucket."""
+    public_files: Annotated[tuple[Name, ...], Since(PUBLIC_FILES_SINCE)] = ()
+    """Further files that everybody may get. These are whole names, so ``a.png`` doesn't open ``a.png.original``."""
     encoded: bytes = attrs.field(init=False, eq=False, repr=False)
     """One line of JSON without its end; empty if nothing is set."""
     _prefixes: Mapping[bytes, tuple[Name, ...]] = attrs.field(init=False, eq=False, repr=False)
     """By level. A listing asks about each of its files."""
+    _files: frozenset[Name] = attrs.field(init=False, eq=False, repr=False)
+
+    @_files.default
+    def _index_files(self) -> frozenset[Name]:
+        return frozenset(self.public_files)
 
     @_prefixes.default
     def _index(self) -> Mapping[bytes, tuple[Name, ...]]:
@@ -76,21 +88,54 @@ class BucketSettings:
         """What a change has to name, so that it doesn't undo a concurrent one; 0 if nothing is set."""
         return zlib.crc32(self.encoded)
 
+    @property
+    def requires_tls(self) -> bool:
+        """Whether the bucket's policy relies on all client ports using TLS."""
+        return TLS_ONLY in self.documents
+
+    @property
+    def shown_permissions(self) -> tuple[Permission, ...]:
+        """All that everybody may do, for reports."""
+        return *self.public, *((_GET_FILE, name) for name in self.public_files)
+
+    def summary(self) -> BucketSettings:
+        """Return only what is public, as the reply to ``rules`` has it.
+
+        Released clients reject that whole reply if it has an unknown field or level, but they accept any document. So
+        the single files travel as one.
+        """
+        documents = {}
+        if self.public_files:
+            documents[_FILES_DOCUMENT] = b" ".join(self.public_files).decode()
+        return BucketSettings(documents, self.public)
+
+    @classmethod
+    def from_summary(cls, summary: BucketSettings) -> BucketSettings:
+        """Return the public permissions in a `summary`."""
+        names = summary.documents.get(_FILES_DOCUMENT, "").encode().split()
+        return cls(public=summary.public, public_files=tuple(names))
+
     def allows(self, level: bytes, name: Name) -> bool:
-        """Return whether everybody has a permission for a file, or for all files with a prefix."""
+        """Return whether everybody may get a file, or list all files with a prefix."""
+        if level == GET and name in self._files:
+            return True
         return is_within(name, self._prefixes[level])
 
     def belong_to(self, bucket: Name) -> bool:
         """Return whether a prefix is that of a bucket, and the settings open nothing outside it."""
-        return is_bucket(bucket) and all(prefix.startswith(bucket) for _, prefix in self.public)
+        return is_bucket(bucket) and all(prefix.startswith(bucket) for _, prefix in self.shown_permissions)
 
     def check(self) -> None:
         """Raise ValueError if a permission is invalid, or the settings are too large."""
-        for level, prefix in self.public:
+        for_files = [(GET, name) for name in self.public_files]
+        for level, prefix in (*self.public, *for_files):
             if level not in PUBLIC_LEVELS or not _is_name(prefix):
                 raise ValueError("the settings of a bucket have a wrong value")
             prefix.decode()  # Raises ValueError unless it is UTF-8.
-        if len(self.encoded) > BUCKET_SETTINGS_BYTES_MAX:
+        size_bytes = len(self.encoded)
+        if self.public_files:
+            size_bytes = max(size_bytes, len(self.summary().encoded))  # Clients apply the same limit to that.
+        if size_bytes > BUCKET_SETTINGS_BYTES_MAX:
             raise ValueError("the settings of a bucket are too large")
 
     @classmethod

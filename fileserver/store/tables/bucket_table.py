@@ -29,7 +29,7 @@ class BucketTable:
         return self.by_prefix.get(bucket_of(name), NO_SETTINGS)
 
     def is_public(self, level: bytes, name: Name) -> bool:
-        """Return whether everybody has a permission for a file, or for all files with a prefix."""
+        """Return whether everybody may get a file, or list all files with a prefix."""
         return self.settings_of(name).allows(level, name)
 
     def public_view(self, name: Name, file: File) -> File:

@@ -3,6 +3,7 @@
 import json
 import shlex
 
+from fileserver.model.versions import PUBLIC_FILES_SINCE
 from tests.product.clusters import eventually
 from tests.product.model import FOLDERS, NAMES, SIZES, File, Intent, require
 from tests.product.steps import step
@@ -149,10 +150,18 @@ def expire_by_lifecycle(world, folder, is_due):
 def publish(world, folder, name, way):
     """A policy gives everybody what it says, in every protocol, and only while it lasts."""
     resource = f"arn:aws:s3:::{world.top}{folder}*"
+    _check_policy(world, resource, world.model.tree.under(folder), name, way)
+    if world.admin(world.here).status()["cluster_version"] >= PUBLIC_FILES_SINCE:
+        for key in filter(None, (name, name[:-1])):  # A single key opens no longer one.
+            opened = {each: file for each, file in world.model.tree.files.items() if each == key}
+            _check_policy(world, f"arn:aws:s3:::{world.top}{key}", opened, name, way)
+
+
+def _check_policy(world, resource, opened, name, way):
     statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": resource}
     _configure(world, "put_bucket_policy", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
     usual, method = world.model.seen_by("anyone"), "read_unsigned" if way == "s3" else "read"
-    public = world.model.tree.under(folder) | usual.files
+    public = opened | usual.files
     check_read(world.via(way, method, world.top + name, user="anyone"), public.get(name))
     listed = world.via("http", "list", world.top, user="anyone")
     require(listed.status or listed.output == world.listing(usual.files), "a policy for reading allows listing")

@@ -57,7 +57,7 @@ IN_BACKUPS = [
     filled(Quota(b"s/", 10**9, 10**6)),
     filled(KeepRule(b"s/", RuleState.KEEPING)),
     BucketLifecycle(b"s/", filled(LifecycleRule("id", prefix="a"))),
-    ConfiguredBucket(b"s/", filled(BucketSettings(public=((b"get", b"s/a"),)))),
+    ConfiguredBucket(b"s/", filled(BucketSettings(public=((b"get", b"s/a"),), public_files=(b"s/b",)))),
     RuleGaps(b"s/", GAPS),
     FileGaps(b"s/a", GAPS),
 ]

@@ -13,7 +13,7 @@ from fileserver.model.names import name_of, path_of
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import GET
 from tests.stage5_evidence.fuzzing.target import Target
-from tests.support.policies import ARN, getting, listing, policy, statement
+from tests.support.policies import ARN, for_root, getting, listing, policy, statement, tls_only
 
 _ENDINGS = ("", "a", " ", "%", "20", "%20", "25", "/", "*")
 
@@ -26,7 +26,11 @@ def _patterns(document: dict) -> Iterator[str]:
     """Yield a regular expression for each resource of GetObject, as Amazon documents its wildcards."""
     tokens = r"\$\{[*?$]\}|." if document.get("Version") == "2012-10-17" else "."
     for each in _as_list(document["Statement"]):
-        assert each["Effect"] == "Allow"
+        if each["Effect"] == "Deny":
+            assert "aws:securetransport" in str(each["Condition"]).lower()
+            continue
+        if "*" not in str(each["Principal"]):
+            continue
         if "s3:getobject" in map(str.lower, _as_list(each["Action"])):
             assert not each.get("Condition")
             for resource in _as_list(each["Resource"]):
@@ -37,11 +41,11 @@ def _patterns(document: dict) -> Iterator[str]:
 def _run_policy(data: bytes) -> Hashable:
     text = policies.text_of(data)
     grants = policies.grants_of(text, "b")
-    settings = BucketSettings({"policy": text}, grants.permissions)
+    settings = BucketSettings({"policy": text}, grants.permissions, grants.files)
     assert BucketSettings.parse(settings.encoded) == settings
     assert settings.belong_to(b"b/")
     pattern = re.compile("|".join(_patterns(json.loads(text))), re.DOTALL)
-    prefixes = [path_of(prefix).decode() for _, prefix in grants.permissions]
+    prefixes = [path_of(prefix).decode() for _, prefix in settings.shown_permissions]
     for prefix, cut, ending in product(["b/", *prefixes[:4]], (None, -1), _ENDINGS):
         path = prefix[:cut] + ending
         assert settings.allows(GET, name_of(path.encode())) == bool(pattern.fullmatch(ARN + path)), path
@@ -57,6 +61,7 @@ POLICY = Target(
         json.dumps(json.loads(policy(*statements))).encode()
         for statements in (
             [getting("b", "a b/%20${*}/")],
+            [statement("s3:GetObject", [f"{ARN}b/a b", f"{ARN}b/a%"]), for_root("b"), tls_only("b")],
             [getting("b", Principal={"AWS": ["*"]}), listing("b", StringLike=["a/*"])],
             [statement(["s3:GetBucketLocation", "s3:ListBucket"], [f"{ARN}b"]), listing("b", StringEquals="a")],
         )

@@ -156,7 +156,9 @@ def _fail_as_bad(name: str, error: BadBackup) -> NoReturn:
 def _tell_of_access(settings: ClusterSettings) -> None:
     """Say whom the backup lets in, since that can be more than the cluster had allowed."""
     given = {user.name: user.permissions for user in settings.users}
-    public = [*given.pop(ANYONE, ()), *(it for each in settings.rule_set.buckets.values() for it in each.public)]
+    public = [*given.pop(ANYONE, ())]
+    for bucket in settings.rule_set.buckets.values():
+        public += bucket.shown_permissions
     if admins := [name.decode(errors="replace") for name, own in given.items() if ADMIN in dict(own)]:
         warn(f"the admins are now: {', '.join(admins)}")
         warn("users, tokens and keys that were removed or replaced after the backup work again: check bin/fs users")

@@ -62,8 +62,8 @@ async def admin_view(request: Request, upstream: Upstream, *, tls: SSLContext | 
     picture = combine({status.id: own} | dict(zip(others, answers, strict=True)))
     picture["clients"] = [*filter(is_active, picture["clients"])]
     secrets: Mapping[str, Any] = (await upstream.ask(queries.ListSecrets(), Status)).values
-    buckets = rule_set_in(await upstream.call(queries.ListRules())).buckets.values()
-    picture["public"] = [{"level": level.decode(), "prefix": _path(at)} for it in buckets for level, at in it.public]
+    public = rule_set_in(await upstream.call(queries.ListRules())).summarized_permissions()
+    picture["public"] = [{"level": level.decode(), "prefix": _path(at)} for level, at in public]
     picture["users"] = [
         {
             "name": user.name.decode(),

@@ -16,7 +16,6 @@ from fileserver.model.keeping.kept import BEGINNING, Instant, KeepRule, Partly, 
 from fileserver.model.names import path_of
 from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListVersions
 from fileserver.model.rule_set import RuleSet
-from fileserver.model.s3.buckets import BucketSettings
 from fileserver.server.service.scheduler import ITEM_COST, Account, Scheduler
 from fileserver.store.queries.listings import all_versions, readable_versions
 from fileserver.store.queries.past import Past
@@ -158,7 +157,9 @@ class KeptStreams:
         lifecycles = sorted(each for each in table.lifecycles.items() if self._may_see(each[0]))
         settings = self._store.buckets.by_prefix
         public = sorted(
-            (bucket, own.public) for bucket, own in settings.items() if own.public and self._may_see(bucket)
+            (bucket, own)
+            for bucket, own in settings.items()
+            if (own.public or own.public_files) and self._may_see(bucket)
         )
         while some := self._scheduler.take(rules, _STEPS):
             self._charge(2 * len(some))
@@ -166,9 +167,9 @@ class KeptStreams:
         for bucket, own in lifecycles:
             self._charge(len(own))
             yield RulePage(RuleSet((), {bucket: own}))
-        for bucket, permissions in public:  # The other settings are for admins.
-            self._charge(len(permissions))
-            yield RulePage(RuleSet(buckets={bucket: BucketSettings(public=permissions)}))
+        for bucket, opened in public:  # The other settings are for admins.
+            self._charge(len(opened.public) + len(opened.public_files))
+            yield RulePage(RuleSet(buckets={bucket: opened.summary()}))
         return None
 
     def _may_see(self, bucket: Name) -> bool:

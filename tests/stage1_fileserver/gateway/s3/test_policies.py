@@ -5,9 +5,9 @@ import json
 import pytest
 
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.policies import POLICY_BYTES_MAX, grants_of, text_of
+from fileserver.gateway.s3.policies import POLICY_BYTES_MAX, Grants, grants_of, text_of
 from fileserver.model.users import GET, LIST
-from tests.support.policies import ARN, getting, listing, policy, statement
+from tests.support.policies import ARN, for_root, getting, listing, policy, statement, tls_only
 
 
 def permissions(*statements, **more):
@@ -29,7 +29,9 @@ def test_each_action_applies_to_the_resources_of_its_kind():
     both = [f"{ARN}b", f"{ARN}b/pub/*"]
     assert permissions(statement("s3:ListBucket", both)) == [(LIST, b"b/")]
     assert permissions(statement("S3:getobject", both)) == [(GET, b"b/pub/")]
-    assert grants_of(json.dumps({"Statement": statement("s3:GetBucketLocation", both)}), "b") == ((), True)
+    assert grants_of(json.dumps({"Statement": statement("s3:GetBucketLocation", both)}), "b") == Grants(
+        has_location=True
+    )
 
 
 @pytest.mark.parametrize(
@@ -56,7 +58,10 @@ def test_what_cannot_be_enforced_exactly_is_refused():
         without_principal | {"NotPrincipal": {"AWS": "arn:aws:iam::1:root"}},
         *(getting("b", Principal=each) for each in ({"AWS": "anna"}, {"Service": "*"}, {"Federated": "*"})),
         *(getting("b", Action=each) for each in ("*", "s3:*", "s3:Get*", ["s3:GetObject", "s3:GetObjectVersion"])),
-        *(getting("b", Resource=each) for each in ("*", f"{ARN}*/*", f"{ARN}b*", f"{ARN}b/a", f"{ARN}b/*.png")),
+        *(
+            getting("b", Resource=each)
+            for each in ("*", f"{ARN}*/*", f"{ARN}b*", f"{ARN}b/", f"{ARN}b/a?", f"{ARN}b/*.png")
+        ),
         *(getting("b", each) for each in ("*/a/", "a?", "${aws:username}/", "${", "100%", "a%2")),
         getting("b", Condition={"Bool": {"aws:SecureTransport": "true"}}),
         getting("b", Condition={"StringLike": {"s3:prefix": "a/*"}}),
@@ -83,3 +88,36 @@ def test_malformed_policies_are_refused():
         *map(policy, statements),
     ]
     assert [each for each in texts if refusal(each) != "MalformedPolicy"] == []
+
+
+@pytest.mark.parametrize(("key", "name"), [("a b", b"a%20b"), ("a%20b", b"a%2520b"), ("a${*}", b"a*"), ("d/", b"d/")])
+def test_a_key_without_a_wildcard_is_a_single_object(key, name):
+    assert grants_of(policy(statement("s3:GetObject", f"{ARN}b/{key}")), "b") == Grants(files=(b"b/" + name,))
+
+
+@pytest.mark.parametrize("value", ["false", False, ["false"]])
+def test_statements_that_can_be_true_already_grant_nothing(value):
+    denial = tls_only("b") | {"Condition": {"Bool": {"aws:SecureTransport": value}}}
+    assert grants_of(policy(for_root("b")), "b") == Grants()
+    assert grants_of(policy(for_root("b"), denial), "b") == Grants(requires_tls=True)
+
+
+def test_statements_that_only_resemble_those_are_refused():
+    root = for_root("b")["Principal"]["AWS"]
+    principals = {"AWS": [root, "*"]}, {"AWS": [root, "arn:aws:iam::1:root"]}, {"AWS": root, "Service": "a"}
+    conditions = [{"Bool": {"aws:SecureTransport": each}} for each in ("true", True, 0, [], ["false", "true"])]
+    conditions += [{}, {"Null": {"aws:SecureTransport": "false"}}, {"NumericLessThan": {"s3:TlsVersion": 1.3}}]
+    statements = [
+        *(for_root("b") | {"Principal": each} for each in principals),
+        *(tls_only("b") | {"Condition": each} for each in conditions),
+        for_root("b") | {"Effect": "Deny"},
+        tls_only("b") | {"Effect": "Allow"},
+    ]
+    assert [each for each in statements if refusal(policy(each)) != "NotImplemented"] == []
+
+
+@pytest.mark.parametrize(("prefix", "typed"), [("", "b/"), ("in box/", "'b/in box/'")])
+def test_a_policy_for_public_writes_is_refused_with_the_alternatives(prefix, typed):
+    uploads = statement("s3:ListBucketMultipartUploads", f"{ARN}b")
+    with pytest.raises(S3Error, match=f"mc anonymous set download.*users add anyone --write {typed}`"):
+        permissions(uploads, getting("b", prefix, Action=["s3:AbortMultipartUpload", "s3:PutObject"]))

@@ -7,7 +7,7 @@ import zlib
 
 import pytest
 
-from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, NO_SETTINGS, BucketSettings
+from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, NO_SETTINGS, TLS_ONLY, BucketSettings
 from fileserver.model.users import GET, LIST
 from fileserver.protocol.reply_parser import ReplyParser
 from fileserver.store.formats.released.rule_lines import parse_rule_lines
@@ -22,6 +22,7 @@ pytestmark = [pytest.mark.full, pytest.mark.covered]
 ATTRIBUTES = {"checksum-etag": "e", "content-type": "text/plain", "x-amz-tagging": "k=v"}
 DOWNLOAD = BucketSettings({"policy": "text"}, ((GET, b"b/pub/"),))
 BROWSE = BucketSettings(public=((LIST, b"b/p"), (GET, b"b/pub/")))
+ONE_FILE = BucketSettings(public_files=(b"b/pub/", b"b/pub/a"))
 NEVER_PUBLIC = [
     *(b"read b/private", b"stat b/private", b"read b/pub", b"read c/pub/a", b"read b/missing"),
     *(b"read b/pub/a 1", b"read b/pub/a @2", b"range b/pub/a 0 1 1", b"info b/pub/a 1", b"read b/pub/missing 0"),
@@ -85,8 +86,30 @@ def test_a_removed_user_is_denied_public_files_too(root):
     assert ask(anna, b"read b/pub/a") == ask(anna, b"list b/pub/") == DENIED
 
 
-def test_a_policy_grants_no_more_than_it_says(root):
-    set_bucket(root, BROWSE)
+def test_a_single_public_file_is_no_prefix(root):
+    assert set_bucket(root, ONE_FILE) == OK
+    ask(root, with_content(b"write b/pub/ab", b"x") + user(b"add-user", b"anna", b"write mine/"))
+    anna = signed_in(root.server, b"anna")
+    assert ask(Client(root.server), b"read b/pub/a") == ask(root, b"read b/pub/a")
+    assert ask(anna, b"copy b/pub/a mine/a").startswith(b"OK ")
+    requests = b"read b/pub/ab", b"list b/pub/a", b"dir b/pub/", b"watch 0 b/pub/a", b"copy b/pub/ab mine/b"
+    assert [request for request in requests if ask(anna, request) != DENIED] == []
+
+
+def test_single_files_are_reported_in_a_form_that_released_clients_accept(root):
+    set_bucket(root, ONE_FILE)
+    rules = parse_rule_lines(ask(root, b"rules").split(b"\r\n")[1])
+    assert rules.summarized_permissions() == [(b"get-file", b"b/pub/"), (b"get-file", b"b/pub/a")]
+
+
+def test_a_document_marks_a_bucket_that_requires_tls():
+    assert BucketSettings.parse(BucketSettings({TLS_ONLY: ""}).encoded).requires_tls
+    assert not DOWNLOAD.requires_tls
+
+
+@pytest.mark.parametrize("settings", [BROWSE, ONE_FILE])
+def test_a_policy_grants_no_more_than_it_says(root, settings):
+    set_bucket(root, settings)
     stranger = Client(root.server)
     assert [request for request in NEVER_PUBLIC if ask(stranger, request) != DENIED] == []
     assert b"ERR_DENIED" in ask(stranger, b"begin\ncheck b/pub/a 2\ncommit\n")
@@ -137,6 +160,7 @@ def test_a_change_does_not_undo_a_concurrent_one(root):
         *((bucket, b"") for bucket in (b"b", b"b/c/")),
         *((b"b/", each) for each in (b"[]", b"{", b'{"other":1}', b'{"documents":{"a":1}}', b'{"public":[1]}')),
         *((b"b/", b'{"public":[%b]}' % each) for each in (b'["read","b/"]', b'["get","c/"]', b'["get","b/ a"]')),
+        *((b"b/", b'{"public_files":["%b"]}' % each) for each in (b"c/a", b"b/ a", b"", rb"b/\udcff")),
         (b"b/", b'{"documents":{"a":"%b"}}' % ("é" * 30_000).encode()),
     ],
     ids=lambda each: each[:30].decode("latin-1"),

@@ -62,8 +62,11 @@ def _refusal(call: S3Call, acl: str, settings: BucketSettings) -> S3Error | None
         level = LIST
         action = "s3:ListBucket"
     if not settings.allows(level, target.name):
-        why = f"An ACL can't make anything public. First allow everybody {action}, with PutBucketPolicy."
-        return S3Error("NotImplemented", why, Header=HEADER)
+        advice = f"First allow everybody {action}, with PutBucketPolicy."
+        is_creating_bucket = not target.key and "acl" not in call.query
+        if is_creating_bucket:
+            advice = "Create the bucket without an ACL, then give it a public policy with PutBucketPolicy."
+        return S3Error("NotImplemented", f"An ACL can't make anything public. {advice}", Header=HEADER)
     return None
 
 

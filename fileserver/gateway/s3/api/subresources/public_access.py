@@ -7,13 +7,17 @@ from typing import Final
 
 import attrs
 
-from fileserver.client.errors import DeniedError
+from fileserver.client.errors import BadRequestError, ClientError, DeniedError
+from fileserver.client.session import status_in
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import policies, xml
 from fileserver.gateway.s3.api.call import S3Call, xml_response
 from fileserver.gateway.s3.api.subresources import bucket_settings
-from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.s3.buckets import BucketSettings
+from fileserver.gateway.s3.errors import S3Error, translated
+from fileserver.model.protection import why_not_tls_only
+from fileserver.model.queries import GetBucket, GetStatus
+from fileserver.model.s3.buckets import TLS_ONLY, BucketSettings
+from fileserver.model.versions import FIRST_RELEASES, PUBLIC_FILES_SINCE, RELEASED_VERSION, UNRELEASED_VARIABLE
 
 BLOCK_ACLS: Final = "BlockPublicAcls"
 IGNORE_ACLS: Final = "IgnorePublicAcls"
@@ -32,19 +36,26 @@ def flags_in(settings: BucketSettings) -> list[str]:
     return settings.documents.get(BLOCK, "").split()
 
 
-def _grants(call: S3Call, settings: BucketSettings) -> policies.Grants:
-    if POLICY not in settings.documents or _RESTRICT in flags_in(settings):
-        return policies.Grants((), has_location=False)
+def _stated_grants(call: S3Call, settings: BucketSettings) -> policies.Grants:
+    if POLICY not in settings.documents:
+        return policies.Grants()
     return policies.grants_of(settings.documents[POLICY], call.target.bucket)
+
+
+def _in_force(stated: policies.Grants, settings: BucketSettings) -> policies.Grants:
+    return policies.Grants() if _RESTRICT in flags_in(settings) else stated
 
 
 def _replaced(call: S3Call, name: str, text: str | None, settings: BucketSettings) -> BucketSettings:
     """Return the settings with one document replaced, and with the permissions that follow."""
-    if name == POLICY and text is not None and _BLOCK_POLICY in flags_in(settings):
+    settings = bucket_settings.with_document(name, text, settings)
+    stated = _stated_grants(call, settings)
+    if name == POLICY and stated.is_public and _BLOCK_POLICY in flags_in(settings):
         why = f"Access Denied: the bucket has {_BLOCK_POLICY}. An admin can change that with PutPublicAccessBlock."
         raise S3Error("AccessDenied", why)
-    settings = bucket_settings.with_document(name, text, settings)
-    return attrs.evolve(settings, public=_grants(call, settings).permissions)
+    settings = bucket_settings.with_document(TLS_ONLY, "" if stated.requires_tls else None, settings)
+    grants = _in_force(stated, settings)
+    return attrs.evolve(settings, public=grants.permissions, public_files=grants.files)
 
 
 async def get_policy(call: S3Call) -> Response:
@@ -54,19 +65,61 @@ async def get_policy(call: S3Call) -> Response:
 
 
 async def get_policy_status(call: S3Call) -> Response:
-    """Answer GetBucketPolicyStatus. Every policy that is accepted is public."""
-    await bucket_settings.read_document(call, POLICY, "NoSuchBucketPolicy")
-    return xml_response("PolicyStatus", xml.field("IsPublic", True))
+    """Answer GetBucketPolicyStatus."""
+    text = await bucket_settings.read_document(call, POLICY, "NoSuchBucketPolicy")
+    grants = policies.grants_of(text, call.target.bucket)
+    return xml_response("PolicyStatus", xml.field("IsPublic", grants.is_public))
 
 
 async def put_policy(call: S3Call) -> Response:
-    """Answer PutBucketPolicy."""
+    """Answer PutBucketPolicy. A program that fails to narrow a policy must learn that the wider one stays."""
+    try:
+        await _replace_policy(call)
+    except (S3Error, BadRequestError) as error:
+        if await _sees_policy(call):
+            raise translated(error).with_remark("The previous policy is still in force.") from None
+        raise
+    return Response(204)
+
+
+async def _replace_policy(call: S3Call) -> None:
     body = await call.body()
     await call.require_readable_bucket()
     text = policies.text_of(body)
-    policies.grants_of(text, call.target.bucket)  # A policy that is suspended must be valid too.
+    grants = policies.grants_of(text, call.target.bucket)  # A policy that is suspended must be valid too.
+    if grants.files:
+        await _require_public_files(call)
+    if grants.requires_tls:
+        await _require_tls_everywhere(call)
     await bucket_settings.change_settings(call, partial(_replaced, call, POLICY, text))
-    return Response(204)
+
+
+async def _sees_policy(call: S3Call) -> bool:
+    """Return whether the bucket has a policy, and the sender may know that."""
+    try:
+        await call.require_reader()
+        return POLICY in (await call.settings()).documents
+    except ClientError:
+        return False
+
+
+async def _require_public_files(call: S3Call) -> None:
+    """Raise S3Error unless the cluster can store single public files. An earlier read has made the status current."""
+    version = status_in(await call.sender.upstream.call(GetStatus())).cluster_version
+    if version >= PUBLIC_FILES_SINCE:
+        return
+    advice = f"upgrade all servers to release {FIRST_RELEASES[PUBLIC_FILES_SINCE]}"
+    if PUBLIC_FILES_SINCE > RELEASED_VERSION:
+        advice = f"try the unreleased version on disposable data: start all servers with {UNRELEASED_VARIABLE}=1"
+    why = f"A policy for single objects needs cluster version {PUBLIC_FILES_SINCE}, and the cluster uses {version}."
+    raise S3Error("NotImplemented", f"{why} Name a prefix that ends in *, or {advice}.")
+
+
+async def _require_tls_everywhere(call: S3Call) -> None:
+    await call.sender.upstream.call(GetBucket(call.target.marker))  # Only admins learn about the servers' ports.
+    if obstacle := why_not_tls_only(await call.members()):
+        why = f"A policy can deny requests without TLS only if no client port accepts any, but {obstacle}."
+        raise S3Error("NotImplemented", f"{why} Use TLS on all ports, or leave out the statement.")
 
 
 async def get_block(call: S3Call) -> Response:
@@ -98,6 +151,7 @@ async def get_location(call: S3Call) -> Response:
     try:
         await call.require_readable_bucket()
     except DeniedError:
-        if not _grants(call, await call.settings()).has_location:
+        settings = await call.settings()
+        if not _in_force(_stated_grants(call, settings), settings).has_location:
             raise
     return xml_response("LocationConstraint")

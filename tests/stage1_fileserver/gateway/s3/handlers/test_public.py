@@ -8,10 +8,11 @@ from contextlib import closing
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
+from botocore.exceptions import ClientError
 
 from fileserver.client import Client
 from tests.stage1_fileserver.gateway.s3.handlers.test_api import Bucket, error_of, raw, s3_client
-from tests.support.policies import ARN, getting, listing, policy, statement
+from tests.support.policies import ARN, for_root, getting, listing, policy, statement, tls_only
 from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
@@ -93,8 +94,9 @@ def status(server, bucket):
 # Policies
 
 
-def test_a_policy_opens_a_prefix_in_every_protocol_until_it_is_deleted(server, bucket, status):
-    text, name = policy(getting(bucket.name, "pub/"), Id="é"), f"{bucket.name}/pub/a"
+@pytest.mark.parametrize("pattern", ["pub/*", "pub/a"])
+def test_a_policy_opens_objects_in_every_protocol_until_it_is_deleted(server, bucket, status, pattern):
+    text, name = policy(statement("s3:GetObject", f"{ARN}{bucket.name}/{pattern}"), Id="é"), f"{bucket.name}/pub/a"
     assert error_of(bucket.get_bucket_policy) == error_of(bucket.get_bucket_policy_status) == "NoSuchBucketPolicy"
     bucket.put_bucket_policy(Policy=text)
     assert error_of(bucket.allow, getting(bucket.name, Effect="Deny")) == "NotImplemented"
@@ -193,6 +195,67 @@ def test_a_large_public_object_is_read_whole_while_it_is_replaced(server, files,
             if copying.done():
                 break
         copying.result()
+
+
+def test_a_policy_can_be_narrowed_to_single_objects(files, bucket, status):
+    for key in ("pub/a.original", "pub/a/b", "d/", "d/a", "100%", "100 "):
+        bucket.put(key)
+    bucket.allow(getting(bucket.name))
+    bucket.allow(statement("s3:GetObject", [f"{ARN}{bucket.name}/{key}" for key in ("pub/a", "d/", "100%")]))
+    assert {*map(status, ("/pub/a", "/d/", "/100%25"))} == {200}
+    others = "/pub/a.original", "/pub/a/b", "/d/a", "/100%20", "/private", "?prefix=pub/a", "?prefix=d/"
+    assert {*map(status, others)} == {403}
+    assert ("get-file", f"{bucket.name}/pub/a".encode()) in files.users.public()
+    bucket.put("pub/a", ACL="public-read")
+    assert error_of(bucket.put, "pub/a.original", ACL="public-read") == "NotImplemented"
+    bucket.block(RestrictPublicBuckets=True)
+    assert status("/pub/a") == 403
+    bucket.delete_public_access_block()
+    assert status("/pub/a") == 200
+
+
+def test_single_objects_need_their_cluster_version(released_only):
+    with server_without_raft() as released, closing(s3_client(released)) as client:
+        bucket = Tagged(client, "old")
+        bucket.create_bucket()
+        bucket.allow(getting("old"), for_root("old"))
+        with pytest.raises(ClientError, match=r"NotImplemented.*cluster version 8.*still in force"):
+            bucket.allow(statement("s3:GetObject", f"{ARN}old/a"))
+
+
+def test_a_refusal_tells_readers_that_the_previous_policy_stays(files, bucket, anna):
+    def is_told(sender, refused):
+        with pytest.raises(ClientError) as caught:
+            sender.allow(refused)
+        return "The previous policy is still in force" in str(caught.value)
+
+    denial = getting(bucket.name, Effect="Deny")
+    assert not is_told(bucket, denial)
+    bucket.allow(getting(bucket.name))
+    assert is_told(bucket, denial)
+    assert is_told(bucket, "malformed")
+    assert not is_told(Tagged(anna, bucket.name), getting(bucket.name))
+    files.users.change("anna", write=[f"{bucket.name}/"])
+    assert is_told(Tagged(anna, bucket.name), getting(bucket.name))
+
+
+def test_a_policy_for_the_root_is_not_public(bucket, anna, status):
+    bucket.allow(getting(bucket.name))
+    bucket.block(BlockPublicPolicy=True)
+    bucket.allow(for_root(bucket.name))
+    assert bucket.get_bucket_policy_status()["PolicyStatus"] == {"IsPublic": False}
+    assert status("/pub/a") == 403
+    assert error_of(Bucket(anna, bucket.name).get, "pub/a") == DENIED
+
+
+def test_a_policy_cannot_deny_plain_requests_while_a_port_accepts_them(bucket):
+    with pytest.raises(ClientError, match=r"NotImplemented.*server 1"):
+        bucket.allow(tls_only(bucket.name))
+
+
+def test_a_public_bucket_has_to_be_created_first(s3):
+    with pytest.raises(ClientError, match="Create the bucket without an ACL"):
+        s3.create_bucket(Bucket=next(BUCKETS), ACL="public-read")
 
 
 # What restricts a policy
