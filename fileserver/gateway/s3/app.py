@@ -28,6 +28,7 @@ from fileserver.client.errors import ClientError, DeniedError, NotAppliedError
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.s3 import sts
 from fileserver.gateway.s3.api import cross_site
 from fileserver.gateway.s3.api.buckets import REGION
 from fileserver.gateway.s3.api.call import Location, S3Call, decoded
@@ -114,6 +115,8 @@ class S3Api:
             request.bucket_in_host = bucket
         if request.method == "OPTIONS":
             response = await self._browsers.preflight(request)
+        elif request.raw_path == b"/" and sts.is_for_sts(request):
+            response = await sts.answer(request, self._authenticator, ConnectionLimits.of(self._config).head_seconds)
         else:
             response = await self._execute_with_current_rights(request)
         response.headers["x-amz-request-id"] = new_request_id()
@@ -130,7 +133,10 @@ class S3Api:
             case _:
                 _logger.error("an S3 request has failed", exc_info=error)
                 found = S3Error("InternalError", f"The outcome is unknown: {Reason.BUG.text()}.")
-        response = error_response(found, b"" if request is None else request.resource)
+        if request is not None and sts.is_for_sts(request):
+            response = sts.error_response(found)
+        else:
+            response = error_response(found, b"" if request is None else request.resource)
         response.headers["Vary"] = "Origin"
         return response
 

@@ -23,10 +23,12 @@ from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.signatures import (
     ChunkVerifier,
     FormSignature,
+    SignatureV4,
     check_expiry,
     headers_in_query,
     is_signed,
     signature_of,
+    sts_signature,
 )
 from fileserver.gateway.upstreams import Principal, Upstream, Upstreams
 from fileserver.host.process.programs import as_typed
@@ -93,6 +95,13 @@ class Authenticator:
         request.headers = headers_in_query(request) | request.headers
         return sender
 
+    async def authenticate_sts(self, request: Request, body: bytes) -> Requester:
+        """Return the sender of a request to STS. No later request would notice a replaced key, so this always asks."""
+        await self._look_up(ANYONE)
+        if self._has_users and is_signed(request):
+            return await self._verify_afresh(request, sts_signature(request, body, time.time()))
+        return await self._without_signature(request)
+
     async def _without_signature(self, request: Request) -> Requester:
         # How much the sender may send, and whether it may override headers, depends on whether there are users.
         if not request.has_arrived or (request.raw_query and b"response-" in unquote_to_bytes(request.raw_query)):
@@ -100,15 +109,15 @@ class Authenticator:
         upstream = self._upstreams.open(Principal(request.address, request.certified_user))
         return Requester(upstream, request.certified_user.decode("utf-8", "replace"))
 
-    def _verify(self, request: Request, of_form: FormSignature | None = None) -> Requester:
-        """Check the signature of a request, or that of its form, against what is known about the users."""
+    def _verify(self, request: Request, given: FormSignature | SignatureV4 | None = None) -> Requester:
+        """Check the ``given`` signature, or else the request's usual one, against what is known about the users."""
         if not self._has_users:
             check_expiry(request, time.time())
             principal = Principal(request.address, request.certified_user, b"", WITHOUT_USERS)
             return Requester(self._upstreams.open(principal))
-        signature = of_form or signature_of(request, time.time())
+        signature = given or signature_of(request, time.time())
         name = signature.access_key.encode("latin-1")
-        if name == ANYONE and of_form is None:  # A share link that only expires. Its sender is nobody in particular.
+        if name == ANYONE and given is None:  # A share link that only expires. Its sender is nobody in particular.
             chunks = signature.verify(request, SECRET_OF_ANYONE)
             return Requester(self._upstreams.open(Principal(request.address)), "", chunks)
         key = self._keys.get(name)
@@ -128,11 +137,11 @@ class Authenticator:
         upstream = self._upstreams.open(Principal(request.address, b"", name, key.credential))
         return Requester(upstream, name.decode(), chunks)
 
-    async def _verify_afresh(self, request: Request, of_form: FormSignature | None = None) -> Requester:
-        name = _claimed_user(request, of_form)
+    async def _verify_afresh(self, request: Request, given: FormSignature | SignatureV4 | None = None) -> Requester:
+        name = _claimed_user(request, given)
         await self._look_up(name or ANYONE)  # The answer for anyone tells whether there are users.
         try:
-            return self._verify(request, of_form)
+            return self._verify(request, given)
         except S3Error:
             if self._is_audited:
                 report = ReportSignature(name or b"-", request.address.encode() or b"-")
@@ -157,10 +166,10 @@ class Authenticator:
             self._keys[name] = expect(Key, answer)
 
 
-def _claimed_user(request: Request, of_form: FormSignature | None) -> bytes:
+def _claimed_user(request: Request, given: FormSignature | SignatureV4 | None) -> bytes:
     """Return the access key of a request; empty if the signature is malformed or no user can have that name."""
     try:
-        signature = of_form or signature_of(request, time.time())
+        signature = given or signature_of(request, time.time())
         name: bytes = CLIENT.parse(signature.access_key.encode("latin-1"))
     except (S3Error, LineError):
         return b""

@@ -108,6 +108,6 @@ def error_response(error: S3Error, raw_path: bytes = b"") -> Response:
     request_id = new_request_id()
     resource = raw_path.decode("utf-8", "replace") or None
     fields = xml.fields(Code=error.code, Message=error.message, **error.fields, Resource=resource, RequestId=request_id)
-    body = xml.document("Error", fields, has_namespace=False)
+    body = xml.document("Error", fields, namespace="")
     headers = {"Content-Type": "application/xml", "x-amz-request-id": request_id, **error.headers}
     return Response(error.status, headers, body)

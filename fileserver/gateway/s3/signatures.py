@@ -201,18 +201,30 @@ def signature_of(request: Request, now: float) -> Signature:
     if not authorization:
         parameters = dict(_query_of(request))
         if any(name in parameters for name in _V4_PARAMETERS):
-            return _presigned_v4(request, parameters, now)
+            return _presigned_v4(request, parameters, now, "s3")
         return _presigned_v2(parameters, now)
     if _is_presigned(request.raw_query):
         raise _bad_authorization("Sign either with the Authorization header or in the query, not both.")
     scheme, _, rest = authorization.partition(" ")
     if scheme == ALGORITHM:
-        return _header_v4(request, rest, now)
+        return _header_v4(request, rest, now, "s3", request.headers.get(CONTENT_SHA256))
     access_key, _, signature = rest.rpartition(":")
     if scheme != "AWS" or not access_key:
         raise _bad_authorization(f"Authorization must be a signature of the type {ALGORITHM} or AWS.")
     _checked_time(request, now)
     return SignatureV2(access_key, signature, "" if "x-amz-date" in request.headers else request.headers["date"])
+
+
+def sts_signature(request: Request, body: bytes, now: float) -> SignatureV4:
+    """Return the signature of a request to STS, which always covers the body. Raises as `signature_of`."""
+    body_hash = sha256(body).hexdigest()
+    scheme, _, rest = request.headers.get("authorization", "").partition(" ")
+    if scheme == ALGORITHM:
+        return _header_v4(request, rest, now, "sts", body_hash)
+    if scheme:
+        raise _bad_authorization(f"Authorization must be a signature of the type {ALGORITHM}.")
+    presigned = _presigned_v4(request, dict(_query_of(request)), now, "sts")
+    return attrs.evolve(presigned, payload_hash=body_hash)
 
 
 def form_signature(fields: Mapping[str, str]) -> FormSignature | None:
@@ -232,7 +244,7 @@ def form_signature(fields: Mapping[str, str]) -> FormSignature | None:
         raise S3Error("InvalidArgument", f"x-amz-algorithm must be {ALGORITHM}.", ArgumentName="x-amz-algorithm")
     if _parse_timestamp(timestamp) is None:
         raise S3Error("InvalidArgument", "x-amz-date must be like 20260131T235959Z.", ArgumentName="x-amz-date")
-    access_key, scope = _split_credential(credential, timestamp, "InvalidArgument")
+    access_key, scope = _split_credential(credential, timestamp, "s3", "InvalidArgument")
     return FormSignature(access_key, signature, policy, scope)
 
 
@@ -259,19 +271,19 @@ def headers_in_query(request: Request) -> dict[str, str]:
 # Parsing
 
 
-def _header_v4(request: Request, text: str, now: float) -> SignatureV4:
+def _header_v4(request: Request, text: str, now: float, service: str, payload_hash: str | None) -> SignatureV4:
     code = "AuthorizationHeaderMalformed"
     parts = dict([part.strip().partition("=")[::2] for part in text.split(",")])
     if parts.keys() != {"Credential", "SignedHeaders", "Signature"}:
         raise S3Error(code, "Authorization must have Credential, SignedHeaders and Signature, separated by commas.")
     timestamp = _checked_time(request, now)
-    access_key, scope = _split_credential(parts["Credential"], timestamp, code)
-    if (payload_hash := request.headers.get(CONTENT_SHA256)) is None:
+    access_key, scope = _split_credential(parts["Credential"], timestamp, service, code)
+    if payload_hash is None:
         raise S3Error("InvalidRequest", f"A signed request needs the header {CONTENT_SHA256}.")
     return SignatureV4(access_key, scope, parts["SignedHeaders"], parts["Signature"], timestamp, payload_hash)
 
 
-def _presigned_v4(request: Request, parameters: dict[str, str], now: float) -> SignatureV4:
+def _presigned_v4(request: Request, parameters: dict[str, str], now: float, service: str) -> SignatureV4:
     code = "AuthorizationQueryParametersError"
     if not all(name in parameters for name in _V4_PARAMETERS):
         raise S3Error(code, f"A presigned URL needs the parameters {', '.join(_V4_PARAMETERS)}.")
@@ -282,7 +294,7 @@ def _presigned_v4(request: Request, parameters: dict[str, str], now: float) -> S
         raise S3Error(code, "X-Amz-Date must be like 20260131T235959Z.")
     if not (_is_number(expires) and 0 <= int(expires) <= EXPIRES_SECONDS_MAX):
         raise S3Error(code, f"X-Amz-Expires must be from 0 to {EXPIRES_SECONDS_MAX} seconds, which is a week.")
-    access_key, scope = _split_credential(credential, timestamp, code)
+    access_key, scope = _split_credential(credential, timestamp, service, code)
     if signed_at > now + _SKEW_SECONDS_MAX:
         raise S3Error("AccessDenied", "Request is not valid yet", ServerTime=_iso(now))
     _require_unexpired(signed_at + int(expires), now)
@@ -300,11 +312,11 @@ def _presigned_v2(parameters: dict[str, str], now: float) -> SignatureV2:
     return SignatureV2(access_key, signature, expires)
 
 
-def _split_credential(credential: str, timestamp: str, code: str) -> tuple[str, str]:
+def _split_credential(credential: str, timestamp: str, service: str, code: str) -> tuple[str, str]:
     """Return the access key and the scope. Any region will do."""
     access_key, *scope = credential.rsplit("/", 4)
-    if scope[2:] != ["s3", "aws4_request"]:
-        raise S3Error(code, "The credential must be like <access key>/<date>/<region>/s3/aws4_request.")
+    if scope[2:] != [service, "aws4_request"]:
+        raise S3Error(code, f"The credential must be like <access key>/<date>/<region>/{service}/aws4_request.")
     if scope[0] != timestamp[:8]:
         raise S3Error(code, f"The date in the credential must be that of the request, {timestamp[:8]}.")
     return access_key, "/".join(scope)

@@ -64,10 +64,10 @@ def element(name: str, *children: str) -> str:
     return f"<{name}>{''.join(children)}</{name}>"
 
 
-def document(name: str, *children: str, has_namespace: bool = True) -> bytes:
-    """Return a whole document. Those that report errors have no namespace."""
-    namespace = f' xmlns="{_NAMESPACE}"' if has_namespace else ""
-    return f"{_DECLARATION}<{name}{namespace}>{''.join(children)}</{name}>".encode("utf-8", "replace")
+def document(name: str, *children: str, namespace: str = _NAMESPACE) -> bytes:
+    """Return a whole document. S3's errors have no namespace."""
+    attribute = f' xmlns="{namespace}"' if namespace else ""
+    return f"{_DECLARATION}<{name}{attribute}>{''.join(children)}</{name}>".encode("utf-8", "replace")
 
 
 def parse(body: bytes, root: str) -> Element:

@@ -106,7 +106,7 @@ def _success(call: S3Call, fields: Mapping[str, str], headers: dict[str, str]) -
     url = call.target_url()
     if status != "201":
         return Response(200 if status == "200" else 204, headers | {"Location": url})
-    body = xml.document("PostResponse", xml.fields(Location=url, **result), has_namespace=False)
+    body = xml.document("PostResponse", xml.fields(Location=url, **result), namespace="")
     return Response(201, headers | {"Location": url, "Content-Type": "application/xml"}, body)
 
 

@@ -36,6 +36,7 @@ from fileserver.gateway.s3.api.subresources import (
 )
 from fileserver.gateway.s3.api.subresources.bucket_settings import delete_document
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.policies import ACCOUNT
 from fileserver.model.keeping.kept import NULL_ID
 from fileserver.model.s3.links import PATH_PARAMETER
 
@@ -148,10 +149,10 @@ _GUARDED_HEADERS: Final = re.compile(
 """The beginnings of the other headers that ask for a condition, a protection or a feature."""
 _is_guarded_or_stored: Final = re.compile(f"{_GUARDED_HEADERS.pattern}|{_STORED_HEADERS.pattern}").match
 _DEFAULTS: Final = {
-    "x-amz-expected-bucket-owner": (OWNER_ID,),
+    "x-amz-expected-bucket-owner": (OWNER_ID, ACCOUNT),
     "x-amz-grant-full-control": (f"id={OWNER_ID}", f'id="{OWNER_ID}"'),
     buckets.OWNERSHIP_HEADER: (*acls.OWNERSHIPS,),
-    "x-amz-source-expected-bucket-owner": (OWNER_ID,),
+    "x-amz-source-expected-bucket-owner": (OWNER_ID, ACCOUNT),
     "x-amz-bucket-namespace": ("global",),
     "x-amz-bucket-object-lock-enabled": ("false",),
     "x-amz-object-lock-event-hold": ("off",),

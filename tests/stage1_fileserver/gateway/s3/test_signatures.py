@@ -13,7 +13,7 @@ from botocore.credentials import Credentials
 
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.signatures import check_expiry, headers_in_query, is_signed, signature_of
+from fileserver.gateway.s3.signatures import check_expiry, headers_in_query, is_signed, signature_of, sts_signature
 
 pytestmark = [pytest.mark.full, pytest.mark.covered]
 
@@ -201,3 +201,19 @@ def test_a_request_has_one_signature_and_says_what_its_content_is():
 def test_only_the_checksum_of_empty_content_is_dropped_from_a_url(checksum, count):
     query = b"x-amz-checksum-crc32=%b&x-amz-sdk-checksum-algorithm=CRC32" % checksum
     assert len(headers_in_query(Request("PUT", b"/b/k", query, {}, None))) == count
+
+
+@pytest.mark.parametrize("signer", [auth.SigV4Auth, auth.SigV4QueryAuth])
+def test_a_signature_for_sts_covers_the_body_and_is_useless_for_s3(signer, monkeypatch):
+    monkeypatch.setitem(SIGNERS, "sts", signer(ANNA, "sts", "moon-1"))
+    request = signed("sts", "/?Action=GetCallerIdentity")
+    sts_signature(request, b"", time.time()).verify(request, SECRET)
+    with pytest.raises(S3Error, match="SignatureDoesNotMatch"):
+        sts_signature(request, b"other", time.time()).verify(request, SECRET)
+    assert "/s3/aws4_request" in refusal(request).message
+
+
+@EACH_SIGNER
+def test_a_signature_for_s3_is_useless_for_sts(signer):
+    with pytest.raises(S3Error):
+        sts_signature(signed(signer), b"", time.time())
