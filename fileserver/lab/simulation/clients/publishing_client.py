@@ -14,6 +14,7 @@ from fileserver.lab.simulation.clients.keeping_client import KeepingClient
 from fileserver.lab.simulation.clients.line_client import described
 from fileserver.lab.simulation.clients.scripted_client import Script
 from fileserver.lab.simulation.cluster.server import STRANGER, AnyConnection, SimulatedServer
+from fileserver.model.versions import PUBLIC_FILES_SINCE
 
 WEIGHTS = {"set-bucket": 2, "tag": 2, "get-bucket": 1, "info": 4, "list": 2, "earlier": 2}
 _AS_STRANGER = b"act-as %b %d\r\n" % (STRANGER.name, STRANGER.credential)
@@ -38,7 +39,7 @@ class PublishingClient(KeepingClient):
             if self._environment.load.corner_cases and rng.random() < 0.2:
                 checksum = b"1"
             yield from self._change(
-                [_with_content(b"set-bucket %b %b" % (bucket, checksum), self._any_settings(prefix))]
+                [_with_content(b"set-bucket %b %b" % (bucket, checksum), self._any_settings(prefix, name))]
             )
         elif kind == "tag":
             version = rng.choice((b"*", b"%d" % self._any_version(name)))
@@ -53,10 +54,13 @@ class PublishingClient(KeepingClient):
             number = self._any_version(name)
             yield from self._as_stranger(b"read %b %d" % (name, number), partial(_hides_past, model, name, number))
 
-    def _any_settings(self, prefix: bytes) -> bytes:
+    def _any_settings(self, prefix: bytes, name: bytes) -> bytes:
         """Return settings in the form in which servers keep them."""
         public = [[level, prefix.decode()] for level in ("get", "list") if self._rng.random() < 0.6]
         values = {"documents": {"policy": str(self._count)}, "public": public}
+        can_open_file = self._model.cluster_version >= PUBLIC_FILES_SINCE and name.isascii() and b"/" in name
+        if can_open_file and self._count % 2:
+            values["public_files"] = [prefix.decode(), name.decode()]
         return json.dumps(values, separators=(",", ":")).encode() if public else b""
 
     def _as_stranger(self, request: bytes, is_true: Callable[[Reply, Moment], bool]) -> Script[None]:
@@ -69,7 +73,10 @@ def _with_content(line: bytes, content: bytes) -> bytes:
 
 
 def _may(level: str, name: bytes, moment: Moment) -> bool:
-    public = [each for text in moment.buckets.values() for each in json.loads(text)["public"]]
+    buckets = [json.loads(text) for text in moment.buckets.values()]
+    if level == "get" and any(name == each.encode() for own in buckets for each in own.get("public_files", ())):
+        return True
+    public = [each for own in buckets for each in own["public"]]
     return not moment.has_users or any(own == level and name.startswith(prefix.encode()) for own, prefix in public)
 
 
