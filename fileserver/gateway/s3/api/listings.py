@@ -2,18 +2,28 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from base64 import b64decode, urlsafe_b64encode
 from collections.abc import Iterable, Sequence
 from typing import Final, Generic, TypeVar
+from urllib.parse import urlencode
 
 import attrs
 
 from fileserver.client.errors import DeniedError
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3 import xml
+from fileserver.gateway.s3 import tags, xml
 from fileserver.gateway.s3.api.call import OWNER, S3Call, invalid_argument, number, xml_response
-from fileserver.gateway.s3.api.metadata import checksum_type, checksums_of, etag_of, xml_date
+from fileserver.gateway.s3.api.metadata import (
+    CONTENT_HEADERS,
+    checksum_type,
+    checksums_of,
+    etag_of,
+    headers_for,
+    tags_of,
+    xml_date,
+)
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.names import name_of, path_of, stem_of
 from fileserver.model.queries import ListFiles
@@ -22,6 +32,8 @@ _KEYS_MAX: Final = 1000
 _EXTRA_FILES: Final = 2000
 """How many more files to read for a delimiter other than a slash. If that isn't enough, the page is short."""
 _SURROGATES: Final = range(0xD800, 0xE000)
+_is_listed_metadata: Final = re.compile(r"x-amz-meta-[-.\w]*", re.ASCII).fullmatch
+"""A header's name can also have characters such as ``$``, which no element's name can."""
 
 
 T = TypeVar("T")
@@ -148,6 +160,7 @@ class Listing:
         self._max_keys: Final = number("max-keys", call.query.get("max-keys", str(_KEYS_MAX)))
         self.count: Final = min(self._max_keys, _KEYS_MAX)
         self._encoding: Final = url_encoding(call)
+        self.describe: Final = _description_with_metadata if call.query.get("metadata") == "true" else _description
 
     async def page(self, after: str) -> KeyPage[File]:
         """Return the objects and common prefixes after a key. Raises NoSuchBucket."""
@@ -169,7 +182,9 @@ class Listing:
     def contents(self, page: KeyPage[File], *, with_owner: bool) -> Iterable[str]:
         """Return the elements for the objects of a page."""
         owner = xml.element("Owner", OWNER) if with_owner else ""
-        return (xml.element("Contents", self.key_field("Key", key), description(it), owner) for key, it in page.entries)
+        return (
+            xml.element("Contents", self.key_field("Key", key), self.describe(it), owner) for key, it in page.entries
+        )
 
     def response(self, root: str, page: KeyPage[T], entries: Iterable[str], *fields: str) -> Response:
         """Return the document, with ``fields`` at its top."""
@@ -186,7 +201,7 @@ class Listing:
         )
 
 
-def description(file: File) -> str:
+def _description(file: File) -> str:
     """Return the elements that describe an object in a listing."""
     checksums = checksums_of(file.attributes)
     return (
@@ -195,6 +210,19 @@ def description(file: File) -> str:
         + xml.field("ChecksumType", checksum_type(checksums))
         + f"<Size>{file.size}</Size><StorageClass>STANDARD</StorageClass>"
     )
+
+
+def _description_with_metadata(file: File) -> str:
+    """Add MinIO's elements, with its spelling of names. The server has removed the attributes that are private."""
+    stored = dict(file.attributes)
+    fields = []
+    for name, value in headers_for(file.attributes).items():
+        if _is_listed_metadata(name):
+            capitalized = "-".join(word.capitalize() for word in name.split("-"))
+            fields.append(xml.field(capitalized, value.encode("latin-1").decode()))
+    fields += [xml.field(name, stored.get(name)) for name in CONTENT_HEADERS]
+    tag_text = urlencode(tags.parse(tags_of(file.attributes)))
+    return _description(file) + xml.element("UserMetadata", *fields) + xml.field("UserTags", tag_text or None)
 
 
 async def list_objects(call: S3Call) -> Response:

@@ -12,7 +12,6 @@ from fileserver.gateway.s3.api.call import OWNER, S3Call, invalid_argument
 from fileserver.gateway.s3.api.listings import (
     KeyPage,
     Listing,
-    description,
     start_name,
 )
 from fileserver.gateway.s3.api.metadata import xml_date
@@ -87,6 +86,6 @@ def _entry(listing: Listing, key: str, version: Version) -> str:
         "DeleteMarker" if version.is_deletion else "Version",
         listing.key_field("Key", key),
         xml.fields(VersionId=id_of(version), IsLatest=version.is_latest),
-        xml.field("LastModified", xml_date(file.modified_us)) if version.is_deletion else description(file),
+        xml.field("LastModified", xml_date(file.modified_us)) if version.is_deletion else listing.describe(file),
         xml.element("Owner", OWNER),
     )
