@@ -28,7 +28,7 @@ from fileserver.client.errors import ClientError, DeniedError, NotAppliedError
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.s3 import sts
+from fileserver.gateway.s3 import minio_extensions, sts
 from fileserver.gateway.s3.api import cross_site
 from fileserver.gateway.s3.api.buckets import REGION
 from fileserver.gateway.s3.api.call import Location, S3Call, decoded
@@ -118,6 +118,7 @@ class S3Api:
         elif request.raw_path == b"/" and sts.is_for_sts(request):
             response = await sts.answer(request, self._authenticator, ConnectionLimits.of(self._config).head_seconds)
         else:
+            minio_extensions.check_url(request)
             response = await self._execute_with_current_rights(request)
         response.headers["x-amz-request-id"] = new_request_id()
         response.headers["Vary"] = "Origin"  # Otherwise a cache would give this to a page that needs CORS headers.

@@ -20,7 +20,7 @@ from fileserver.client.errors import (
 )
 from fileserver.client.session import expect, versions_in
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3 import tags, xml
+from fileserver.gateway.s3 import minio_extensions, tags, xml
 from fileserver.gateway.s3.api.call import OWNER, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.api.listings import key_in_token, list_page, token_for
@@ -206,6 +206,8 @@ async def delete_bucket(call: S3Call) -> Response:
 
 
 def _not_empty(call: S3Call, advice: str = "") -> S3Error:
+    if minio_extensions.FORCE_DELETE in call.request.headers:
+        advice = f". MinIO's {minio_extensions.FORCE_DELETE} isn't supported: delete all objects and versions first."
     return S3Error(
         "BucketNotEmpty", f"The bucket you tried to delete is not empty{advice}", BucketName=call.target.bucket
     )

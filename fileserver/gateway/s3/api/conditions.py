@@ -13,6 +13,8 @@ import attrs
 
 from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.gateway.http import conditions as http
+from fileserver.gateway.http.messages import Request
+from fileserver.gateway.s3 import minio_extensions
 from fileserver.gateway.s3.api import versions
 from fileserver.gateway.s3.api.call import Location, S3Call, decoded, invalid_argument
 from fileserver.gateway.s3.api.metadata import etag_of
@@ -164,11 +166,15 @@ class CopySource(NamedTuple):
     """For the response."""
 
 
-def parse_copy_source(header: str) -> tuple[Location, int | None]:
+def parse_copy_source(request: Request) -> tuple[Location, int | None]:
     """Return the object and the version id that a copy names. Raises S3Error."""
+    header = request.headers[COPY_SOURCE]
     path, _, query = header.encode("latin-1").partition(b"?versionId=")
     wanted = versions.parse_id(decoded(query) or None)
-    source = Location.parse(path.replace(b"+", b" "))  # As at Amazon. s5cmd relies on it.
+    # At Amazon a plus stands for a space, and s5cmd relies on that. At MinIO it is a plus, and minio-js relies on that.
+    if not minio_extensions.is_from_minio_sdk(request):
+        path = path.replace(b"+", b" ")
+    source = Location.parse(path)
     if not source.key:
         raise invalid_argument(COPY_SOURCE, header, "The copy source must have the form bucket/key.")
     return source, wanted
@@ -177,12 +183,15 @@ def parse_copy_source(header: str) -> tuple[Location, int | None]:
 async def copy_source(call: S3Call) -> CopySource:
     """Look up the source of a copy, and check the conditions on it. Raises S3Error."""
     headers = call.request.headers
-    source, wanted = parse_copy_source(headers[COPY_SOURCE])
+    source, wanted = parse_copy_source(call.request)
     conditions = Conditions.of(headers, f"{COPY_SOURCE}-")
     try:
         file, version = await versions.require_object(call, source, wanted)
     except S3Error as error:
         if versions.MARKER_HEADER not in error.headers:
+            has_replaced_plus = "+" in headers[COPY_SOURCE] and not minio_extensions.is_from_minio_sdk(call.request)
+            if error.code == "NoSuchKey" and has_replaced_plus:
+                raise error.with_remark("In a copy's source, + stands for a space. Write a plus as %2B.") from None
             raise
         # The headers of the marker would seem to describe the target.
         if wanted is None:

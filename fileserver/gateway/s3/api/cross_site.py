@@ -42,7 +42,7 @@ async def admit(call: S3Call, *, is_download: bool = False) -> None:
     _require_invitation(settings, request.method, origin, call.target, is_download=is_download)
     if request.method == "PUT" and COPY_SOURCE in request.headers:
         # Otherwise one open bucket would let a page read all others.
-        source, version_id = parse_copy_source(request.headers[COPY_SOURCE])
+        source, version_id = parse_copy_source(request)
         settings = await attrs.evolve(call, target=source).settings()
         _require_invitation(settings, "GET", origin, source, is_download=version_id is None)
 

@@ -13,7 +13,7 @@ from urllib.parse import quote, urlencode, urlsplit
 import attrs
 
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3 import checksums, tags, xml
+from fileserver.gateway.s3 import checksums, minio_extensions, tags, xml
 from fileserver.gateway.s3.api.call import Location, S3Call, invalid_argument
 from fileserver.gateway.s3.api.metadata import CONTENT_HEADERS
 from fileserver.gateway.s3.api.routing import handler_for
@@ -37,6 +37,7 @@ async def post_object(call: S3Call, form: Form) -> Response:
     fields = form.fields
     bucket = call.target.bucket
     handler_for(call)  # Refuses headers that would be ignored.
+    minio_extensions.check_form(fields)
     has_sha256 = request.headers.get(CONTENT_SHA256, UNSIGNED_PAYLOAD) != UNSIGNED_PAYLOAD
     if has_sha256 or checksums.describes_content(request.headers):
         raise S3Error("NotImplemented", "A whole form can't have a checksum. Send that of the file in a field.")

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.gateway.http.conditions import HEADERS as CONDITION_HEADERS
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.s3 import cors_rules, tags
+from fileserver.gateway.s3 import cors_rules, minio_extensions, tags
 from fileserver.gateway.s3.api import (
     buckets,
     deletions,
@@ -63,7 +63,7 @@ _ROUTES: Final = {
     **{f"{each} service {PATH_PARAMETER}": _Route(links.get_file, _ON_READ) for each in ("GET", "HEAD")},
     "PUT bucket": _Route(buckets.create_bucket),
     "HEAD bucket": _Route(buckets.head_bucket),
-    "DELETE bucket": _Route(buckets.delete_bucket),
+    "DELETE bucket": _Route(buckets.delete_bucket, (minio_extensions.FORCE_DELETE,)),
     "GET bucket": _Route(listings.list_objects),
     "GET bucket versions": _Route(version_listings.list_versions),
     "GET bucket versioning": _Route(versioning.get_versioning),
@@ -145,6 +145,7 @@ _STORED_HEADERS: Final = re.compile(
 _GUARDED_HEADERS: Final = re.compile(
     "if-|content-range|(content-|repr-)?digest|x-amz-(bucket-|copy-source-(if-|range)|if-|mfa|rename-|write-offset-bytes"
     "|(copy-source-)?server-side-encryption|(source-)?expected-bucket-owner)|expires-in$"
+    f"|{minio_extensions.HEADERS.pattern}"
 )
 """The beginnings of the other headers that ask for a condition, a protection or a feature."""
 _is_guarded_or_stored: Final = re.compile(f"{_GUARDED_HEADERS.pattern}|{_STORED_HEADERS.pattern}").match
@@ -160,6 +161,7 @@ _DEFAULTS: Final = {
     "x-amz-server-side-encryption-bucket-key-enabled": ("false",),
     "x-amz-storage-class": ("standard",),
     "x-amz-tagging-directive": ("copy", "replace"),
+    **dict.fromkeys(minio_extensions.SWITCHES, ("false",)),
 }
 """The values with which such headers ask for what happens anyway."""
 
@@ -209,9 +211,13 @@ def handler_for(call: S3Call) -> Handler:
 
 
 def _unsupported_header(name: str) -> S3Error:
+    if minio_extensions.HEADERS.match(name):
+        return minio_extensions.unsupported_header(name)
     why = f"The header {name} isn't supported in this request."
     if "server-side-encryption-" in name:
         why += f" {encryption.ONLY_AES256}"
+    elif name == "x-amz-storage-class":
+        why = "Only STANDARD exists as a storage class. Choose that, or leave out x-amz-storage-class."
     return S3Error("NotImplemented", why, Header=name)
 
 

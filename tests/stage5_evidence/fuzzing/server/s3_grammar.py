@@ -173,6 +173,11 @@ _REQUESTS: Final = (
     _request("GET /a?list-type=2&encoding-type=url&prefix={word}&delimiter={word}&start-after={word}"),
     _request("GET /a?list-type=2&continuation-token={token}&fetch-owner=true"),
     _request("GET /a?versions&key-marker={word}&version-id-marker={word}"),
+    # STS, and MinIO's extensions
+    _request("GET /?Action={word}"),
+    _request("POST /", "Content-Type: application/x-www-form-urlencoded", body="Action=GetCallerIdentity&{text}"),
+    _request("GET /a?list-type=2&metadata=true&prefix={word}"),
+    _request("GET /a/1", "x-minio-{metadata}: {text}"),
     # Policies and tags
     _request(
         "PUT /a?policy",

@@ -40,6 +40,10 @@ _UNSUPPORTED: Final = {
     "Transition": "There is only one storage class",
     "NoncurrentVersionTransition": "There is only one storage class",
     "Tag": "Rules can select objects only by prefix and size",
+    **dict.fromkeys(
+        ("AllVersionsExpiration", "DelMarkerExpiration", "ExpiredObjectAllVersions"),
+        f"Old versions expire only through {_NONCURRENT}, not through MinIO's extensions",
+    ),
 }
 _NEWER_MAX: Final = 100
 _MINIMUM_HEADER: Final = "x-amz-transition-default-minimum-object-size"
@@ -103,7 +107,7 @@ def _children(parent: Element, *allowed: str) -> dict[str, Element]:
     children: dict[str, Element] = {}
     for child in parent:
         if child.tag in _UNSUPPORTED:
-            raise S3Error("NotImplemented", f"{_UNSUPPORTED[child.tag]}, so a rule can't have a {child.tag}.")
+            raise S3Error("NotImplemented", f"{_UNSUPPORTED[child.tag]}, so a rule can't have the element {child.tag}.")
         if child.tag not in allowed or children.setdefault(child.tag, child) is not child:
             raise S3Error("MalformedXML", f"The element {child.tag} is unknown or repeated in {parent.tag}.")
     if allowed and (parent.text or "").strip():
