@@ -34,6 +34,8 @@ _VERSIONS: Final = (_OLD_VERSION, "2012-10-17")
 _NEGATABLE: Final = ("Principal", "Action", "Resource")
 _ELEMENTS: Final = {"Sid", "Effect", "Condition", *_NEGATABLE, *(f"Not{each}" for each in _NEGATABLE)}
 _PRINCIPALS: Final = {"AWS", "CanonicalUser", "Federated", "Service"}
+_EVERYBODY: Final = ("*", {"*": "*"}, {"*": ["*"]})
+"""Terragrunt writes the principal as such an object."""
 _SHOWN_MAX: Final = 200
 _ESCAPE: Final = re.compile(r"\$\{([*?$])\}")
 _is_action: Final = re.compile(r"\*|s3:[a-z0-9*?]+", re.ASCII | re.IGNORECASE).fullmatch
@@ -139,7 +141,7 @@ def _check_form(statement: object, bucket: str) -> None:
     if statement.get("Effect") not in ("Allow", "Deny") or not isinstance(statement.get("Sid", ""), str):
         raise _malformed("The Effect of a Statement must be Allow or Deny, and its Sid a string")
     principal, actions, resources = (_either(statement, each) for each in _NEGATABLE)
-    if principal != "*":
+    if principal not in _EVERYBODY:
         if not (isinstance(principal, dict) and principal and principal.keys() <= _PRINCIPALS):
             raise _malformed('A Principal must be "*" or an object such as {"AWS": "*"}')
         for kind, names in principal.items():
@@ -169,7 +171,7 @@ def _either(statement: dict[str, Any], name: str) -> object:
 
 def _aws_principals(statement: dict[str, Any]) -> list[str]:
     principal = statement.get("Principal", {})
-    return ["*"] if principal == "*" else _strings("AWS", principal.get("AWS", ""))
+    return ["*"] if principal in _EVERYBODY else _strings("AWS", principal.get("AWS", ""))
 
 
 def _refuse_public_writes(statement: dict[str, Any], bucket: str) -> None:

@@ -121,3 +121,8 @@ def test_a_policy_for_public_writes_is_refused_with_the_alternatives(prefix, typ
     uploads = statement("s3:ListBucketMultipartUploads", f"{ARN}b")
     with pytest.raises(S3Error, match=f"mc anonymous set download.*users add anyone --write {typed}`"):
         permissions(uploads, getting("b", prefix, Action=["s3:AbortMultipartUpload", "s3:PutObject"]))
+
+
+@pytest.mark.parametrize("principal", [{"*": "*"}, {"*": ["*"]}])
+def test_terragrunt_has_its_own_spelling_of_everybody(principal):
+    assert grants_of(policy(tls_only("b") | {"Principal": principal}), "b").requires_tls
