@@ -245,8 +245,9 @@ class Put:
         if not corrections:
             self._report.unchanged()
             return True
-        # An upload ends an expiry. It also adds missing checksums, which alone aren't worth a kept version.
-        if remote.expires or remote.special_kind or (remote.checksum is None and MODE_ATTRIBUTE in corrections):
+        # An upload adds missing checksums, which alone aren't worth a kept version or the loss of a deadline.
+        wants_checksums = remote.checksum is None and MODE_ATTRIBUTE in corrections and not remote.expires
+        if remote.special_kind or wants_checksums:
             return False
         if not (self._rules.is_dry_run or await self._transfer.client.try_set_attributes(remote, corrections)):
             return False

@@ -112,7 +112,7 @@ def put(world, folder, deletes, pattern):
     assume(local.has_folder(folder))
     sent = included(local.under(folder), folder, pattern)
     same = [name for name, file in remote.files.items() if name in sent and file.content == sent[name].content]
-    sent |= {name: sent[name]._replace(tags=None) for name in same}
+    sent |= {name: sent[name]._replace(tags=None, expires=None) for name in same}
     changes = dict.fromkeys(included(remote.data_under(folder), folder, pattern) if deletes else ()) | sent
     locks = [*filter(remote.has_lock, sent)]
     intent = Intent(
@@ -132,7 +132,7 @@ def put_file(world, name, names_target):
     assume(name in local.files and not have_clash({name, *world.model.tree.names()}, near=name))
     target = name if names_target else name[: name.rfind("/") + 1]
     same = [name] * (remote.files.get(name, File(None)).content == local.files[name].content)
-    sent = local.files[name]._replace(tags=None) if same else local.files[name]
+    sent = local.files[name]._replace(tags=None, expires=None) if same else local.files[name]
     intent = Intent({name: sent}, may_fail=bool(world.model.quotas), optional=same)
     result = world.fs("put", world.local / name, world.top + target)
     world.expect(result, Intent(obstacle=f"{name} is a lock") if remote.has_lock(name) else intent)

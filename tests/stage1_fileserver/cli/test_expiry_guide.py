@@ -121,6 +121,19 @@ def copy_current_version(it):
     it.s3.copy_object(**it.object, CopySource={**it.object, "VersionId": s3_ids(it)[0]})
 
 
+def replace_metadata(it):
+    it.s3.copy_object(**it.object, CopySource=it.a, MetadataDirective="REPLACE", Metadata={"mtime": "1"})
+    assert it.s3.head_object(**it.object)["Metadata"] == {"mtime": "1"}
+
+
+def put_with_another_time(it):
+    it.client.put(it.local, it.a)
+    it.client.touch(it.a, TTL)
+    os.utime(it.local, (1000, 1000))
+    it.client.put(it.local, it.a)
+    assert float(it.s3.head_object(**it.object)["Metadata"]["mtime"]) == 1000
+
+
 def delete_latest_version(it):
     it.s3.delete_object(**it.object, VersionId=s3_ids(it)[0])
 
@@ -186,6 +199,8 @@ KEEPING = [
     "http POST /files/{a}?incr=1",
     lambda it: it.s3.put_object_tagging(**it.object, Tagging={"TagSet": [{"Key": "colour", "Value": "red"}]}),
     copy_current_version,
+    replace_metadata,
+    put_with_another_time,
     "memcached append {a} 0 0 1|3",
     "memcached prepend {a} 0 0 1|3",
     "memcached incr {a} 1",
@@ -244,6 +259,27 @@ def test_the_result_never_expires(scene, way):
 def test_the_deadline_stays(scene, way):
     scene.do(way)
     scene.assert_ttl(scene.a, TTL)
+
+
+@pytest.mark.parametrize(("halves", "ttl"), [((0, 1), TTL), ((1, 0), 0), ((0,), 0)])
+def test_a_multipart_copy_onto_itself_keeps_the_deadline_unless_the_content_changes(scene, halves, ttl):
+    s3, size = scene.s3, 5 << 20
+    pieces = [b"a" * size, b"b" * size]
+    scene.client.write(scene.a, b"".join(pieces), expires_in_seconds=TTL)
+    begun = s3.create_multipart_upload(**scene.object, Metadata={"colour": "red"})
+    upload = {**scene.object, "UploadId": begun["UploadId"]}
+    parts = []
+    for number, half in enumerate(halves, 1):
+        span = f"bytes={half * size}-{(half + 1) * size - 1}"
+        copied = s3.upload_part_copy(**upload, PartNumber=number, CopySource=scene.a, CopySourceRange=span)
+        parts.append({"PartNumber": number, "ETag": copied["CopyPartResult"]["ETag"]})
+    completed = s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+    scene.assert_ttl(scene.a, ttl)
+    found = s3.get_object(**scene.object)
+    assert found["Body"].read() == b"".join(pieces[half] for half in halves)
+    assert found["Metadata"] == {"colour": "red"}
+    assert (found["ETag"], found["VersionId"]) == (completed["ETag"], completed["VersionId"])
+    assert "Uploads" not in s3.list_multipart_uploads(Bucket=scene.bucket)
 
 
 @pytest.mark.parametrize("way", RENAMING)

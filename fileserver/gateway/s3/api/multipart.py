@@ -23,15 +23,24 @@ from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, xml
 from fileserver.gateway.s3.api import metadata, versions
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
-from fileserver.gateway.s3.api.conditions import attempts, copy_source, write_conditionally
+from fileserver.gateway.s3.api.conditions import Checks, attempts, copy_source, write_conditionally
 from fileserver.gateway.s3.api.objects import digests_of
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import check_size
 from fileserver.model.answers import PartList
 from fileserver.model.checksums import ALGORITHMS
-from fileserver.model.commands import AbortUpload, BeginUpload, CompleteUpload, CopyPart, Proposal, PutPart
+from fileserver.model.commands import (
+    AbortUpload,
+    BeginUpload,
+    Check,
+    CompleteUpload,
+    CopyPart,
+    CopyVersion,
+    Proposal,
+    PutPart,
+)
 from fileserver.model.errors import Reason
-from fileserver.model.files import CHECKSUM_PREFIX, ETAG_ATTRIBUTE, Attributes, File
+from fileserver.model.files import CHECKSUM_PREFIX, ETAG_ATTRIBUTE, Attributes, File, merged_attributes
 from fileserver.model.multipart import (
     LISTED_MAX,
     PART_BYTES_MIN,
@@ -48,6 +57,8 @@ _ALGORITHM_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}algorithm"
 _TYPE_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}type"
 _UPLOAD_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}upload"
 """The id of the upload that has made an object, by which a repeated completion is recognised."""
+_OWN_RANGE_ATTRIBUTE: Final = "own-range"
+"""The version and the offset of a part that was copied from the very object that its upload will replace."""
 _ALGORITHM_HEADER: Final = "x-amz-checksum-algorithm"
 _TYPE_HEADER: Final = "x-amz-checksum-type"
 _RANGE_HEADER: Final = "x-amz-copy-source-range"
@@ -136,10 +147,6 @@ def checksum_fields(attributes: Attributes) -> str:
     return metadata.part_checksum_fields(metadata.checksums_of(attributes))
 
 
-async def _commit(call: S3Call, command: BeginUpload | CompleteUpload) -> Reply:
-    return await write_conditionally(call, lambda checks: call.commit(*checks, command))
-
-
 # Beginning and aborting
 
 
@@ -151,7 +158,7 @@ async def create_upload(call: S3Call) -> Response:
         attributes |= {_ALGORITHM_ATTRIBUTE: scheme.algorithm, _TYPE_ATTRIBUTE: scheme.type}
     upload_id = f"{time.time_ns():016x}{secrets.token_hex(16)}"  # S3 lists the uploads of one key by their age.
     begin = BeginUpload(target.name, upload_id.encode(), tuple(sorted(attributes.items())))
-    await _commit(call, begin)
+    await write_conditionally(call, lambda checks: call.commit(*checks, begin))
     headers = {_ALGORITHM_HEADER: scheme.algorithm.upper(), _TYPE_HEADER: scheme.type} if scheme else {}
     with suppress(ClientError):  # The upload has begun, so the request must not fail any more.
         if (await call.rules(target)).lifecycle:
@@ -229,6 +236,8 @@ async def copy_part(call: S3Call) -> Response:
             query = ReadRange(source.name, start, length, file.version)
             md5, checksum = await digests_of(call, query, scheme.algorithm if scheme else None)
             attributes = _part_attributes(md5, checksum)
+            if source == call.target:
+                attributes = merged_attributes(attributes, (_own_range(file, start),))
             place = upload.name, upload.id, part_number
             copy = CopyPart(source.name, file.version, start, length, *place, size_max, attributes)
             await call.sender.upstream.call(Proposal((copy,)))
@@ -237,6 +246,10 @@ async def copy_part(call: S3Call) -> Response:
             fields = xml.fields(LastModified=metadata.xml_date(part.modified_us), ETag=etag)
             return xml_response("CopyPartResult", fields, checksum_fields(attributes), headers=source_headers)
     raise AssertionError("the last attempt raises an error")
+
+
+def _own_range(file: File, start: int) -> tuple[str, str]:
+    return _OWN_RANGE_ATTRIBUTE, f"{file.version} {start}"
 
 
 def _copied_range(text: str | None, size: int) -> tuple[int, int]:
@@ -316,13 +329,38 @@ async def _complete(call: S3Call, choices: Sequence[_Choice]) -> tuple[Attribute
         upload = await _with_all_parts(call)
         attributes = _object_attributes(call, upload, choices)
         command = CompleteUpload(upload.name, upload.id, upload.revision, numbers, size_max, attributes)
+        parts = [upload.parts[each.number] for each in choices]
         try:
             with _requiring_upload(call):
-                return attributes, await _commit(call, command)
+                return attributes, await write_conditionally(call, partial(_commit_parts, call, command, parts))
         except BadRequestError as error:
             if error.reason is not Reason.PART_CHANGED:
                 raise
     raise AssertionError("the last attempt raises an error")
+
+
+async def _commit_parts(call: S3Call, command: CompleteUpload, parts: Sequence[UploadedPart], checks: Checks) -> Reply:
+    """Clients edit a large object's metadata by copying it onto itself in parts. That must keep its deadline."""
+    name = command.name
+    if _OWN_RANGE_ATTRIBUTE in dict(parts[0].attributes):
+        file = await call.lookup(name)
+        if file is not None and file.deadline_us and _add_up_to(file, parts):
+            edit = CopyVersion(name, file.version, name, command.attributes, keeps_attributes=False)
+            reply = await call.commit(*checks, Check(name, file.version), edit)
+            with suppress(ClientError):  # A transaction can't contain this. If it fails, the upload expires.
+                await call.sender.upstream.change(AbortUpload(name, command.upload))
+            return reply
+    return await call.commit(*checks, command)
+
+
+def _add_up_to(file: File, parts: Sequence[UploadedPart]) -> bool:
+    """Return whether the parts were copied from this version, and cover it in order."""
+    start = 0
+    for part in parts:
+        if _own_range(file, start) not in part.attributes:
+            return False
+        start += part.size
+    return start == file.size
 
 
 async def _with_all_parts(call: S3Call) -> MultipartUpload:

@@ -16,6 +16,7 @@ from fileserver.gateway.s3 import checksums, tags, xml
 from fileserver.gateway.s3.api import metadata, versions
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.conditions import Checks, copy_source, write_conditionally
+from fileserver.gateway.s3.api.subresources import encryption
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier, check_size
 from fileserver.host.http.responses import http_date
@@ -77,11 +78,12 @@ async def copy_object(call: S3Call) -> Response:
     replacement = metadata.attributes_from(headers) if _replaces(call, _DIRECTIVE) else None
     new_tags = tags.from_header(headers.get(tags.HEADER, "")) if _replaces(call, TAGGING_DIRECTIVE) else None
     algorithm = _requested_algorithm(call)
+    names_storage = "x-amz-storage-class" in headers or encryption.HEADER in headers
     await call.refuse_body()
 
     async def copy(checks: Checks) -> tuple[File, dict[str, str]]:
         source, file, is_kept, is_named_version, source_headers = await copy_source(call)
-        changes_metadata = (replacement, new_tags, algorithm) != (None, None, None) or "x-amz-storage-class" in headers
+        changes_metadata = (replacement, new_tags, algorithm) != (None, None, None) or names_storage
         if source == target and not (changes_metadata or is_named_version):
             raise S3Error("InvalidRequest", f"To copy an object to itself, change its metadata: {_DIRECTIVE}: REPLACE.")
         if source != target:  # The source may date from a time with a higher limit.
@@ -108,6 +110,9 @@ async def copy_object(call: S3Call) -> Response:
             commands = (Revert(target.name, file.version),)
         elif is_kept:
             commands = (CopyVersion(source.name, file.version, target.name, given, keeps_all),)
+        elif source == target and file.deadline_us:  # This only edits metadata, but `Copy` would drop the deadline.
+            edit = CopyVersion(source.name, file.version, target.name, given, keeps_all)
+            commands = (Check(source.name, file.version), edit)
         else:
             commands = (Check(source.name, file.version), Copy(source.name, target.name, given, keeps_all))
         if keeps_all or new_tags is not None:
@@ -120,8 +125,12 @@ async def copy_object(call: S3Call) -> Response:
         return made, source_headers
 
     result, source_headers = await write_conditionally(call, copy)
+    return await _copy_result(call, result, source_headers)
+
+
+async def _copy_result(call: S3Call, result: File, source_headers: dict[str, str]) -> Response:
     with suppress(ClientError):  # The copy has been made, and only its exact date is missing.
-        current = await call.lookup(target.name)
+        current = await call.lookup(call.target.name)
         if current is not None and current.version == result.version:
             result = current
     return xml_response(
