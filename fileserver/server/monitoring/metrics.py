@@ -59,6 +59,7 @@ STATUS_HELP: Final = {
     "bytes": "The size of all files.",
     "clock": "Deprecated: use quintet_clock_seconds.",
     "clock_skew_seconds": "How far this server's wall clock is ahead of the cluster's date; negative if behind.",
+    "encrypted_disks": "1 if the operator has declared this server's disk encrypted.",
     "open_to_anyone": "1 if init has made the cluster, and clients can change files without signing in.",
     "disk_full": "1 if this server's disk has no room for further changes.",
     "disk_wait_seconds": "How long the current flush of the log or of content has been pending; 0 if there is none.",

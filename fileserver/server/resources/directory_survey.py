@@ -20,6 +20,7 @@ import trio
 from fileserver.host.blob_format import id_in
 from fileserver.model.contents import Content, extents_of
 from fileserver.model.files import File
+from fileserver.platforms.block_devices import is_on_dm_crypt
 from fileserver.store.content.blob_table import SLICES
 from fileserver.store.store import Store
 from fileserver.store.tables.sharded_dict import SHARDS
@@ -39,6 +40,7 @@ class DirectorySurvey:
 
     _is_wanted: trio.Event = attrs.field(factory=trio.Event, init=False)
     _sizes: Mapping[str, int] | None = attrs.field(default=None, init=False)
+    _is_on_dm_crypt: bool | None = attrs.field(default=None, init=False)
     _began_at: float = attrs.field(default=0.0, init=False)
     _took_seconds: float = attrs.field(default=0.0, init=False)
 
@@ -50,13 +52,14 @@ class DirectorySurvey:
         age_seconds = trio.current_time() - self._began_at
         if self._took_seconds <= share_of_time * age_seconds:
             self._is_wanted.set()
-        return {"age_seconds": round(age_seconds, 3), "bytes": self._sizes}
+        return {"age_seconds": round(age_seconds, 3), "bytes": self._sizes, "dm_crypt": self._is_on_dm_crypt}
 
     async def run(self, store: Store, directory: Path) -> None:
         """Wait for requests until cancelled."""
         while True:
             await self._is_wanted.wait()
             began_at = trio.current_time()
+            self._is_on_dm_crypt = await run_in_thread(is_on_dm_crypt, directory, abandon_on_cancel=True)
             if (sizes := await survey(store, directory)) is not None:
                 self._sizes = sizes
                 self._began_at = began_at

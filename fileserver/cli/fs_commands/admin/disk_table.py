@@ -18,6 +18,7 @@ from fileserver.model.status import ServerStatus
 from raftnode.network.tls.files import TlsFiles
 
 POLL_SECONDS: Final = 0.1
+_YES_OR_NO: Final = {True: "yes", False: "no", None: "-"}
 
 
 def with_directory(client: Client, server: ServerStatus, seconds: float) -> ServerStatus:
@@ -51,7 +52,11 @@ def disk_table(rows: Sequence[Row], tls: TlsFiles | None, seconds: float) -> Ite
     with ThreadPoolExecutor(max(len(answering), 1)) as threads:
         surveys = [*threads.map(ask, answering)]
     parts: dict[str, int] = next((survey["bytes"] for survey in surveys if not isinstance(survey, str)), {})
-    yield _line("id", [*parts, "total"])
+    declaring = [row for row in answering if isinstance(row.status, ServerStatus) and row.status.encrypted_disks]
+    titles = [*parts, "total"]
+    if declaring:
+        titles += ["encrypted_disks", "dm-crypt"]
+    yield _line("id", titles)
     for row, survey in zip(answering, surveys, strict=True):
         server_id = str(row.server_id or "-")
         if isinstance(survey, str):
@@ -59,7 +64,10 @@ def disk_table(rows: Sequence[Row], tls: TlsFiles | None, seconds: float) -> Ite
             continue
         sizes = [*(survey["bytes"].get(part, 0) for part in parts), sum(survey["bytes"].values())]
         age = f"  ({survey['age_seconds']:.0f} s ago)" if survey["age_seconds"] > seconds else ""
-        yield _line(server_id, [*map(short_size, sizes)], [*parts, "total"]) + age
+        cells = [*map(short_size, sizes)]
+        if declaring:
+            cells += [_YES_OR_NO[row in declaring], _YES_OR_NO[survey.get("dm_crypt")]]
+        yield _line(server_id, cells, titles) + age
 
 
 def _line(server_id: str, cells: Sequence[str], titles: Sequence[str] = ()) -> str:
