@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 
 import click
 
+from fileserver.backup.batches import status_of
 from fileserver.backup.copying import Pass
 from fileserver.backup.standby.comparing import Pair, WrongSource
 from fileserver.backup.standby.rules import RuleCopier
@@ -18,7 +20,7 @@ from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import one_line
-from fileserver.client import Client
+from fileserver.client import Client, ClientError
 from fileserver.client.arguments import encode_prefix
 from fileserver.client.options import ClientOptions, read_secret, setting
 from fileserver.client.selection.choosing import may_read_all
@@ -26,6 +28,7 @@ from fileserver.client.session import rule_set_in, run
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.files import Name
+from fileserver.model.protection import all_disks_encrypted
 from fileserver.model.queries import ListRules
 from raftnode.network.tls.files import TlsFiles
 
@@ -93,6 +96,7 @@ def copy(
     ):
         if prefix and not source.list(os.fsencode(prefix), limit=1):
             warn(f"warning: no file's name begins with {prefix}; give it as ls shows it, without a wildcard")
+        _warn_of_plain_disks(source, target)
         pair = Pair(source.session, target.session, encode_prefix(os.fsencode(prefix)), deletes=delete)
         try:
             if follow:
@@ -104,6 +108,12 @@ def copy(
                 run(_copy_once(pair, bar, is_dry_run=is_dry_run, as_json=as_json))
         except WrongSource as error:
             fail(str(error))
+
+
+def _warn_of_plain_disks(source: Client, target: Client) -> None:
+    with suppress(ClientError):  # The copy itself reports an outage, or with --follow waits for its end.
+        if status_of(source).encrypted_disks and not all_disks_encrypted(status_of(target).servers):
+            warn("warning: only the source cluster declares encrypted_disks, so the copies may be stored unencrypted")
 
 
 async def _copy_once(pair: Pair, bar: Bar, *, is_dry_run: bool, as_json: bool) -> None:
