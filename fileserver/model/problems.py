@@ -13,6 +13,7 @@ from datetime import datetime
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model.errors import Reason
+from fileserver.model.protection import describe_plain_ports
 from fileserver.model.skew import describe_skew
 from fileserver.model.status import ServerStatus
 from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION, UNRELEASED_VARIABLE
@@ -37,6 +38,8 @@ SEVERITIES: Final = {
     "certificate_expiring": WARNING,
     "clock_skew": WARNING,
     "open_to_anyone": WARNING,
+    "encrypted_disks_differ": WARNING,
+    "tls_policy_broken": WARNING,
     "backup_old": WARNING,
     "upgrade_unfinished": WARNING,
 }
@@ -128,7 +131,19 @@ def roughly(seconds: float) -> str:
 
 def _find(status: ServerStatus) -> list[ServerProblem]:
     server = f"server {status.id}"
-    finders = (_serving, _room, _content, _peers, _certificates, _clock, _access, _backup, _upgrade)
+    finders = (
+        _serving,
+        _room,
+        _content,
+        _peers,
+        _certificates,
+        _clock,
+        _access,
+        _disks,
+        _tls_policies,
+        _backup,
+        _upgrade,
+    )
     return [
         ServerProblem(kind, SEVERITIES[kind], message, advice)
         for finder in finders
@@ -250,6 +265,21 @@ def _access(status: ServerStatus, _server: str) -> _Found:
         if status.users == 0:
             advice = "There are no users. Run `bin/fs users add admin --admin ''` and `bin/fs users remove anyone`."
         yield "open_to_anyone", "anybody may write files without signing in", advice
+
+
+def _disks(status: ServerStatus, _server: str) -> _Found:
+    lacking = [each.id for each in status.servers if not each.encrypted_disks]
+    if status.encrypted_disks and lacking:
+        message = f"encrypted_disks isn't declared by {named(lacking)}, so S3 refuses requests for encryption"
+        advice = "Run every member on an encrypted disk, with encrypted_disks in its cluster.json."
+        yield "encrypted_disks_differ", message, advice
+
+
+def _tls_policies(status: ServerStatus, _server: str) -> _Found:
+    """Name no bucket, since everybody can read the problems."""
+    if status.tls_only_buckets and (why := describe_plain_ports(status.servers)):
+        advice = "Require TLS there, or change the policies. `bin/fs health` shows the buckets to admins."
+        yield "tls_policy_broken", f"bucket policies deny requests without TLS, but {why}", advice
 
 
 def _upgrade(status: ServerStatus, _server: str) -> _Found:

@@ -145,6 +145,8 @@ class ServerStatus(_JsonObject):
     open_to_anyone: bool = False
     """Whether ``init`` has made the cluster, and clients can change files without signing in."""
     encrypted_disks: bool = False
+    tls_only_buckets: Sequence[str] = ()
+    """The first buckets whose policies deny requests without TLS."""
     last_backup: str | None = None
     backup_age_max_seconds: float = 0
     save_us: int = 0
@@ -179,6 +181,7 @@ class ServerStatus(_JsonObject):
         return {key: Address(host, it.port) if it.host in ALL_INTERFACES else it for key, it in self.addresses.items()}
 
 
+HIDDEN: Final = "(hidden)"
 _is_public_text: Final = partial(
     re.fullmatch,
     "cluster|cluster_id|predecessors|release|build|role|state_hash|failure|last_backup|date|client|peer|http|memcached"
@@ -192,7 +195,7 @@ def public_part(value: Any, key: str = "") -> Any:
         return {name: public_part(each, name) for name, each in value.items()}
     if isinstance(value, list | tuple):
         return [public_part(each, key) for each in value]
-    return "(hidden)" if isinstance(value, str) and not _is_public_text(key) else value
+    return HIDDEN if isinstance(value, str) and not _is_public_text(key) else value
 
 
 COLUMNS: Final = {

@@ -27,6 +27,7 @@ class Verdict:
     members: Collection[int] = ()
     is_provisional: bool = False
     """Whether a server is merely behind, as it often is for a moment under load."""
+    problem_kinds: Collection[str] = ()
 
 
 def goal_index_of(rows: Sequence[Row]) -> int:
@@ -78,7 +79,8 @@ def judge(rows: Sequence[Row], goal_index: int, without: Collection[int] = ()) -
         obstacles = [*reasons, *_changing_members(members)]
     problems = [str(problem) for status in statuses.values() for problem in problems_of(status)]
     warnings = [each for each in dict.fromkeys([*reasons, *problems]) if each not in obstacles]
-    return Verdict([*dict.fromkeys(obstacles)], warnings, members.keys(), is_provisional)
+    kinds = {problem.kind for status in statuses.values() for problem in problems_of(status)}
+    return Verdict([*dict.fromkeys(obstacles)], warnings, members.keys(), is_provisional, kinds)
 
 
 def _rivals(rows: Sequence[Row], ours: ServerStatus) -> Iterator[str]:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import heapq
 import math
 from collections.abc import Callable, Sequence
+from typing import Final
 
 import attrs
 
@@ -11,6 +13,7 @@ from fileserver import __version__
 from fileserver.build import build_id
 from fileserver.config import ClusterConfig
 from fileserver.model.errors import IMPORTING, Explained, NotApplied, Reason
+from fileserver.model.names import path_of
 from fileserver.model.problems import describe_hung_disk
 from fileserver.model.protection import Protection
 from fileserver.model.status import ContentStatus, MemberStatus, Overhead, Room, ServerStatus
@@ -28,6 +31,8 @@ from raftnode.node.node import Node
 from raftnode.node.peer_status import PeerStatus
 from statemachine.raft import Raft
 from statemachine.roles.role import Role
+
+_NAMED_BUCKETS_MAX: Final = 100
 
 
 def status_of(
@@ -81,6 +86,7 @@ def status_of(
         # A server that has just joined has never had users.
         open_to_anyone=bool(config.authority_key and store.users and store.users.rights(None).write),
         encrypted_disks=config.encrypted_disks,
+        tls_only_buckets=_tls_only_buckets(store),
         last_backup=format_date(store.last_backup_us),
         backup_age_max_seconds=config.backup_age_max_seconds,
         save_us=round(node.disk_speed.average_us),
@@ -115,6 +121,11 @@ def status_of(
         refusals=[{"id": server_id, "why": why} for server_id, why in sorted(node.inbox.refusals.items())],
         s3_url=_s3_url(config, servers, raft.server_id if config.forward else raft.leader_id),
     )
+
+
+def _tls_only_buckets(store: Store) -> list[str]:
+    markers = heapq.nsmallest(_NAMED_BUCKETS_MAX, store.buckets.tls_only)
+    return [path_of(marker).removesuffix(b"/").decode(errors="replace") for marker in markers]
 
 
 def _s3_url(config: ClusterConfig, servers: Sequence[MemberStatus], preferred_id: int | None) -> str | None:

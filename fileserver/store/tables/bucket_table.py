@@ -21,6 +21,8 @@ class BucketTable:
     """The attributes are for reading only."""
 
     by_prefix: dict[Name, BucketSettings] = attrs.field(factory=dict, init=False)
+    tls_only: set[Name] = attrs.field(factory=set, init=False)
+    """The buckets whose policies deny requests without TLS."""
     digest: int = attrs.field(default=0, init=False)
     _size_bytes: int = attrs.field(default=0, init=False)
 
@@ -55,6 +57,9 @@ class BucketTable:
         old = self.by_prefix.pop(bucket, NO_SETTINGS)
         self._size_bytes += _size_of(bucket, new) - _size_of(bucket, old)
         self.digest += new.checksum - old.checksum
+        self.tls_only.discard(bucket)
+        if new.requires_tls:
+            self.tls_only.add(bucket)
         if new:
             self.by_prefix[bucket] = new
 

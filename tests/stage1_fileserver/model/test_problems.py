@@ -61,6 +61,8 @@ CASES = [
     (certificate(-300, DAY), "certificate_expiring", "expired 5 minutes ago"),
     ({"open_to_anyone": True}, "open_to_anyone", "anybody may write files without signing in"),
     ({"open_to_anyone": True, "users": 0}, "open_to_anyone", "bin/fs users add admin"),
+    ({"encrypted_disks": True, "servers": [{"id": 3}]}, "encrypted_disks_differ", "isn't declared by server 3"),
+    ({"tls_only_buckets": ["b"], "servers": [{"id": 3, "plain_ports": ["s3"]}]}, "tls_policy_broken", "the port s3"),
     ({"clock_skew_seconds": -3600}, "clock_skew", "3,600 s behind"),
     (backup("2030-01-02T11:59:00.000000Z"), "backup_old", "of 2030-01-02 11:59 UTC, is more than 24 hours old"),
     (versions(3, 4, 3), "upgrade_unfinished", "an older release runs on servers 1, 3"),
@@ -93,6 +95,8 @@ def test_every_kind_has_a_case() -> None:
     [
         {},
         {"behind_entries": 1000},
+        {"encrypted_disks": True, "servers": [{"id": 1, "encrypted_disks": True}]},
+        {"tls_only_buckets": ["b"], "servers": [{"id": 1, "plain_ports": []}]},
         {"disk_wait_seconds": 2.9},
         {"clock_skew_seconds": 1.9},
         certificate(31 * DAY, 3650 * DAY),

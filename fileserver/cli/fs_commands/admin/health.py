@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import Final
 
+import attrs
 import click
 
 from fileserver.cli.common import fail
@@ -16,7 +17,7 @@ from fileserver.cli.fs_commands.errors import how_to_reach
 from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.terminal import visible
 from fileserver.cli.units import Duration
-from fileserver.client import UnreachableError
+from fileserver.client import Client, ClientError, UnreachableError
 from fileserver.client.operating.survey import Row
 from fileserver.client.operating.verdict import Verdict, cluster_id_of, goal_index_of, judge
 from fileserver.config import Address
@@ -24,6 +25,7 @@ from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import advice_as_typed
 from fileserver.local_cluster.registry import USUAL_SERVERS, default_servers
 from fileserver.model.problems import named
+from fileserver.model.status import HIDDEN, ServerStatus
 
 POLL_SECONDS: Final = 0.25
 ANSWER_SECONDS: Final = 2.0
@@ -56,6 +58,8 @@ def health(cluster: ClusterAccess, wait: float, without: tuple[int, ...], as_jso
     Use --without before you stop a server, and --wait after you start it.
     """
     verdict = _await_verdict(cluster, time.monotonic() + wait, frozenset(without))
+    if "tls_policy_broken" in verdict.problem_kinds:
+        verdict = _with_bucket_names(cluster, verdict)
     if as_json:
         print_json(ok=not verdict.obstacles, obstacles=verdict.obstacles, warnings=verdict.warnings)
     else:
@@ -65,6 +69,20 @@ def health(cluster: ClusterAccess, wait: float, without: tuple[int, ...], as_jso
                 print(f"{label}: {visible(advice_as_typed(line))}")
     if verdict.obstacles:
         sys.exit(Exit.NOT_APPLIED)
+
+
+def _with_bucket_names(cluster: ClusterAccess, verdict: Verdict) -> Verdict:
+    """Add the names that the public status hides, if the user may see them. Nothing else here needs a sign-in."""
+    options = cluster.client_options()._replace(timeout_seconds=CATCH_UP_SECONDS)
+    try:
+        with Client(**options._asdict()) as client:
+            names = ServerStatus.parse(client.status()).tls_only_buckets
+    except ClientError:
+        return verdict
+    if not names or HIDDEN in names:
+        return verdict
+    warning = f"the TLS-only policies of these buckets are no longer true: {', '.join(names)}"
+    return attrs.evolve(verdict, warnings=[*verdict.warnings, warning])
 
 
 def _await_verdict(cluster: ClusterAccess, deadline: float, without: Collection[int]) -> Verdict:
