@@ -21,6 +21,8 @@ from tests.support.programs import awaited
 
 PAGE = (ROOT / "docs" / "s3.md").read_bytes()
 BLOCKS = re.findall(r"^```\w+\n(.*?)^```", PAGE.decode(), re.MULTILINE | re.DOTALL)
+SETTINGS = re.findall(r"^\|.*\| `([^`]*)` \|$", PAGE.decode(), re.MULTILINE)
+"""The cells of the table of programs that consist of code."""
 SLOW_RESOURCE = """
 variable "run" {}
 resource "terraform_data" "slow" {
@@ -61,8 +63,8 @@ class Reader:
         }
 
     def block(self, text):
-        """Return the only block of the page that has this text."""
-        (block,) = (each for each in BLOCKS if text in each)
+        """Return the only block or setting of the page that has this text."""
+        (block,) = (each for each in BLOCKS + SETTINGS if text in each)
         return block.replace(":8380", f":{self._port}")
 
     def start(self, script, **options):
@@ -77,6 +79,9 @@ class Reader:
 
     def follow(self, text, answer=""):
         return self.run(self.block(text), answer)
+
+    def restic_settings(self):
+        return f"export {self.block('RESTIC_REPOSITORY')} RESTIC_PASSWORD=choose-one"
 
     def python(self, text):
         """Return the command that runs a block of Python."""
@@ -124,7 +129,7 @@ def test_boto3_with_a_user(quintet_cluster, tmp_path):
 
 @needs("restic")
 def test_restic(reader, client):
-    reader.follow("restic init")
+    reader.run(f"{reader.restic_settings()}; restic init; restic backup docs; restic restore latest --target restored")
     assert (reader.home / "restored" / "docs" / "s3.md").read_bytes() == PAGE
     assert len(client.list("backups/snapshots/")) == 1
 
@@ -136,7 +141,7 @@ def test_a_restic_backup_outlasts_the_leader(tmp_path):
         leader = own.leader()
         reader = Reader(own, tmp_path, server=leader % 3 + 1)
         (tmp_path / "docs" / "large").write_bytes(noise(0, 150 << 20))
-        settings = reader.block("restic init").splitlines()[0]
+        settings = reader.restic_settings()
         reader.run(f"{settings}\nrestic init")
         with reader.start(f"{settings}\nrestic backup docs", stdout=subprocess.DEVNULL) as backup:
             awaited(lambda: client.list("backups/data/"), backup)

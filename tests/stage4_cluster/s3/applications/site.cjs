@@ -10,6 +10,7 @@ const { getSignedUrl } = require("@aws-sdk/s3-request-presigner");
 
 const { S3Client } = sdk;
 process.env.AWS_REGION = process.env.AWS_DEFAULT_REGION;
+const s3 =
 // RECIPE
 
 const Bucket = "site";
