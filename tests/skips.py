@@ -13,7 +13,9 @@ import pytest
 
 _DEBIAN_PACKAGES = {
     "aws": "awscli",
+    "barman-cloud-backup": "barman-cli-cloud",
     "fusermount3": "fuse3",
+    "initdb": "postgresql",
     "ld": "binutils",
     "losetup": "mount",
     "mkfs.exfat": "exfatprogs",
@@ -28,9 +30,11 @@ _DEBIAN_PACKAGES = {
 }
 """The packages that aren't named after their program."""
 _OTHER_SOURCES = {
+    "ansible": "pip install ansible boto3",
     "apt-get": "use Debian",
     "atheris": "pip install atheris",
     "micromamba": "install it from conda-forge",
+    "terragrunt": "install it from conda-forge",
     "tofu": "install OpenTofu",
     "uv": "pipx install uv",
 }

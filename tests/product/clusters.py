@@ -37,6 +37,7 @@ SETTINGS = {
     "heartbeat_ms": 200,
     "request_timeout": PATIENCE_SECONDS,
     "allow_stop": True,
+    "encrypted_disks": True,
 }
 HISTORY_BYTES = {"main": 20_000, "other": 300_000}
 """A few steps overflow the main cluster's history. The other cluster's has room for a large file."""
@@ -247,10 +248,10 @@ def found(sizes: dict[Cluster, int], token_file: Path, *, keeps_authority: bool 
     others = [(machine, cluster) for cluster in sizes for machine in cluster.machines[1:]]
     for machine, cluster in others:
         await_servers(cluster.machines[:1])
-        machine.launch("join", tokens[cluster], *machine.place)
+        machine.launch("join", "--encrypted-disks", tokens[cluster], *machine.place)
     for machine, cluster in others:
         if machine.process.wait(PATIENCE_SECONDS):  # A busy server can miss the short timeout of join.
-            machine.launch("join", tokens[cluster], *machine.place)
+            machine.launch("join", "--encrypted-disks", tokens[cluster], *machine.place)
         machine.finish()
         machine.launch()
     for cluster in sizes:

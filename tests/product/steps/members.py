@@ -32,7 +32,7 @@ def _invite(world, user="admin"):
 
 
 def _join(world, machine, invitation, *options):
-    words = "join", "--token-file", invitation, *machine.place[:-1]
+    words = "join", "--encrypted-disks", "--token-file", invitation, *machine.place[:-1]
     port = Computed(machine.port, f"$((PORT + {machine.port - world.ports.first}))")
     world.note("fileserver", *words, port, *options)
     return world.run("fileserver", *words, port, *options)

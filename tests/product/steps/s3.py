@@ -176,3 +176,14 @@ def change_setting(world, setting):
     shown = _answer(world, f"get_{setting}")
     require(value.items() <= shown.get(key, shown).items(), f"the setting is shown as {shown}")
     _answer(world, f"delete_{setting}")
+
+
+@step(name=NAMES)
+def encrypt_in_place(world, name):
+    """AES256 works whichever members are down or new, and a copy onto itself changes neither content nor deadline."""
+    file = world.model.tree.files.get(name)
+    assume(file)
+    result = _ask(world, "copy_object", Key=name, CopySource=world.top + name, ServerSideEncryption="AES256")
+    edit = Intent({name: file}, needs_folder=False, may_fail=bool(world.model.quotas))
+    world.expect(result, Intent(obstacle=f"{name} is a lock") if file.is_lock else edit)
+    require(result.status or json.loads(result.output)["ServerSideEncryption"] == "AES256", "AES256 isn't reported")

@@ -139,7 +139,7 @@ def test_servers_are_sorted_by_id() -> None:
 def test_a_written_configuration_can_be_read() -> None:
     config = local_cluster(nodes=5, host="::1", port=7000, name="five")
     odd = attrs.evolve(config, heartbeat_us=12_345, idle_timeout_us=1_500_000, http_hosts=("files",))
-    odd = attrs.evolve(odd, backup_age_max_seconds=0, metric_names=True)
+    odd = attrs.evolve(odd, backup_age_max_seconds=0, metric_names=True, encrypted_disks=True)
     odd = attrs.evolve(odd, new_cluster=False, access_log=True, slow_request_us=250_000, log_file_bytes=0)
     assert parse_config(config.to_json()) == config
     assert parse_config(odd.to_json()) == odd

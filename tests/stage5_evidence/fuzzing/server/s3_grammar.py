@@ -62,7 +62,7 @@ _FIELDS: Final = {
         (
             *b"location versioning tagging acl uploads versions attributes delete policy cors lifecycle".split(),
             *b"logging metrics metrics&id=a retention annotation annotation&annotationName=a".split(),
-            *(b"policyStatus", b"publicAccessBlock", b"ownershipControls"),
+            *(b"policyStatus", b"publicAccessBlock", b"ownershipControls", b"encryption"),
         ),
         (b"select", b"uploadId", b"partNumber", b"versionId", b"id", b"acl&acl", b"=", b"%ff", b"&" * 9000),
     ),
@@ -84,6 +84,7 @@ _FIELDS: Final = {
         (b"UNSIGNED-PAYLOAD", b"<sha256>"),
         (b"", b"\xff" * 64, b"0" * 64, b"STREAMING-", b"STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"),
     ),
+    "cipher": Field((b"AES256",), (b"aws:kms", b"", b"\xff", b"<a/>", b"x" * 5000)),
     "directive": Field((b"COPY", b"REPLACE"), (b"", b"x", b"\xff")),
     "source": Field(
         (b"a/1", b"/a/large", b"a/parts"), (*in_url(templates.NAME).extreme, b"a", b"a/", b"a/1?versionId=", b"a/1?")
@@ -234,6 +235,12 @@ _REQUESTS: Final = (
         body="{chunk_size}\r\nhello\r\n0\r\nx-amz-checksum-crc32:{digest}\r\n\r\n",
     ),
     _chunked("UNSIGNED-PAYLOAD-TRAILER", "0", "x-amz-trailer: {text}", body="0\r\n{text}\r\n\r\n"),
+    _request("PUT /a/{key}", "x-amz-copy-source: {source}", "x-amz-server-side-encryption: {cipher}"),
+    _request(
+        "PUT /a?encryption",
+        body="<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>{cipher}"
+        "</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>",
+    ),
     _request("PUT /a/{key}", "x-amz-copy-source: {source}", "x-amz-metadata-directive: {directive}"),
     _request("PUT /a/2", "x-amz-copy-source: a/1", "x-amz-copy-source-if-match: {tags}", "If-Match: {tags}"),
     _request("PUT /a/2", "x-amz-copy-source: a/1", "x-amz-copy-source-if-modified-since: {date}"),

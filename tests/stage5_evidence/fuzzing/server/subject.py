@@ -47,6 +47,7 @@ class Subject:
             request_timeout=READY_SECONDS,
             allow_flush=True,
             audit_log=True,
+            encrypted_disks=has_users,
         )
         config = json.loads(self.cluster.config_file.read_text())
         self.entry: Final[dict[str, Any]] = config["servers"][0]
