@@ -197,7 +197,7 @@ def _admissions(
         return None, ()
     from fileserver.server.backend.admissions import AdmissionDesk  # noqa: PLC0415 - it takes time and memory
 
-    desk = AdmissionDesk(config, node, store, runtime, protections)
+    desk = AdmissionDesk(config, node, store, runtime, protections.record)
     return desk.answer, (desk.run,)
 
 

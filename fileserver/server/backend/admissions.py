@@ -15,6 +15,7 @@ import logging
 import math
 import os
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from itertools import starmap
 from typing import Final
@@ -34,7 +35,6 @@ from fileserver.model.users import ANONYMOUS, Author
 from fileserver.server.backend.members import configuration_of, members_of, to_document
 from fileserver.server.backend.unavailability import redirect_to_leader
 from fileserver.server.certificates.authority import Authority, own_files
-from fileserver.server.directory.protections import Protections
 from fileserver.server.resources.own_batches import execute_batch
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
@@ -94,13 +94,18 @@ class AdmissionDesk:
     """Answers `Invite` and `Join` on a server that has the authority's key. Its owner runs `run`."""
 
     def __init__(
-        self, config: ClusterConfig, node: Node, store: Store, runtime: Runtime, protections: Protections
+        self,
+        config: ClusterConfig,
+        node: Node,
+        store: Store,
+        runtime: Runtime,
+        record_protection: Callable[[int, Protection], None],
     ) -> None:
         self._config: Final = config
         self._node: Final = node
         self._store: Final = store
         self._runtime: Final = runtime
-        self._protections: Final = protections
+        self._record_protection: Final = record_protection
         self._outcomes: Final[dict[_Applicant, int | Error]] = {}
         """The id of each admitted machine, or why it hasn't been admitted."""
         self._queue, self._arrivals = trio.open_memory_channel[_Applicant](math.inf)
@@ -217,7 +222,7 @@ class AdmissionDesk:
                 elif not server_id:
                     server_id = await self._reserve_id(server.server_id)
                     # Otherwise encrypted uploads would be refused until the new server starts.
-                    self._protections.record(server_id, Protection(encrypted_disks=applicant.encrypted_disks))
+                    self._record_protection(server_id, Protection(encrypted_disks=applicant.encrypted_disks))
                     continue
                 else:
                     why = node.change_members(_with_learner(present, attrs.evolve(server, server_id=server_id))) or why
