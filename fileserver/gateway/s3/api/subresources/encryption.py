@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import S3Call, xml_response
@@ -74,6 +75,8 @@ async def put_encryption(call: S3Call) -> Response:
 
 
 async def _why_undeclared(call: S3Call) -> str:
+    if call.config.cluster == STANDALONE_CLUSTER_NAME:
+        return f"{_UNDECLARED} For a standalone server, that is QUINTET_ENCRYPTED_DISKS=true."
     members = await call.members()
     lacking = [member.id for member in members if not member.encrypted_disks]
     if 0 < len(lacking) < len(members):
