@@ -250,7 +250,7 @@ class Connection(asyncio.Protocol):
             seconds = limits.head_seconds
         else:
             queue = self._shared.idle
-            seconds = limits.idle_seconds
+            seconds = self._idle_seconds()
         if self._is_spare or not self._has_slot:
             seconds = LINGER_SECONDS
         if len(queue) >= limits.waiting_max:
@@ -264,6 +264,13 @@ class Connection(asyncio.Protocol):
 
     # Timeouts and closing
 
+    def _idle_seconds(self) -> float:
+        """Return how long to wait for a request. Only a limited number of connections keep large buffers for long."""
+        shared = self._shared
+        if self._wire.has_grown_tls_buffers and len(shared.idle) >= shared.budget.streams_max:
+            return min(shared.limits.idle_seconds, shared.limits.head_seconds)
+        return shared.limits.idle_seconds
+
     def _time_out(self) -> None:
         wire = self._wire
         limits = self._shared.limits
@@ -273,7 +280,7 @@ class Connection(asyncio.Protocol):
                     why = f"the request didn't arrive within {limits.head_seconds:g} s"
                     wire.refuse_input(Problem(HTTPStatus.REQUEST_TIMEOUT, why))
                 elif wire.is_delivering():  # The client isn't idle, and may send another request after this response.
-                    wire.deadline = monotonic() + limits.idle_seconds
+                    wire.deadline = monotonic() + self._idle_seconds()
                 else:
                     self.shut_down()
             case Phase.ANSWERING:

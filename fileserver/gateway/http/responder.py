@@ -6,7 +6,7 @@ from collections.abc import Sized
 from functools import partial
 from http import HTTPStatus
 from time import monotonic_ns
-from typing import cast
+from typing import Final, cast
 
 import attrs
 
@@ -23,6 +23,8 @@ from fileserver.host.http.limits import LINGER_SECONDS, REQUEST_SECONDS
 from fileserver.host.http.responses import WITHOUT_BODY, head_of, length_of
 from fileserver.host.logs.request_log import AnsweredRequest
 from fileserver.host.monitoring.traffic import Who
+
+_TLS_RECORD_BYTES: Final = 16 * 1024
 
 
 @attrs.define(eq=False, kw_only=True)
@@ -194,6 +196,8 @@ class Responder:
         who = (user, "", wire.address, self._counts.label)  # Cheaper to create than a `Who`.
         self._ledger.add(who, self._uncounted_requests, wire.uncounted_bytes, is_refused)
         self._request_bytes += wire.uncounted_bytes
+        if wire.is_encrypted and self._request_bytes > _TLS_RECORD_BYTES:
+            wire.has_grown_tls_buffers = True
         wire.uncounted_bytes = 0
         self._uncounted_requests = 0
 

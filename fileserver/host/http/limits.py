@@ -13,7 +13,9 @@ from fileserver.config import ClusterConfig
 from fileserver.host.http.errors import Problem
 
 REQUEST_SECONDS: Final = 10.0
-"""The longest wait for a request, without its body, whatever the configuration allows on other ports."""
+"""The longest time for a TLS handshake or a request's head, whatever the configuration allows on other ports."""
+IDLE_SECONDS: Final = 120.0
+"""Longer than most pools keep a connection. If the server closes first, a request can race with the close and fail."""
 LINGER_SECONDS: Final = 1
 """How long to wait for more from a client whose request has been refused."""
 UNAUTHENTICATED_BYTES_MAX: Final = 128 * 1024
@@ -33,7 +35,7 @@ class ConnectionLimits:
 
     per_address: int = 0
     """0 for any number."""
-    idle_seconds: float = REQUEST_SECONDS
+    idle_seconds: float = IDLE_SECONDS
     """How long a connection may wait before a request begins."""
     head_seconds: float = REQUEST_SECONDS
     """How long a request may take from its first byte to the end of its headers."""
@@ -51,7 +53,7 @@ class ConnectionLimits:
         progress_seconds = config.request_progress_timeout_us / 1e6
         return cls(
             config.connections_per_address,
-            idle_seconds=min(config.idle_timeout_us / 1e6 or REQUEST_SECONDS, REQUEST_SECONDS),
+            idle_seconds=min(config.idle_timeout_us / 1e6 or IDLE_SECONDS, IDLE_SECONDS),
             head_seconds=min(progress_seconds, REQUEST_SECONDS),
             unread_seconds=progress_seconds,
         )

@@ -15,6 +15,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPResponse, IncompleteRead
 from pathlib import Path
 
+import attrs
 import pytest
 
 from fileserver.client.errors import NotAppliedError
@@ -264,6 +265,13 @@ def test_silent_clients_are_disconnected(tls: Path | None) -> None:
         assert error_on(client) == (400, "RequestTimeout")
 
 
+@pytest.mark.parametrize(("configured", "expected"), [(0, 120), (30, 30), (600, 120)])
+def test_only_idle_connections_get_two_minutes(configured: int, expected: int) -> None:
+    limits = ConnectionLimits.of(attrs.evolve(CONFIG, idle_timeout_us=configured * 1_000_000))
+    assert limits.idle_seconds == expected
+    assert limits.head_seconds == 10
+
+
 def test_a_client_that_reads_nothing_is_disconnected(tls: Path | None) -> None:
     with serving(tls, unread_seconds=0.5) as port, port.connect(head("GET /large")):
         assert port.has_ended.wait(PATIENCE)
@@ -307,6 +315,19 @@ def test_only_some_connections_keep_the_tls_buffers_of_a_large_transfer(tls: Pat
             assert not is_last(further, head("GET /"))
             assert is_last(further, transfer) == bool(tls)
             assert not tls or rest_of(further) == b""
+
+
+def test_only_some_idle_connections_keep_grown_tls_buffers_for_long(certificates: Path) -> None:
+    limits = {"idle_seconds": 2 * PATIENCE, "head_seconds": 0.1}
+    with serving(certificates, budget_bytes=2 * STREAM_BYTES, **limits) as port, ExitStack() as stack:
+        clients = []
+        for path in ("/medium", "/medium", "/", "/medium"):
+            clients.append(stack.enter_context(port.connect(head(f"GET {path}"))))
+            body_on(clients[-1])
+        assert rest_of(clients.pop()) == b""
+        for client in clients:
+            client.sendall(head("GET /"))
+            assert body_on(client) == sha256(b"")
 
 
 def test_a_stop_waits_for_a_response_on_its_way(tls: Path | None) -> None:
