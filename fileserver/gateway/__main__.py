@@ -34,7 +34,9 @@ def main() -> None:
         file = Path(sys.argv[2])
         bytes_max = int(sys.argv[3])
     context = {"server": server_id, "process": "web"}
-    with server_log.configure(file, to_stderr=file is None, context=context, bytes_max=bytes_max):
+    # Both streams are the log file, unless the server logs to its own standard error too, as in a container.
+    to_stderr = file is None or not os.path.sameopenfile(1, 2)
+    with server_log.configure(file, to_stderr=to_stderr, context=context, bytes_max=bytes_max):
         logging.getLogger().setLevel(logging.WARNING)  # The server process logs renewed certificates itself.
         try:
             import uvloop  # noqa: PLC0415 - a missing library gets one line in the log

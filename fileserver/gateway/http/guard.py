@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 import time
 from collections.abc import Awaitable, Callable
@@ -14,6 +15,7 @@ from fileserver.host.http.origins import Origins
 from fileserver.model.status import ServerStatus
 
 _LEARN_AGAIN_SECONDS: Final = 1.0
+_log: Final = logging.getLogger(__name__)
 
 
 class Guard:
@@ -36,4 +38,6 @@ class Guard:
                     self.origins.learn(server_status)
                 self._learned_at = time.monotonic()
         if why := refusal():
+            if status == HTTPStatus.FORBIDDEN:  # A response to HEAD has no body, so this looks like a wrong key.
+                _log.warning("refused a request because of its host or origin", extra={"why": why})
             raise Problem(status, why)

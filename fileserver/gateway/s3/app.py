@@ -134,6 +134,8 @@ class S3Api:
             case _:
                 _logger.error("an S3 request has failed", exc_info=error)
                 found = S3Error("InternalError", f"The outcome is unknown: {Reason.BUG.text()}.")
+        if request is not None and _may_have_wrong_bucket(request, found):
+            found = found.with_remark(self._guard.origins.explain_bucket_in(request.headers["host"]))
         if request is not None and sts.is_for_sts(request):
             response = sts.error_response(found)
         else:
@@ -216,6 +218,17 @@ class _RecordedBody:
 
     def rewind(self) -> None:
         self._position = 0
+
+
+def _may_have_wrong_bucket(request: Request, error: S3Error) -> bool:
+    """Return whether a path-style client would get this error if part of its host name were taken for a bucket."""
+    if not request.bucket_in_host:
+        return False
+    if error.code == "SignatureDoesNotMatch":  # Only version 2 signs the bucket separately.
+        return request.headers.get("authorization", "").startswith("AWS ") or b"AWSAccessKeyId=" in request.raw_query
+    if error.code == "NoSuchBucket":  # It could also be the source of a copy.
+        return error.fields["BucketName"] == request.bucket_in_host
+    return error.code == "AccessDenied"
 
 
 def _is_small(request: Request) -> bool:

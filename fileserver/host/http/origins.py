@@ -38,9 +38,10 @@ _match_host: Final = re.compile(r"(?:\[([^\]]*)\]|([^:]*))(?::[0-9]*)?").fullmat
 _find_forwarded_host: Final = re.compile(r'(?:^|;) ?host="?([^";]*)', re.IGNORECASE).search
 _FOREIGN: Final = (
     "pages of other sites can't use this cluster; open its own page at /, or use a program such as curl. "
-    "A proxy has to pass on the Host header with its port, and its name has to be in http_hosts"
+    "A proxy has to pass on the Host header with its port, and its name has to be in {setting}"
 )
 _PATH_STYLE: Final = "If the name begins with a bucket, add only the rest, or make the client use path-style addresses"
+_SHOWN_NAME_MAX: Final = 255
 _ip_of: Final = lru_cache(maxsize=64)(ip_of)
 _find_signature: Final = re.compile(rb"(?:^|&)(?:X-Amz-)?Signature=").search
 
@@ -58,6 +59,7 @@ class Origins:
         self._http: Final = {server.http for server in config.servers}
         is_standalone = config.cluster == STANDALONE_CLUSTER_NAME
         self._setting: Final = "QUINTET_HOSTS" if is_standalone else "http_hosts in the configuration"
+        self._foreign: Final = _FOREIGN.format(setting=self._setting)
 
     def learn(self, status: ServerStatus) -> None:
         """Add the members of the cluster that a server's status names."""
@@ -70,7 +72,7 @@ class Origins:
         name = _host_name(host)
         if not host or self._knows(name):
             return None
-        return f"this cluster has no host {name!r}; if it is one of yours, add it to {self._setting}"
+        return f"this cluster has no host {name[:_SHOWN_NAME_MAX]!r}; if it is one of yours, add it to {self._setting}"
 
     def bucket_in(self, host: str) -> str:
         """Return what precedes ``localhost`` or one of ``http_hosts`` in a ``Host`` header; empty if there is nothing.
@@ -82,6 +84,13 @@ class Origins:
             return ""
         endings = [f".{each}" for each in (*self._aliases, "localhost") if each != "*" and name.endswith(f".{each}")]
         return name.removesuffix(max(endings, key=len)) if endings else ""
+
+    def explain_bucket_in(self, host: str) -> str:
+        """Return advice for a client that may not have meant the start of its ``Host`` header as a bucket."""
+        return (
+            f"The bucket {self.bucket_in(host)!r} was taken from the host name. "
+            f"If {_host_name(host)!r} is the name of the server itself, add it to {self._setting}."
+        )
 
     def refusal(self, method: str, path: str, headers: Mapping[str, str]) -> str | None:
         """Return why a request must be refused, and what to do about it; None if it is fine."""
@@ -96,7 +105,7 @@ class Origins:
         if site in {"same-origin", "none"}:
             return None
         if site is None and origin is None:
-            return _FOREIGN if is_change and self._is_of_other_page(headers) else None
+            return self._foreign if is_change and self._is_of_other_page(headers) else None
         if origin is not None and self.is_own(origin, host):
             return None
         if origin is not None and site is None:
@@ -106,7 +115,7 @@ class Origins:
         navigation = (headers.get("sec-fetch-mode"), headers.get("sec-fetch-dest"))
         if method == "GET" and path == "/" and navigation == ("navigate", "document"):
             return None  # A link from elsewhere to our page.
-        return _FOREIGN
+        return self._foreign
 
     def s3_host_refusal(self, host: str) -> str | None:
         """Return the `host_refusal` for the S3 port, where a host may begin with a bucket."""

@@ -61,8 +61,9 @@ class RateLimit:
 class _Handler(logging.Handler):
     """Gives each line to several writers."""
 
-    def __init__(self, writers: Sequence[LineWriter], context: Mapping[str, object]) -> None:
+    def __init__(self, writers: Sequence[LineWriter], context: Mapping[str, object], *, to_stderr: bool) -> None:
         super().__init__()
+        self.to_stderr: Final = to_stderr
         self._writers = writers
         self._context = context
         self._limit = RateLimit()
@@ -122,7 +123,7 @@ def configure(
             log_file = LogFile(file, bytes_max)
             log_file.open()
             targets.append(log_file)
-        handler = _Handler([stack.enter_context(LineWriter(each)) for each in targets], context)
+        handler = _Handler([stack.enter_context(LineWriter(each)) for each in targets], context, to_stderr=to_stderr)
         log = logging.getLogger()
         stack.callback(log.setLevel, log.level)
         log.setLevel(logging.INFO)
@@ -130,6 +131,12 @@ def configure(
         log.addHandler(handler)
         stack.enter_context(_uncaught_logged())
         yield
+
+
+def stderr_in_use() -> int | None:
+    """Return the descriptor of standard error if the log goes there, so that a child process can share it."""
+    is_used = any(isinstance(each, _Handler) and each.to_stderr for each in logging.getLogger().handlers)
+    return _STANDARD_ERROR if is_used else None
 
 
 @contextmanager

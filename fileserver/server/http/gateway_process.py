@@ -46,7 +46,7 @@ from fileserver.host.http.heads import Head
 from fileserver.host.http.limits import ConnectionLimits
 from fileserver.host.http.origins import Origins
 from fileserver.host.http.responses import Response
-from fileserver.host.logs.server_log import LOG_NAME
+from fileserver.host.logs.server_log import LOG_NAME, stderr_in_use
 from fileserver.host.ports.introductions import receive_introduction
 from fileserver.host.ports.tls import Encryption
 from fileserver.host.process.programs import how_it_ended, module_command
@@ -238,7 +238,7 @@ class GatewayProcess:
             with theirs, (self._directory / LOG_NAME).open("ab") as log:
                 # A session of its own keeps ^C from it. The server decides when it stops.
                 process = subprocess.Popen(
-                    command, stdin=theirs.fileno(), stdout=log, stderr=log, start_new_session=True
+                    command, stdin=theirs.fileno(), stdout=log, stderr=stderr_in_use() or log, start_new_session=True
                 )
         except OSError:
             ours.close()
