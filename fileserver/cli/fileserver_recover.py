@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 import time
 from collections.abc import Callable
@@ -104,9 +105,10 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
     print(f"server {server} is a cluster of its own now; files: {new.files}, next version {new.version + 1}")
     lost = {path for damage in contents.damaged_content if not damage.is_in_log for path in damage.paths}
     if lost:
+        check = shlex.join([as_typed("bin/fileserver"), "check", str(directory)])
         print(
             f"content is missing for {len(lost)} path{'s' if len(lost) > 1 else ''}: copy the files that "
-            f"{as_typed(f'bin/fileserver check {directory}')} names from another server's content/ before you erase it"
+            f"{check} names from another server's content/ before you erase it"
         )
     _say_what_follows(directory, server)
     if lost:
@@ -116,10 +118,10 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
 def _say_what_follows(directory: Path, server: int) -> None:
     parent = directory.absolute().parent
     if (parent / AUTHORITY_KEY_NAME).exists():
-        print(f"start it as before, or with {as_typed(f'bin/fileserver --dir {parent}')}")
+        print(f"start it as before, or with {as_typed('bin/fileserver')} --dir {shlex.quote(str(parent))}")
         print(f"move the whole directory away on every other machine, and use {as_typed('bin/fileserver join')} there")
         return
-    start = as_typed(f"bin/fileserver --config cluster.json --id {server} --dir {directory}")
+    start = as_typed(f"bin/fileserver --config cluster.json --id {server} --dir {shlex.quote(str(directory))}")
     print(f"start it with {start}\nand add others with {as_typed('bin/fs members add')}")
     print("these have to start with empty directories")
     print('set "new_cluster": false in every cluster.json, so that no empty server starts another cluster')

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pwd
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -50,7 +51,8 @@ def check_directory(
         raise ServiceError(f"{directory} would be lost at the next boot; {instead}")
     for parent in reversed(directory.parents):
         if parent.exists() and run_as(user, "test", "-x", str(parent)).returncode != 0:
-            raise ServiceError(f"the user {user} may not enter {parent}; run `chmod o+x {parent}`, or {instead}")
+            command = shlex.join(["chmod", "o+x", str(parent)])
+            raise ServiceError(f"the user {user} may not enter {parent}; run `{command}`, or {instead}")
 
 
 def check_program(program: Sequence[str], user: str = USER) -> None:

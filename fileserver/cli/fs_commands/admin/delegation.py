@@ -8,6 +8,7 @@ admin that a crash leaves behind gives nobody access.
 from __future__ import annotations
 
 import secrets
+import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -41,5 +42,5 @@ def valid_everywhere(cluster: ClusterAccess, client: Client) -> Iterator[Auth | 
         except DeniedError:
             pass  # The user was removed, and the request was sent again.
         except ClientError as error:
-            how = as_typed(f"bin/fs users remove {name}")
+            how = as_typed(f"bin/fs users remove {shlex.quote(name)}")
             click.echo(f"a temporary user is left ({error}): remove it with {how}", err=True)

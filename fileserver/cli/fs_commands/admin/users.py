@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -199,7 +200,8 @@ def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, 
         try:
             is_first = not client.users.list()
             if is_first and b"" not in permissions["admin"]:
-                fail(as_typed(f"the first user has to be an admin of all files: bin/fs users add {name} --admin ''"))
+                how = as_typed(f"bin/fs users add {shlex.quote(name)} --admin ''")
+                fail(f"the first user has to be an admin of all files: {how}")
             token = client.users.add(name, has_token=has_token, token=chosen, **permissions)
         except BadRequestError as error:
             # Whoever has added the first user without signing in is denied the second time.

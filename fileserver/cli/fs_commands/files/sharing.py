@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 
 import click
@@ -68,7 +69,8 @@ def share(cluster: ClusterAccess, name: str, expires: int, endpoint: str | None,
 
 
 def _tell_of_key(user: str) -> None:
-    warn(f"this has made an S3 key with all permissions of {user}; bin/fs users revoke {user} ends it and its links")
+    revoke = f"bin/fs users revoke {shlex.quote(user)}"
+    warn(f"this has made an S3 key with all permissions of {user}; {revoke} ends it and its links")
 
 
 def _forwarded_endpoint(client: Client) -> str | None:
