@@ -12,6 +12,7 @@ import gc
 import logging
 import os
 import re
+import shlex
 import signal
 import sys
 import time
@@ -40,6 +41,7 @@ from fileserver.cli.fileserver_check_config import check_configuration
 from fileserver.cli.fileserver_recover import recover
 from fileserver.cli.fileserver_setup import init, join
 from fileserver.cli.joining import load_with_server
+from fileserver.client.options import setting
 from fileserver.config import Address, ClusterConfig, ConfigError, ServerConfig, load_config
 from fileserver.config.addresses import is_host, is_loopback
 from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
@@ -71,8 +73,18 @@ Serve = Callable[..., Awaitable[object]]
 log = logging.getLogger(__name__)
 
 
+class ServerProgram(ProgramGroup):
+    """Recognizes MinIO's command, which a converted Compose file may still pass."""
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Return a subcommand; see click."""
+        if cmd_name in ("server", "minio") and not ctx.resilient_parsing:
+            ctx.fail(f"{cmd_name} is MinIO's command: replace it and its arguments with the word standalone")
+        return super().get_command(ctx, cmd_name)
+
+
 @click.group(
-    cls=ProgramGroup,
+    cls=ServerProgram,
     commands=[init, join, check, recover],
     context_settings=CONTEXT_SETTINGS,
     invoke_without_command=True,
@@ -83,7 +95,7 @@ log = logging.getLogger(__name__)
 @click.option(
     "--dir",
     "directory",
-    type=PathOption(path_type=Path, file_okay=False),
+    type=PathOption(path_type=Path, file_okay=False, readable=False),
     help="The directory prepared by init or join. With --config, keep the server's files in DIR/server-N, or in "
     "DIR if that is its name. Default: next to the configuration.",
 )
@@ -129,9 +141,13 @@ def main(
 
     The check and recover commands work on the data of a stopped server.
     """
+    require_readable(directory)
     if (command := context.invoked_subcommand) is not None:
         if command in (init.name, join.name) and any(context.params.values()):
             raise click.UsageError(f"put the options after the word {command}")
+        return
+    if not has_other_mode(context) and secret_selects_standalone(config_file, directory):
+        context.invoke(standalone)
         return
     prepare_process(is_open=is_open)
     if wait and directory is None:
@@ -148,7 +164,10 @@ def main(
     if check_config and config_file is not None:
         check_configuration(config_file, server_id)
     elif config_file is None or server_id is None:
-        raise click.UsageError("--config and --id are required, or --dir after init or join, or --alone")
+        raise click.UsageError(
+            "--config and --id are required, or --dir after init or join, or --alone; "
+            "for a standalone container, set QUINTET_ADMIN_SECRET"
+        )
     elif listen is not None and not is_host(listen):
         raise click.UsageError(
             f"--listen: {listen!r} is not a host name or IP address; the configuration has the ports"
@@ -161,10 +180,7 @@ def main(
             await_permission(place)
         with hangup_needs_terminal(), handed_back(place), restarted_after_crash():
             config = load_or_fail(config_file, server_id, place)
-            if config.cluster == STANDALONE_CLUSTER_NAME:
-                # Here it would listen on all interfaces without TLS, and ignore its variables.
-                command = f"{as_typed('bin/fileserver')} --dir {config_file.parent} standalone"
-                fail(f"{config_file} belongs to a standalone server: start it with {command}")
+            refuse_standalone(config, config_file)
             server = config.server(server_id)
             if listen is not None:
                 server = binding.with_host(server, listen)
@@ -178,10 +194,11 @@ def standalone(context: click.Context) -> None:
 
     QUINTET_ADMIN_USER and QUINTET_ADMIN_SECRET (or QUINTET_ADMIN_SECRET_FILE) define an admin whose token and S3 key
     are that secret. QUINTET_BUCKETS and QUINTET_HOSTS are comma-separated lists of buckets to create and of host names
-    to accept. Every start applies the current values.
+    to accept. Everybody can read a bucket that is listed as NAME:download. QUINTET_ENCRYPTED_DISKS=true declares that
+    the disk is encrypted. Every start applies the current values.
 
-    The container image needs no other arguments. Elsewhere, put --dir before the command, and --listen to change the
-    address from 127.0.0.1. The ports are 8080, 8180 for HTTP, and 8380 for S3.
+    With a secret, the container image needs no arguments. Elsewhere, put --dir before the command, and --listen to
+    change the address from 127.0.0.1. The ports are 8080, 8180 for HTTP, and 8380 for S3.
     """
     from fileserver.setup.standalone import environment, provisioning, volume  # noqa: PLC0415 - they take memory
 
@@ -190,7 +207,7 @@ def standalone(context: click.Context) -> None:
     listen = options["listen"] or ALONE_AT.host
     if directory is None:
         raise click.UsageError("put --dir DIR before the word standalone")
-    if any(options[name] for name in ("server_id", "wait", "check_config", "alone", "host", "port")):
+    if has_other_mode(context):
         raise click.UsageError(
             "standalone can't be combined with --id, --wait, --check-config, --alone, --host or --port"
         )
@@ -203,6 +220,8 @@ def standalone(context: click.Context) -> None:
         config = volume.open_volume(directory, settings)
     except (ConfigError, SetupError, StorageError) as error:
         fail(str(error))
+    except PermissionError:
+        fail(permission_denied(directory))
     except OSError as error:
         fail(f"{directory}: {error.strerror or error}: mount a volume that user {os.getuid()} can write to")
     configured = config.servers[0]
@@ -211,6 +230,52 @@ def standalone(context: click.Context) -> None:
     provision = partial(provisioning.provision, settings)
     with hangup_needs_terminal():
         run_member(config, server, data_directory(config), log_to_stderr=True, provision=provision)
+
+
+def has_other_mode(context: click.Context) -> bool:
+    """Return whether any option was given that ``standalone`` doesn't take."""
+    options = context.find_root().params
+    has_flag = any(options[name] for name in ("wait", "check_config", "alone"))
+    has_value = any(options[name] is not None for name in ("server_id", "host", "port"))
+    return has_flag or has_value
+
+
+def secret_selects_standalone(config_file: Path | None, directory: Path | None) -> bool:
+    """Return whether the admin's secret is set, unless a lone ``--dir`` names a server of another cluster."""
+    has_secret = setting("admin-secret") or setting("admin-secret-file")
+    if not has_secret or directory is None:
+        return False
+    if config_file is not None or not os.path.exists(directory / CONFIG_NAME):
+        return True
+    try:
+        return load_config(directory / CONFIG_NAME).cluster == STANDALONE_CLUSTER_NAME
+    except ConfigError as error:
+        fail(str(error))
+
+
+def refuse_standalone(config: ClusterConfig, config_file: Path) -> None:
+    """Exit if the volume of ``standalone`` is about to be served like that of a cluster's member."""
+    if config.cluster == STANDALONE_CLUSTER_NAME:
+        # Here it would listen on all interfaces without TLS, and ignore its variables.
+        command = f"{as_typed('bin/fileserver')} --dir {shlex.quote(str(config_file.parent))} standalone"
+        fail(f"{config_file} belongs to a standalone server: start it with {command}")
+
+
+def require_readable(directory: Path | None) -> None:
+    """Exit if ``--dir`` exists but can't be read."""
+    if directory is not None and os.path.exists(directory) and not os.access(directory, os.R_OK):
+        fail(permission_denied(directory))
+
+
+def permission_denied(directory: Path) -> str:
+    """Explain that the server can't use its directory, in words that also apply to a container's volume."""
+    user = os.getuid()
+    why = f"{directory}: Permission denied: user {user} must own this directory and its files, and be able to write"
+    with suppress(OSError):
+        owner = directory.stat().st_uid
+        if owner != user:
+            return f"{why}; change the owner, or run the server as user {owner}"
+    return why
 
 
 def prepare_process(*, is_open: bool) -> None:
@@ -351,6 +416,8 @@ def run_member(
             trio.run(until_stopped, stopped, run, clock=WakingClock())
     except pidfile.AlreadyRunning as error:
         fail(f"server {server_id} is already running: {error}")
+    except PermissionError:
+        fail(permission_denied(directory))
     except OSError as error:
         fail(f"{directory}: {error.strerror or error}")
 

@@ -12,11 +12,12 @@ from typing import Final
 from fileserver.client.access.users import token_setting
 from fileserver.config import ConfigError
 from fileserver.host.durable_file import write_durably
-from fileserver.model.commands import Cas, Proposal, RemoveUser, SetKey, SetUser
+from fileserver.model.commands import Cas, Proposal, RemoveUser, SetBucket, SetKey, SetUser
 from fileserver.model.errors import Explained
 from fileserver.model.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author, User
 from fileserver.server.member import Member
 from fileserver.server.resources.own_batches import execute_batch
+from fileserver.setup.standalone.buckets import with_defaults, with_download, without_download
 from fileserver.setup.standalone.environment import BUCKETS, USER, Environment
 from fileserver.store.formats.batches import encode_batch
 from raftnode.eventloop.threads import run_in_thread
@@ -26,7 +27,7 @@ ADMINS_NAME: Final = "standalone-admins"
 
 
 async def provision(environment: Environment, member: Member) -> None:
-    """Update the admin, remove former ones, and create missing buckets. Raises ConfigError and OSError."""
+    """Update the admin, remove former ones, and set up the buckets. Raises ConfigError and OSError."""
     await member.wait_until_recent()
     store = member.backend.store
     admin = environment.user.encode()
@@ -41,10 +42,24 @@ async def provision(environment: Environment, member: Member) -> None:
             await _execute(member, USER, RemoveUser(name))
     await run_in_thread(record_admins, member.directory, {admin})
 
-    for bucket in environment.buckets:
-        marker = f"{bucket}/".encode()
-        if not store.count(marker):
-            await _execute(member, BUCKETS, Cas(marker, b"", 0))
+    # A bucket that is no longer listed may still have the policy of an earlier start.
+    listed = {f"{bucket}/".encode() for bucket in environment.buckets}
+    for marker in sorted({*listed, *store.buckets.by_prefix}):
+        await _update_bucket(member, marker, environment)
+
+
+async def _update_bucket(member: Member, marker: bytes, environment: Environment) -> None:
+    store = member.backend.store
+    bucket = marker.decode(errors="replace").removesuffix("/")
+    is_new = bucket in environment.buckets and not store.count(marker)
+    old = store.buckets.settings_of(marker)
+    new = with_download(bucket, old) if bucket in environment.public_buckets else without_download(bucket, old)
+    if is_new:
+        new = with_defaults(new)
+    if new != old:
+        await _execute(member, BUCKETS, SetBucket(marker, old.checksum, new.encoded))
+    if is_new:  # This comes last, so that the bucket still counts as new after an interrupted start.
+        await _execute(member, BUCKETS, Cas(marker, b"", 0))
 
 
 async def _update_admin(member: Member, name: bytes, secret: str) -> None:
@@ -60,7 +75,7 @@ def _is_current_token(user: User, token: str) -> bool:
     return bool(user.token) and user.credential_of(token.encode()) == user.credential
 
 
-async def _execute(member: Member, variable: str, command: Cas | RemoveUser | SetKey | SetUser) -> None:
+async def _execute(member: Member, variable: str, command: Cas | RemoveUser | SetBucket | SetKey | SetUser) -> None:
     backend = member.backend
     proposal = Proposal((command,), author=Author(OPERATOR, BY_SERVER))
     batch = encode_batch([proposal], backend.store.cluster_version, date_us=backend.date.read_us())

@@ -41,6 +41,8 @@ def open_volume(directory: Path, environment: Environment) -> ClusterConfig:
     data = data_directory(config)
     if not data.exists():
         raise SetupError(f"{data} is missing: put it back, or remove {config_file} to start without any files")
+    if environment.encrypted_disks is not None:
+        config = attrs.evolve(config, encrypted_disks=environment.encrypted_disks)
     return attrs.evolve(config, http_hosts=(*config.http_hosts, *environment.hosts))
 
 

@@ -10,12 +10,16 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
+import boto3
 import pytest
+import urllib3
+from botocore.config import Config
 
+from fileserver.client import Client
 from fileserver.config import ConfigError, load_config
 from fileserver.config.cluster import local_cluster
 from fileserver.setup.directory import SetupError
@@ -55,6 +59,7 @@ def set_variables(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[.
         for name, value in values.items():
             monkeypatch.setenv(f"QUINTET_{name.upper()}", str(value))
 
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     set_them(admin_user="", admin_secret=SECRET, admin_secret_file="", buckets="", hosts="", dir=tmp_path / "volume")
     return set_them
 
@@ -131,6 +136,16 @@ def started() -> Iterator[Container]:
         ("buckets", "one two", "commas"),
         ("hosts", "s3:8380", "without a port"),
         ("hosts", "http://s3", "host name"),
+        ("hosts", '"s3,minio"', "quotes"),
+        ("hosts", "s3,'minio'", "host name"),
+        ("hosts", "s3;minio", "commas"),
+        ("admin_secret", f'"{SECRET}"', "quotes"),
+        ("admin_secret", f"'{SECRET}'\r", "quotes"),
+        ("admin_secret_file", '"secret.txt"', "quotes"),
+        ("buckets", '"photos:download"', "quotes"),
+        ("buckets", "photos:upload", "only :download"),
+        ("buckets", ":download", "bucket name"),
+        ("encrypted_disks", "maybe", "true or false"),
     ],
 )
 def test_an_invalid_variable_is_named(set_variables, variable, value, message):
@@ -189,11 +204,13 @@ def local_volume(tmp_path: Path) -> Path:
 
 
 @pytest.mark.full
-def test_a_volume_is_not_served_without_the_word_standalone(local_volume):
+def test_a_volume_is_not_served_without_its_variables(local_volume, set_variables):
     """Its cluster.json names all interfaces, and an outdated secret would stay valid."""
+    set_variables(admin_secret="")
+    local_volume = local_volume.rename(local_volume.with_name("my $volume"))
     done = run_program("fileserver", "--dir", local_volume, "--listen", "127.0.0.1")
     assert done.returncode == 2
-    assert done.stderr.endswith(f"--dir {local_volume} standalone\n")
+    assert done.stderr.endswith(f"--dir '{local_volume}' standalone\n")
     assert run_program("fileserver", "--dir", local_volume, "--check-config").returncode == 0
 
 
@@ -206,6 +223,144 @@ def test_a_server_on_loopback_does_not_warn_about_the_network(local_volume):
         assert run_program("fs", "--servers", address, "--user", "operator", "write", "a", "1").returncode == 0
         process.terminate()
         assert "not protected" not in process.stderr.read()
+
+
+class LocalServer:
+    """A running ``standalone`` on free ports."""
+
+    def __init__(self, volume: Path, process: Process) -> None:
+        self.log = process.stderr
+        self._server = load_config(volume / "cluster.json").servers[0]
+        self._endpoint = f"http://127.0.0.1:{self._server.s3.port}"
+
+    def s3(self, user: str = "admin", key: str = SECRET):
+        keys = {"aws_access_key_id": user, "aws_secret_access_key": key}
+        return closing(boto3.client("s3", "us-east-1", endpoint_url=self._endpoint, config=Config(proxies={}), **keys))
+
+    def admin(self) -> Client:
+        return Client([f"127.0.0.1:{self._server.client.port}"], auth=("admin", SECRET))
+
+    def request(self, method: str, url: str, **headers: str) -> urllib3.BaseHTTPResponse:
+        with urllib3.connection_from_url(self._endpoint, timeout=60) as pool:
+            return pool.request(method, url.removeprefix(self._endpoint), headers=headers)
+
+    def allows_browsers(self, bucket: str) -> bool:
+        asked = {"Access-Control-Request-Method": "PUT", "Access-Control-Request-Headers": "content-type"}
+        return self.request("OPTIONS", f"/{bucket}/a", Origin="http://localhost:3000", **asked).status == 200
+
+    def is_public(self, bucket: str) -> bool:
+        return self.request("GET", f"/{bucket}/missing").status == 404
+
+
+@contextmanager
+def served(volume: Path, *options: str) -> Iterator[LocalServer]:
+    """Run the server without the word ``standalone``."""
+    command = program_command("fileserver", "--dir", volume, *options)
+    with Process(command, env=program_environment(), stderr=subprocess.PIPE, text=True) as process:
+        try:
+            assert any("event=serving " in line for line in process.stderr)
+            yield LocalServer(volume, process)
+        finally:
+            process.terminate()
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("released_only")
+def test_a_web_application_needs_no_setup(local_volume, set_variables):
+    set_variables(buckets="uploads,assets:download", encrypted_disks="true")
+    with served(local_volume, "--config", "/missing/cluster.json") as server, server.s3() as s3:
+        s3.put_object(Bucket="uploads", Key="a", ServerSideEncryption="AES256")
+        s3.create_bucket(Bucket="assets-later")
+        for bucket in ("uploads", "assets", "assets-later"):
+            assert server.allows_browsers(bucket)
+            url = s3.generate_presigned_url("put_object", {"Bucket": bucket, "Key": "a"})
+            upload = server.request("PUT", url, Origin="http://localhost:3000")
+            assert upload.status == 200
+            assert "ETag" in upload.headers["Access-Control-Expose-Headers"]
+            assert server.request("PUT", f"/{bucket}/a", Origin="http://localhost:3000").status == 403
+            assert server.request("GET", f"/{bucket}/a").status == (200 if bucket == "assets" else 403)
+
+        # The default rule doesn't reserve a bucket for admins, as other settings do.
+        with server.admin() as admin:
+            admin.users.add("shop", write=["uploads/", "own/"])
+            key = admin.users.new_key("shop")
+        with server.s3("shop", key) as writer:
+            writer.create_bucket(Bucket="own")
+            writer.delete_object(Bucket="uploads", Key="a")
+            writer.delete_bucket(Bucket="uploads")
+            writer.create_bucket(Bucket="uploads")
+
+
+@pytest.mark.full
+def test_a_restart_applies_download_and_keeps_what_clients_have_set(local_volume, set_variables):
+    set_variables(buckets="opened,closed:download,unlisted:download,custom:download,blocked")
+    with served(local_volume) as server, server.s3() as s3:
+        policy = json.loads(s3.get_bucket_policy(Bucket="custom")["Policy"])
+        s3.put_bucket_policy(Bucket="custom", Policy=json.dumps(policy | {"Id": "mine"}))
+        s3.put_public_access_block(Bucket="blocked", PublicAccessBlockConfiguration={"BlockPublicPolicy": True})
+        s3.delete_bucket_cors(Bucket="opened")
+
+    set_variables(buckets="opened:download,closed,custom")
+    with served(local_volume) as server:
+        public = [each for each in ("opened", "closed", "unlisted", "custom") if server.is_public(each)]
+        assert public == ["opened", "custom"]
+        assert server.allows_browsers("closed")
+        assert not server.allows_browsers("opened")
+
+    set_variables(buckets="blocked:download")
+    done = run_program("fileserver", "--dir", local_volume)
+    assert done.returncode == 2
+    assert "QUINTET_BUCKETS: blocked can't be public" in done.stderr
+
+
+@pytest.mark.full
+def test_an_unlisted_host_is_explained(local_volume):
+    with served(local_volume) as server:
+        assert server.request("HEAD", "/photos", Host="storage.test:8380").status == 403
+        assert any("storage.test" in line and "QUINTET_HOSTS" in line for line in server.log)
+        with server.s3() as s3:
+            as_meant = s3.generate_presigned_url("get_object", {"Bucket": "photos", "Key": "a"})
+            as_read = s3.generate_presigned_url("get_object", {"Bucket": "s3", "Key": "photos/a"}).replace("/s3/", "/")
+        for url, code in ((as_read, "NoSuchBucket"), (as_meant, "SignatureDoesNotMatch"), ("/a/b", "AccessDenied")):
+            error = server.request("GET", url, Host="s3.localhost").data.decode()
+            assert code in error
+            assert "taken from the host name" in error
+            assert "QUINTET_HOSTS" in error
+    assert (local_volume / "server-1/server.log").read_text().count("storage.test") == 1
+
+
+def test_encrypted_disks_lasts_only_while_it_is_set(local_volume, set_variables):
+    for text, expected in (("true", True), ("", False), ("True", True), ("false", False)):
+        set_variables(encrypted_disks=text)
+        assert open_volume(local_volume, read_environment()).encrypted_disks is expected
+
+
+@pytest.mark.full
+def test_a_secret_does_not_take_over_a_cluster(tmp_path):
+    (tmp_path / "cluster.json").write_text(free_cluster(2).to_json())
+    assert "names several servers" in run_program("fileserver", "--dir", tmp_path).stderr
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("arguments", [(), ("server", "/data", "--console-address", ":9001")])
+def test_wrong_arguments_lead_to_standalone(set_variables, tmp_path, arguments):
+    set_variables(admin_secret="")
+    done = run_program("fileserver", "--config", "/missing/cluster.json", "--dir", tmp_path, *arguments)
+    assert done.returncode == 2
+    assert "standalone" in done.stderr
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("closed", [".", "server-1"])
+def test_an_inaccessible_volume_names_the_user(local_volume, closed):
+    unprivileged = ["setpriv", "--bounding-set", "-dac_override,-dac_read_search"] if os.geteuid() == 0 else []
+    command = [*unprivileged, *program_command("fileserver", "--dir", local_volume, "standalone")]
+    (local_volume / closed).chmod(0)
+    done = subprocess.run(command, env=program_environment(), capture_output=True, text=True, check=False, timeout=60)
+    (local_volume / closed).chmod(0o700)
+    assert done.returncode == 2
+    assert f"user {os.getuid()} must own" in done.stderr
+    assert "sudo" not in done.stderr
 
 
 @pytest.mark.full

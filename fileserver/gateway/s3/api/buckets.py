@@ -26,6 +26,7 @@ from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.api.listings import key_in_token, list_page, token_for
 from fileserver.gateway.s3.api.metadata import xml_date
 from fileserver.gateway.s3.api.subresources import acls, tagging
+from fileserver.gateway.s3.bucket_defaults import default_settings
 from fileserver.gateway.s3.bucket_rules import BucketRules
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.answers import UploadList
@@ -153,7 +154,8 @@ async def _prepare_settings(call: S3Call, stored_tags: str) -> None:
     marker = call.target.marker
     upstream = call.sender.upstream
     ownership = acls.OWNERSHIPS.get(call.request.headers.get(OWNERSHIP_HEADER, "").lower(), "")
-    documents = {tagging.DOCUMENT: stored_tags, acls.OWNERSHIP: ownership}
+    defaults = default_settings(call.config)
+    documents = {**defaults.documents, tagging.DOCUMENT: stored_tags, acls.OWNERSHIP: ownership}
     new = BucketSettings({name: text for name, text in documents.items() if text})
     for _ in attempts():
         # The settings are read first, so the checksum protects those of a bucket that is being created meanwhile.
@@ -173,10 +175,11 @@ async def _prepare_settings(call: S3Call, stored_tags: str) -> None:
         except VersionError:
             continue
         except BadRequestError as error:
-            if (old or lifecycle) and isinstance(error, DeniedError):
+            has_leftovers = bool(lifecycle) or old not in (NO_SETTINGS, defaults)
+            if has_leftovers and isinstance(error, DeniedError):
                 why = "Access Denied: an earlier bucket of this name has left settings. Let an admin create the bucket."
                 raise S3Error("AccessDenied", why) from None
-            if old or lifecycle or stored_tags:  # The ownership changes no permission, so writers may name it too.
+            if has_leftovers or stored_tags:  # A writer still gets the bucket, without the ownership and the defaults.
                 raise
         return
 
@@ -192,7 +195,7 @@ async def delete_bucket(call: S3Call) -> Response:
     name = call.target.marker
     upstream = call.sender.upstream
     marker, settings = await asyncio.gather(call.lookup(name), call.settings())
-    if settings:
+    if settings not in (NO_SETTINGS, default_settings(call.config)):
         await upstream.call(GetBucket(name))  # Only admins may ask this, and only they can remove the settings.
     if rules := await call.rules(call.target):
         await _delete_with_rules(call, marker, rules)
@@ -201,6 +204,7 @@ async def delete_bucket(call: S3Call) -> Response:
     with suppress(ClientError):  # The bucket is gone in any case, and creating it tries this again.
         if settings:  # This comes last, so that a bucket that isn't empty stays public throughout.
             await upstream.change(SetBucket(name, settings.checksum, NO_SETTINGS.encoded))
+    with suppress(ClientError):
         await _discard_uploads(call)
     return Response(204)
 
