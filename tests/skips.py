@@ -33,6 +33,8 @@ _OTHER_SOURCES = {
     "ansible": "pip install ansible boto3",
     "apt-get": "use Debian",
     "atheris": "pip install atheris",
+    "mc": "install minio-client from conda-forge",
+    "minio": "install minio-server from conda-forge",
     "micromamba": "install it from conda-forge",
     "terragrunt": "install it from conda-forge",
     "tofu": "install OpenTofu",

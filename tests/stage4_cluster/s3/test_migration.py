@@ -1,0 +1,158 @@
+"""Run the commands of docs/minio.md against a real MinIO. Only the addresses are replaced."""
+
+import os
+import re
+import select
+import shlex
+import shutil
+import signal
+import subprocess
+import time
+from contextlib import ExitStack, closing
+from datetime import UTC, datetime
+
+import attrs
+import boto3
+import pytest
+from botocore.config import Config
+
+from fileserver.client import Client
+from fileserver.testing import cluster
+from tests.support import ports
+from tests.support.clusters import ROOT, program_command
+from tests.support.processes import Process
+
+pytestmark = pytest.mark.slow
+
+SECRET = "7c1e94b0d3a85f26e07b49c2"
+FUTURE = datetime(2100, 1, 1, tzinfo=UTC)
+BLOCKS = re.findall(r"(?s)```sh\n(.*?)```", (ROOT / "docs/minio.md").read_text())
+PASSES = {"mc": ("mc alias set", "mc diff"), "rclone": ("rclone config", "rclone check")}
+OFFLINE = {"AWS_EC2_METADATA_DISABLED": "true", "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MC_UPDATE": "off"}
+
+
+@attrs.frozen
+class Migration:
+    """S3 clients of MinIO and Quintet, and the shell of somebody who follows the guide."""
+
+    old: object
+    new: object
+    environment: dict[str, str]
+
+    def command(self, words):
+        (script,) = [block for block in BLOCKS if words in block]
+        script = script.replace("http://localhost:9000", self.old.meta.endpoint_url)
+        script = script.replace("http://localhost:8380", self.new.meta.endpoint_url)
+        return ["sh", "-ec", script.replace("bin/fs", shlex.join(program_command("fs")))]
+
+    def follow(self, words):
+        """Run the block that contains these words, and return its output."""
+        return subprocess.check_output(self.command(words), env=self.environment, text=True, timeout=120)
+
+    def put(self, key, body=b"old", **more):
+        self.old.put_object(Bucket="photos", Key=key, Body=body, **more)
+
+
+def connect(address):
+    config = Config(proxies={}, retries={"max_attempts": 10})  # MinIO may still be starting.
+    keys = {"aws_access_key_id": "root", "aws_secret_access_key": SECRET}
+    return closing(boto3.client("s3", "us-east-1", endpoint_url=f"http://{address}", config=config, **keys))
+
+
+@pytest.fixture
+def migration(tmp_path, monkeypatch):
+    for program in ("minio", "mc", "rclone"):
+        if not shutil.which(program):
+            pytest.skip(f"{program} isn't installed")
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    with cluster() as servers, Client(servers.servers, auth=servers.operator) as operator, ExitStack() as stack:
+        token = operator.users.add("root", admin=[""])
+        operator.users.new_key("root", key=SECRET)
+        operator.users.remove("anyone")
+        environment = {
+            **OFFLINE,
+            "PATH": os.environ["PATH"],
+            "PYTHONPATH": str(ROOT),
+            "HOME": str(tmp_path),
+            "MINIO_CI_CD": "1",
+            "MINIO_ROOT_USER": "root",
+            "MINIO_ROOT_PASSWORD": SECRET,
+            "ROOT_KEY": SECRET,
+            "QUINTET_SERVERS": str(servers.address(1)),
+            "QUINTET_USER": "root",
+            "QUINTET_TOKEN": token,
+        }
+        reserved = ports.reserve()
+        stack.callback(reserved.release)
+        address = f"127.0.0.1:{reserved.first}"
+        command = ["minio", "server", "--quiet", "--address", address, str(tmp_path / "data")]
+        minio = stack.enter_context(Process(command, env=environment))
+        stack.callback(minio.kill)
+        old = stack.enter_context(connect(address))
+        new = stack.enter_context(connect(servers.address(1, "s3")))
+        yield Migration(old, new, environment)
+
+
+def contents(s3, *, with_tags):
+    found = {}
+    for entry in s3.list_objects_v2(Bucket="photos")["Contents"]:
+        key = entry["Key"]
+        stored = s3.get_object(Bucket="photos", Key=key)
+        tags = s3.get_object_tagging(Bucket="photos", Key=key)["TagSet"] if with_tags else None
+        found[key] = (stored["Body"].read(), stored["ContentType"], stored["Metadata"].get("state"), tags)
+    return found
+
+
+@pytest.mark.parametrize("tool", PASSES)
+def test_changes_between_the_passes_arrive(migration, tool):
+    old = migration.old
+    first_pass, final_pass = PASSES[tool]
+    old.create_bucket(Bucket="photos")
+    for key in ("retagged", "untagged", "edited", "overwritten", "deleted", "ä +%/b"):
+        migration.put(key, Tagging="state=new", Metadata={"state": "new"})
+    migration.put("reduced", StorageClass="REDUCED_REDUNDANCY")
+    migration.put("cached", Expires=FUTURE)
+    migration.follow(first_pass)
+
+    old.put_object_tagging(Bucket="photos", Key="retagged", Tagging={"TagSet": [{"Key": "state", "Value": "paid"}]})
+    old.delete_object_tagging(Bucket="photos", Key="untagged")
+    edit = {"MetadataDirective": "REPLACE", "Metadata": {"state": "paid"}, "ContentType": "image/png"}
+    old.copy_object(Bucket="photos", Key="edited", CopySource="photos/edited", **edit)
+    old.delete_object(Bucket="photos", Key="deleted")
+    migration.put("overwritten", b"new")
+    migration.put("added")
+    time.sleep(1)  # Quintet lists whole seconds, and mc diff reports a copy that seems older than its source.
+    output = migration.follow(final_pass)
+
+    assert contents(migration.new, with_tags=tool == "mc") == contents(old, with_tags=tool == "mc")
+    assert "Expires" not in migration.new.head_object(Bucket="photos", Key="cached")
+    assert re.findall(r"(?m)^[!<>] .*", output) == []
+
+
+def test_only_rclone_copies_objects_under_retention(migration):
+    migration.old.create_bucket(Bucket="photos", ObjectLockEnabledForBucket=True)
+    migration.put("locked", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=FUTURE)
+    with pytest.raises(subprocess.CalledProcessError):
+        migration.follow("mc alias set")
+    migration.follow("rclone config")
+    assert list(contents(migration.new, with_tags=False)) == ["locked"]
+
+
+def test_keys_with_a_leading_slash_are_found_and_repaired(migration):
+    migration.old.create_bucket(Bucket="photos")
+    migration.put("/avatars/1.png", Tagging="state=new", Metadata={"state": "new"})
+    migration.follow("mc alias set")
+    copied = contents(migration.new, with_tags=True)["avatars/1.png"]
+
+    command = migration.command("mc admin trace")
+    with Process(command, env=migration.environment, stdout=subprocess.PIPE, start_new_session=True) as trace:
+        try:
+            while not select.select([trace.stdout], [], [], 0.1)[0]:
+                migration.old.head_object(Bucket="photos", Key="/avatars/1.png")
+            assert b"/photos//avatars/1.png" in trace.stdout.readline()
+        finally:
+            os.killpg(trace.pid, signal.SIGKILL)
+
+    migration.follow("bin/fs mv")
+    migration.follow("mc version enable")
+    assert contents(migration.new, with_tags=True) == {"/avatars/1.png": copied}
