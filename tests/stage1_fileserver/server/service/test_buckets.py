@@ -226,3 +226,11 @@ def test_wrong_tags_are_refused(root):
         assert ask(root, with_content(line, b"")) == b"ERR_FILE_NOT_FOUND\r\n"
     for tags in (b"\xff", b"x" * 8192):
         assert ask(root, with_content(b"tag b/pub/a *", tags)).startswith(b"ERR_CMD_ERR tags must be UTF-8")
+
+
+def test_the_store_knows_which_buckets_require_tls(root):
+    store = root.server.backend.store
+    set_bucket(root, BucketSettings({TLS_ONLY: ""}))
+    assert store.buckets.tls_only == restored(store.snapshot()).buckets.tls_only == {b"b/"}
+    set_bucket(root, DOWNLOAD)
+    assert not store.buckets.tls_only
