@@ -270,7 +270,7 @@ class History(ChangeLog):
 
     def share_version(self, file: File, content: Content, until: int = 0) -> None:
         """Share a version's small content again after sealing. ``until`` is the transaction that has replaced it."""
-        if not (is_small(file.content) and is_small(content)):
+        if not (self.limit_bytes and is_small(file.content) and is_small(content)):
             return
         for version in dict.fromkeys((file.identity, file.version)):  # A renamed file was written under another name.
             if not self.first_with_content <= version < self.next_version:
