@@ -10,7 +10,8 @@ A *hole* is an extent of `ZEROS`, a blob that every server knows. It has no file
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from itertools import starmap
 from typing import Final, NamedTuple, TypeAlias
 
@@ -43,6 +44,8 @@ class BlobId(NamedTuple):
         return min(self.size - number * BLOCK_BYTES, BLOCK_BYTES)
 
 
+as_blob_id: Final[Callable[[Iterable[int]], BlobId]] = partial(tuple.__new__, BlobId)
+"""Convert the fields of an id, twice as fast as ``BlobId(*fields)``."""
 BlobIds: TypeAlias = tuple[BlobId, ...]
 
 

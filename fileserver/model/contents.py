@@ -25,8 +25,12 @@ PIECE_BYTES: Final = BLOCK_BYTES
 """The maximum length of a loose piece. Longer content is *large*."""
 FEW_PIECES: Final = 64
 """Going through this many pieces takes a few microseconds."""
+SHARED_BYTES_MIN: Final = 1024
+"""Copies must go on sharing content of this size. Less takes about as much memory as the rest of a file."""
+SHARED_PIECES_MIN: Final = 4
+"""A rope with fewer pieces takes about as much memory as the rest of a file."""
 _EXTENT_MEMORY_BYTES: Final = 64
-"""What an extent takes with its place in a rope."""
+"""What an extent takes with its place in a rope. Snapshots store sums of this estimate, so it can't change."""
 
 Piece: TypeAlias = bytes | Extent
 Rope: TypeAlias = tuple[Piece, ...]

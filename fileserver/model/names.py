@@ -15,6 +15,7 @@ from urllib.parse import quote, unquote_to_bytes
 from fileserver.model.files import NAME_BYTES_MAX, PATH_BYTES_MAX, Name
 
 AFTER_ALL_PATHS: Final = b"\xff\xff"
+_AFTER_ALL_NAMES: Final = b"\xff" * (NAME_BYTES_MAX + 1)
 _is_printable_ascii: Final = re.compile(rb"[ -~]*").fullmatch
 _LAST_SPACE: Final = 0x3000
 _UNDECODED_BYTES: Final = range(0xDC80, 0xDD00)
@@ -58,6 +59,11 @@ def path_of(name: Name) -> bytes:
 def is_too_long(name: Name) -> bool:
     """Return whether the path of a name has more than `PATH_BYTES_MAX`."""
     return len(name) > PATH_BYTES_MAX and (len(name) > NAME_BYTES_MAX or len(path_of(name)) > PATH_BYTES_MAX)
+
+
+def end_of_prefix(prefix: Name) -> bytes:
+    """Return a bound that is above all names with a prefix, and below all higher names."""
+    return prefix + _AFTER_ALL_NAMES
 
 
 def stem_of(prefix: bytes) -> bytes:

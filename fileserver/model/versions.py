@@ -139,3 +139,5 @@ RENAMES_FOLLOWED_SINCE: Final = 8
 """An expiry, and the limit of versions, also affect the names that a file had before it was renamed."""
 PUBLIC_FILES_SINCE: Final = 8
 """A bucket's settings can make single files public, besides prefixes."""
+PACKED_FILES_SINCE: Final = 8
+"""Large stores pack their files into pages, which snapshots contain unchanged."""

@@ -21,7 +21,9 @@ from fileserver.store.tables.bucket_table import BucketTable
 from fileserver.store.tables.checkpoint import CheckpointState
 from fileserver.store.tables.clients import ClientTable
 from fileserver.store.tables.date_table import DateTable
+from fileserver.store.tables.files.file_map import FileMap
 from fileserver.store.tables.files.file_table import FileTable
+from fileserver.store.tables.files.packing_limits import PackingLimits
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.imports import Import
 from fileserver.store.tables.kept.version_table import VersionTable
@@ -40,6 +42,7 @@ class State:
 
     history: History = attrs.field(factory=History, repr=False)
     sealer: Sealer = attrs.field(factory=Sealer, repr=False)
+    packing: PackingLimits = attrs.field(factory=PackingLimits, repr=False)
     version: int = attrs.field(default=0, init=False)
     """The last version used; 0 for a new store."""
     clock_us: int = attrs.field(default=0, init=False)
@@ -52,7 +55,11 @@ class State:
     """The clock at `date_us`, which dates expiries before cluster version 4. Snapshots have it only with rules."""
     meter: Meter = attrs.field(factory=Meter, init=False, repr=False)
     dates: DateTable = attrs.field(factory=DateTable, init=False, repr=False)
-    table: FileTable = attrs.field(factory=FileTable, init=False, repr=False)
+    table: FileTable = attrs.field(
+        default=attrs.Factory(lambda self: FileTable(FileMap(self.sealer.table, self.packing)), takes_self=True),
+        init=False,
+        repr=False,
+    )
     kept: VersionTable = attrs.field(
         default=attrs.Factory(lambda self: VersionTable(self.table.quotas, self.meter), takes_self=True),
         init=False,

@@ -28,6 +28,7 @@ Invariants
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from hashlib import blake2b
 from io import BytesIO
@@ -58,6 +59,7 @@ from fileserver.model.versions import (
     LIFECYCLES_EXTEND_UPLOADS_SINCE,
     METERED_WORK_SINCE,
     NAMED_FIELDS_SINCE,
+    PACKED_FILES_SINCE,
     QUOTA_DIGESTS_SINCE,
     REAL_FILES_SINCE,
     RULE_GAPS_SINCE,
@@ -74,6 +76,7 @@ from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
 from fileserver.store.meter import Work, finish
 from fileserver.store.queries.due import abort_date_us
 from fileserver.store.state import State
+from fileserver.store.tables.files.packer import Packer
 from fileserver.store.tables.files.views import StoreView
 from fileserver.store.tables.freeing import free_in_steps
 from fileserver.store.tables.history import trimming
@@ -109,6 +112,7 @@ class Store(State):
     on_unloaded: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
     """Has to end the queries in progress, which would keep the old files in memory or miss them."""
     _summary_before_unloading: str = attrs.field(default="", init=False, repr=False)
+    _packer: Packer = attrs.field(factory=Packer, init=False, repr=False)
     _is_just_restored: bool = attrs.field(default=False, init=False, repr=False)
     """Whether no entry has followed a snapshot, so that an upgrade only says which version that snapshot has."""
 
@@ -184,6 +188,8 @@ class Store(State):
             yield
         if self.purges.pending:
             self.purges.step(self.history)
+        if self.table.files.unpacked.arrivals >= self.packing.page_files and self.cluster_version >= PACKED_FILES_SINCE:
+            yield from self._packer.run(self.table)
         return results
 
     def advance(self, clock_us: int) -> None:
@@ -310,7 +316,7 @@ class Store(State):
         return self._migration is not None
 
     def _seal_large_files(self) -> Iterator[None]:
-        for count, name in enumerate(self.table.names, 1):
+        for count, name in enumerate(self.table.files, 1):
             is_large = size_in(self.table.files[name]) > PIECE_BYTES
             if is_large:
                 self.table.seal(name, self.sealer.seal)
@@ -368,9 +374,9 @@ class Store(State):
         """
         return self.table.view(prefix if isinstance(prefix, tuple) else (prefix,), start)
 
-    def count(self, prefix: Name) -> int:
-        """Count the files whose names start with ``prefix``."""
-        return self.table.count(prefix)
+    def count(self, prefix: Name, limit: int = sys.maxsize) -> int:
+        """Count the files whose names start with ``prefix``. A limit bounds both the result and the work."""
+        return self.table.count(prefix, limit)
 
     @property
     def quotas(self) -> Collection[Quota]:
@@ -396,13 +402,13 @@ class Store(State):
     @property
     def files(self) -> int:
         """The number of files."""
-        return len(self.table.names)
+        return len(self.table.files)
 
     def state_hash(self, history: int = 0) -> str:
         """Return a hexadecimal digest of the state. Two stores that applied the same log have the same one.
 
         The digest covers the versions of the files instead of their contents
-        (:func:`fileserver.store.tables.files.file_table.fingerprint`), so it takes microseconds however many files
+        (:func:`fileserver.store.tables.files.totals.fingerprint`), so it takes microseconds however many files
         there are. To detect stores with different logs, pass the ``history`` of the log
         (:attr:`raftnode.sessions.replica.Replica.history`).
 
@@ -491,7 +497,7 @@ class Store(State):
         """Start to replace this store by a snapshot. The store doesn't change until the restore is finished."""
         self._finish_batch()
         history = History(self.history.limit_bytes, self.history.changes_min)
-        state = State(history, Sealer(self.sealer.table))
+        state = State(history, Sealer(self.sealer.table), self.packing)
         # Otherwise the last step would go through all uploads and patched files.
         state.table.quotas.counts_unused = self.cluster_version >= UNUSED_BYTES_COUNT_SINCE
         return StoreRestore(state, self._replace)

@@ -32,6 +32,7 @@ class BlobCache:
     def add(self, blob: Blob, blocks: Mapping[int, bytes] = {}) -> None:
         """Count a blob that is on disk, after adding blocks to it."""
         blob.blocks.update(blocks)
+        self._table.hold(blob)
         self.forget(blob.id)
         self._sizes[blob.id] = size_bytes = sum(map(len, blob.blocks.values()))
         self.size_bytes += size_bytes
@@ -46,6 +47,7 @@ class BlobCache:
         self.forget(blob_id)
         if (blob := self._table.get(blob_id)) is not None:
             blob.blocks = {}
+        self._table.let_go(blob_id)
 
     def trim(self) -> bool:
         """Evict some blobs, and return whether the rest fits. A blob that was read recently gets a second chance."""

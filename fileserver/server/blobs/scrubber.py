@@ -18,7 +18,7 @@ from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.states import BlobStates
-from fileserver.store.content.blob_table import SLICES
+from fileserver.store.content.blob_counts import SLICES
 from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime

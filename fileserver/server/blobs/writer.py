@@ -79,7 +79,7 @@ class BlobWriter:
     def __attrs_post_init__(self) -> None:
         self.timer = DiskTimer(self._runtime)
         self._table = self._store.sealer.table
-        self._unused = sorted(blob_id for blob_id in self._states.saved if self._table.get(blob_id) is None)
+        self._unused = sorted(blob_id for blob_id in self._states.saved if not self._table.knows(blob_id))
         self._work = Condition(self._runtime)
         self._progress = Condition(self._runtime)
 
@@ -98,6 +98,7 @@ class BlobWriter:
 
     def add(self, blob: Blob) -> None:
         """Save a blob that is in memory, unless it has a file."""
+        self._table.hold(blob)
         if self.apply(Trigger.ARRIVED, blob.id):
             self._cache.forget(blob.id)
             self._limit_unsaved()

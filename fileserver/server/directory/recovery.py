@@ -10,6 +10,7 @@ from typing import TypeAlias
 
 from fileserver.config import ClusterConfig
 from fileserver.host.process import collector
+from fileserver.host.process.free_memory import usable_bytes
 from fileserver.server.backend.machine import StoreMachine
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.directory import identity, last_state, members_file
@@ -17,6 +18,7 @@ from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.quarantine import require_not_replaced, require_sound
 from fileserver.server.directory.replay import replay
 from fileserver.store.store import Store
+from fileserver.store.tables.files.packing_limits import PackingLimits
 from fileserver.store.tables.history.history import History
 from raftnode.disk_tasks.snapshot_keeper import load_limit
 from raftnode.eventloop.threads import run_in_thread
@@ -47,7 +49,7 @@ async def recover(
     while True:
         storage, recovered = await run_in_thread(_open, directory, config, server_id, tuple(damaged))
         _log_damage(recovered)
-        store = Store(History(config.history_bytes))
+        store = Store(History(config.history_bytes), packing=PackingLimits.within(usable_bytes()))
         try:
             _verify_replay(config, storage, recovered)
             with collector.loading():

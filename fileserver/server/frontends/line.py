@@ -78,7 +78,7 @@ from fileserver.server.service.queries.watches import Subscription
 from fileserver.server.service.scheduler import QUERY_COST
 from fileserver.server.service.service import Service
 from fileserver.server.service.uploads.staging import NO_ROOM
-from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES
+from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES
 
 _READS: Final = frozenset(
     {Read, Stat, Info, ReadRange, ReadEntry, ListFiles, Log, FindVersion, ListVersions, ListAllVersions}

@@ -21,7 +21,7 @@ from fileserver.host.blob_format import id_in
 from fileserver.model.contents import Content, extents_of
 from fileserver.model.files import File
 from fileserver.platforms.block_devices import is_on_dm_crypt
-from fileserver.store.content.blob_table import SLICES
+from fileserver.store.content.blob_counts import SLICES
 from fileserver.store.store import Store
 from fileserver.store.tables.sharded_dict import SHARDS
 from raftnode.eventloop.threads import run_in_thread

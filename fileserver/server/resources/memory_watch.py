@@ -39,13 +39,13 @@ RESERVE_BYTES_MAX: Final = 1 << 30
 """The reserve is an eighth of the memory, within these limits, but never more than half. It covers the requests that
 arrive before the next check, and the log that the next start has to read."""
 FILE_BYTES: Final = 500
-"""The approximate overhead of a file."""
+"""The approximate overhead of an unpacked file."""
 ROW_BYTES: Final = 130
 """The approximate overhead of a kept version or a tombstone."""
 CLIENT_BYTES: Final = 250
 """What it takes to remember a client that numbers its changes. The memory of forgotten ones is used again."""
 BLOB_BYTES: Final = 700
-"""The approximate overhead of a blob, whether or not its bytes are in memory."""
+"""The approximate overhead of a blob's object, whether or not its bytes are in memory."""
 REUSABLE_FRACTION: Final = 15 / 16
 """The part of the most memory that files have taken which can surely be used again."""
 TOLERATED_FRACTION: Final = 7 / 8
@@ -172,11 +172,13 @@ def cache_bytes_max(memory: Memory, cached_bytes: int) -> int:
 def resident_bytes(store: Store, *, has_disk: bool) -> int:
     """Estimate the memory that files, kept versions, multipart uploads and clients take, apart from blobs on disk."""
     multipart = store.multipart
-    overhead_bytes = (store.files + multipart.entries) * FILE_BYTES + store.kept.rows * ROW_BYTES
+    files = store.table.files
+    overhead_bytes = (len(files.unpacked.names) + multipart.entries) * FILE_BYTES + files.packed.memory_bytes
+    overhead_bytes += store.kept.rows * ROW_BYTES
     overhead_bytes += store.clients.estimate_remembered(store.clock_us) * CLIENT_BYTES
     if not has_disk:
         return overhead_bytes + store.bytes + multipart.content_bytes + store.kept.charged_bytes
-    overhead_bytes += store.sealer.table.count * BLOB_BYTES
+    overhead_bytes += store.sealer.table.objects * BLOB_BYTES
     small_parts_bytes = min(multipart.content_bytes, multipart.entries * PIECE_BYTES)
     # Further parts of medium size are in blobs.
     small_parts_bytes = min(small_parts_bytes, LOOSE_PARTS_BYTES_MAX + multipart.entries * LOOSE_BYTES_MAX)

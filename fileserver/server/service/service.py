@@ -264,7 +264,7 @@ class Service:
     def _work_of(self, command: Command) -> int:
         """Estimate the cost of going through the files of a prefix, or the pieces and attributes of a file."""
         if isinstance(command, _BY_PREFIX):
-            return CHANGE_COST * min(self.store.count(command.name), BY_PREFIX_FILES_MAX)
+            return CHANGE_COST * self.store.count(command.name, BY_PREFIX_FILES_MAX)
         if isinstance(command, _BUILD_ON_FILE) and (file := self.store.lookup(command.name)):
             if isinstance(command, Copy | Rename | SetAttributes):
                 return len(file.attributes)

@@ -84,7 +84,7 @@ from fileserver.store.meter import Work
 from fileserver.store.queries.past import Past
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
-from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES
+from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES
 from fileserver.store.tables.multipart_table import UploadChange
 
 LOOSE_PARTS_BYTES_MAX: Final = 8 << 20

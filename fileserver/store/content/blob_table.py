@@ -1,7 +1,8 @@
 """The blobs that exist on a server, and turning large content into blobs, which is called *sealing*.
 
-The table holds no blob alive. Python's reference counts decide when one is no longer needed, so no user of content
-can forget to pin it.
+Python's reference counts decide when a blob is no longer needed, so no user of content can forget to protect it. A
+packed file has no objects, so it *pins* the ids of its blobs instead. A pinned blob gets an object only while it is in
+use or has blocks in memory.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import sys
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, groupby
 from typing import Final
 
@@ -18,17 +19,29 @@ import attrs
 from fileserver.model.blob_checksums import checksum_of
 from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId, Extent, as_blocks
 from fileserver.model.contents import PIECE_BYTES, Content, Piece, group_up_to, loaded_pieces, size_of
+from fileserver.store.content.blob_counts import SLICES, BlobCounts
 from fileserver.store.content.medium import digest_of
 
 ENCLOSED_BYTES_MAX: Final = 4096
 """Loose bytes between two extents never grow, so they are sealed unless a file of their own would be mostly empty."""
-SLICES: Final = 150
-"""The table is divided by the numbers of the blobs. Copying or enlarging one of a million would stall the server."""
 
 
 class _Reference(weakref.ref[Blob]):
     __slots__ = ("id",)
     id: BlobId
+
+
+@attrs.define(eq=False)
+class Pins:
+    """The pins of one owner, which last until they are removed or this object is freed. Only the table changes them."""
+
+    counts: BlobCounts = attrs.Factory(BlobCounts)
+    is_registered: bool = False
+
+
+class _PinsReference(weakref.ref[Pins]):
+    __slots__ = ("counts",)
+    counts: BlobCounts
 
 
 class BlobTable:
@@ -41,42 +54,51 @@ class BlobTable:
         """Called with each blob that the log creates without its bytes."""
         self.on_freed: Callable[[BlobId], None] = lambda _id: None
         """Called by `forget_freed`."""
-        self.freed: Final[deque[_Reference]] = deque()
+        self.freed: Final[deque[_Reference | _PinsReference]] = deque()
         """Not empty if it is time to call `forget_freed`. Any thread may drop the last reference to a blob."""
         self.purged: Final[set[BlobId]] = set()
         """The blobs that have purged bytes between those of a current file, which compaction has to rewrite."""
         self._note_freed: Final = self.freed.append
         self._slices: Final[list[dict[BlobId, _Reference]]] = [{} for _ in range(SLICES)]
+        self._pins: Final[list[_PinsReference]] = []
+        self._held: Final[list[dict[BlobId, Blob]]] = [{} for _ in range(SLICES)]
+
+    @property
+    def objects(self) -> int:
+        """How many blobs exist as objects."""
+        return sum(map(len, self._slices))
 
     @property
     def count(self) -> int:
-        """How many `ids` there are."""
-        return sum(map(len, self._slices))
+        """An upper bound on the number of `ids`, which is exact without pins."""
+        return self.objects + sum(len(pins.counts) for pins in self._pins)
 
     def get(self, blob_id: BlobId) -> Blob | None:
         """Return a blob; None if nothing refers to it."""
         reference = self._slices[blob_id.number % SLICES].get(blob_id)
-        return None if reference is None else reference()
+        blob = None if reference is None else reference()
+        if blob is None and self._pins and self._is_pinned(blob_id):
+            return self.open(blob_id)
+        return blob
 
     def knows(self, blob_id: BlobId) -> bool:
         """Return whether a blob exists, or has yet to be reported as freed."""
-        return blob_id in self._slices[blob_id.number % SLICES]
+        return blob_id in self._slices[blob_id.number % SLICES] or self._is_pinned(blob_id)
 
     def ids(self) -> list[BlobId]:
         """Return the ids of all blobs in order, and possibly of some that have just been freed."""
-        return sorted(chain.from_iterable(self._slices))
+        return sorted(chain.from_iterable(map(self.ids_in, range(SLICES))))
 
     def ids_in(self, number: int) -> list[BlobId]:
         """Return those in one of the `SLICES`."""
-        return [*self._slices[number]]
+        pinned = [pins.counts.in_slice(number) for pins in self._pins]
+        return [*dict.fromkeys(chain(self._slices[number], *pinned))]
 
     def open(self, blob_id: BlobId) -> Blob:
         """Return a blob, and add it without any blocks if it doesn't exist."""
         references = self._slices[blob_id.number % SLICES]
-        blob = self.get(blob_id) if blob_id in references else None  # Loading a snapshot saves two calls.
+        blob = self._object_of(blob_id) if blob_id in references else None  # Loading a snapshot saves a call.
         if blob is None:
-            if blob_id in references:  # The end of its earlier life has to be reported first.
-                self._forget(references[blob_id])
             if self.freed:  # Without a server, nothing else shrinks the table.
                 self.forget_freed(2)
             blob = Blob(blob_id)
@@ -84,18 +106,90 @@ class BlobTable:
             reference.id = blob_id
         return blob
 
+    def _object_of(self, blob_id: BlobId) -> Blob | None:
+        """Return the object of a blob that gets a new user. If it was just freed, report that first."""
+        reference = self._slices[blob_id.number % SLICES].get(blob_id)
+        if reference is None:
+            return None
+        blob = reference()
+        if blob is None:
+            self._forget(reference)
+        return blob
+
     def forget_freed(self, count_max: int = sys.maxsize) -> None:
         """Report at most ``count_max`` of the blobs that nothing refers to any more."""
-        while self.freed and count_max:
-            count_max -= 1
-            self._forget(self.freed.popleft())
+        while self.freed and count_max > 0:
+            reference = self.freed.popleft()
+            if isinstance(reference, _PinsReference):
+                count_max -= self._forget_pins(reference)
+            else:
+                count_max -= 1
+                self._forget(reference)
 
     def _forget(self, reference: _Reference) -> None:
         references = self._slices[reference.id.number % SLICES]
         if references.get(reference.id) is reference:
             del references[reference.id]
-            self.purged.discard(reference.id)
-            self.on_freed(reference.id)
+            self._release(reference.id)
+
+    def _release(self, blob_id: BlobId) -> None:
+        """Report a blob that has lost its object or a pin, unless something else still refers to it."""
+        if self._is_pinned(blob_id):
+            return
+        self.let_go(blob_id)
+        if blob_id not in self._slices[blob_id.number % SLICES]:
+            self.purged.discard(blob_id)
+            self.on_freed(blob_id)
+
+    # Pins
+
+    def hold(self, blob: Blob) -> None:
+        """Keep the object of a pinned blob alive, because it has blocks that would vanish with it."""
+        if self._is_pinned(blob.id):
+            self._held[blob.id.number % SLICES][blob.id] = blob
+
+    def let_go(self, blob_id: BlobId) -> None:
+        """Undo `hold`."""
+        self._held[blob_id.number % SLICES].pop(blob_id, None)
+
+    def pin(self, pins: Pins, ids: Iterable[BlobId]) -> None:
+        """Add a pin for each id."""
+        for blob_id in ids:
+            if not pins.is_registered:
+                self._register(pins)
+            blob = self._object_of(blob_id)
+            pins.counts.add(blob_id)
+            if blob is not None and blob.blocks:
+                self.hold(blob)
+
+    def unpin(self, pins: Pins, ids: Iterable[BlobId]) -> None:
+        """Remove a pin for each id."""
+        for blob_id in ids:
+            pins.counts.remove(blob_id)
+            self._release(blob_id)
+
+    def _register(self, pins: Pins) -> None:
+        reference = _PinsReference(pins, self._note_freed)
+        reference.counts = pins.counts
+        self._pins.append(reference)
+        pins.is_registered = True
+
+    def _is_pinned(self, blob_id: BlobId) -> bool:
+        for pins in self._pins:  # noqa: SIM110 - `any` takes twice as long, and a start asks for every blob
+            if blob_id in pins.counts:
+                return True
+        return False
+
+    def _forget_pins(self, reference: _PinsReference) -> int:
+        """Remove a few pins whose owner is gone, and return how many."""
+        if not reference.counts:
+            self._pins.remove(reference)
+            return 0
+        self.freed.append(reference)
+        ids = reference.counts.pop_some()
+        for blob_id in ids:
+            self._release(blob_id)
+        return len(ids)
 
 
 @attrs.define(eq=False)

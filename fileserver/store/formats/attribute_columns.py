@@ -14,14 +14,14 @@ from typing import Any, Final
 
 import cbor2
 
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.contents import PIECE_BYTES, SHARED_BYTES_MIN
 from fileserver.model.files import FLAGS_ATTRIBUTE, Attributes, File, Name
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.released.origins import ORIGIN_KEY
-from fileserver.store.formats.shared_content import SHARED_BYTES_MIN
 from fileserver.store.formats.short_values import ShortValues
 from fileserver.store.formats.snapshot_chunks import ATTRIBUTE_COLUMNS, BadSnapshot
-from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES, checksums_of, shared_attribute
+from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES, shared_attribute
+from fileserver.store.tables.files.totals import checksums_of
 
 _SEPARATOR: Final = "\0"
 _RESERVED_KEYS: Final = frozenset((ORIGIN_KEY, FLAGS_ATTRIBUTE))

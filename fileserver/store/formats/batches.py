@@ -76,7 +76,7 @@ from fileserver.store.formats.fields import check_proposal
 from fileserver.store.formats.released import legacy
 from fileserver.store.formats.released.origins import ORIGIN_KEY
 from fileserver.store.formats.writes import Writes, put_keys, run_type
-from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES
+from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES
 
 __all__ = ["BadBatch", "Payload", "Writes", "blobs_in", "decode_batch", "encode_batch", "with_blobs"]
 

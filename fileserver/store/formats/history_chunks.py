@@ -32,13 +32,22 @@ from typing import Any, Final, NamedTuple
 
 import cbor2
 
-from fileserver.model.contents import PIECE_BYTES, Content, Rope, content_of, is_small, pieces_of, size_of
+from fileserver.model.contents import (
+    PIECE_BYTES,
+    SHARED_BYTES_MIN,
+    Content,
+    Rope,
+    content_of,
+    is_small,
+    pieces_of,
+    size_of,
+)
 from fileserver.model.events import EventKind
-from fileserver.model.files import File, Name
+from fileserver.model.files import File, Name, as_file
 from fileserver.store.formats import snapshot_chunks as chunks
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.released import history as released
-from fileserver.store.formats.shared_content import SHARED_BYTES_MIN, PieceReader, PieceWriter, encode_small
+from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_small
 from fileserver.store.formats.snapshot_chunks import IN_PIECES, IN_PLAIN, SHARED, BadSnapshot, require_numbers
 from fileserver.store.state import State
 from fileserver.store.tables.history.history import History
@@ -367,7 +376,7 @@ class HistoryRestore:
 
     def _shared(self, name: Name, version: int, content: Content | None) -> Content | None:
         """Return the equal content of the kept version or the renamed file that a write has become, if any."""
-        holder = self._kept.find(name, version) or self._table.get(self._table.name_of(version) or name)
+        holder = self._kept.find(name, version) or self._unpacked_file(self._table.name_of(version) or name)
         return holder.content if holder and holder.content == content else content
 
     def _read_replaced(self, fields: Sequence[Any]) -> None:
@@ -409,9 +418,13 @@ class HistoryRestore:
         self._history.purged.update(fields)
 
     def _file(self, name: Name) -> File:
-        if (file := self._table.get(name)) is None:
+        if (file := self._table.files.get(name)) is None:
             raise BadSnapshot("the history refers to a file that doesn't exist")
-        return file
+        return as_file(file)
+
+    def _unpacked_file(self, name: Name) -> File | None:
+        file = self._table.files.unpacked.by_name.get(name)
+        return None if file is None else as_file(file)
 
     def _take_pieces(self) -> Content:
         return content_of(self._reader.take_rope())

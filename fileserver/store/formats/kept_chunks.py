@@ -29,7 +29,7 @@ from fileserver.store.formats.snapshot_chunks import (
     require_numbers,
 )
 from fileserver.store.state import State
-from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES, shared_attribute
+from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES, shared_attribute
 from fileserver.store.tables.kept.dump_view import is_complete
 from fileserver.store.tables.kept.row import Row
 from fileserver.store.tables.kept.row_index import RowIndex

@@ -15,28 +15,22 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Iterable, Iterator, Sequence
-from functools import partial
 from itertools import chain, compress, islice, repeat
 from operator import ne
 from typing import Any, Final, NamedTuple
 
-from fileserver.model.blobs import LONGEST_HOLE, ZEROS, Blob, BlobId, Extent, is_blob
-from fileserver.model.contents import PIECE_BYTES, Piece, Rope, is_loose, is_small
+from fileserver.model.blobs import LONGEST_HOLE, ZEROS, Blob, BlobId, Extent, as_blob_id, is_blob
+from fileserver.model.contents import PIECE_BYTES, SHARED_BYTES_MIN, SHARED_PIECES_MIN, Piece, Rope, is_loose, is_small
 from fileserver.model.files import Attributes
 from fileserver.store.content.blob_table import Sealer
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
-from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES
+from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES
 
-SHARED_BYTES_MIN: Final = 1024
-"""Smaller content takes about as much memory as the rest of a file."""
-SHARED_PIECES_MIN: Final = 4
-"""A rope with fewer pieces takes about as much memory as the rest of a file."""
 _SHARED_EXTENTS_MIN: Final = 16
 """The first extents of each rope aren't worth looking up."""
 _ROPE_PART_PIECES_MIN: Final = 4
 _PIECES_AT_ONCE: Final = 128
 _PLACES_PER_ROPE: Final = 1 << 32
-_as_blob_id: Final = partial(tuple.__new__, BlobId)
 
 
 class RopePart(NamedTuple):
@@ -237,7 +231,7 @@ class PieceReader:
             or not is_blob(max(sizes), max(checksums))
         ):
             raise ValueError("the id of a blob is invalid")
-        ids = [*map(_as_blob_id, zip(numbers, sizes, checksums, strict=True))]
+        ids = [*map(as_blob_id, zip(numbers, sizes, checksums, strict=True))]
         blobs = [*map(self._sealer.table.open, ids)]
         self.blobs.update(zip(ids, blobs, strict=True))
         for digests in columns[3:]:

@@ -30,7 +30,7 @@ from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
 from fileserver.model.schema import UnknownField
 from fileserver.model.users import User
-from fileserver.model.versions import ROPE_PARTS_SINCE, SNAPSHOT_COLUMNS_SINCE
+from fileserver.model.versions import PACKED_FILES_SINCE, ROPE_PARTS_SINCE, SNAPSHOT_COLUMNS_SINCE
 from fileserver.store.formats import record_chunks
 from fileserver.store.formats import snapshot_chunks as chunks
 from fileserver.store.formats.attribute_columns import ColumnReader, column_chunks
@@ -39,6 +39,7 @@ from fileserver.store.formats.fields import are_attributes
 from fileserver.store.formats.history_chunks import HistoryRestore, history_chunks
 from fileserver.store.formats.kept_chunks import KeptReader, KeptSnapshot
 from fileserver.store.formats.lock_chunks import load_claims, load_leases, lock_chunks
+from fileserver.store.formats.page_chunks import PageWriter, page_in, totals_in
 from fileserver.store.formats.record_encoding import RecordEncoding, encoding_for
 from fileserver.store.formats.record_kinds import rule_set_among
 from fileserver.store.formats.released import legacy
@@ -101,7 +102,8 @@ class StoreSnapshot:
         self._last_backup_us = state.last_backup_us
         self._lock_chunks = lock_chunks(state.locks)
         self._quotas = [*state.table.quotas.by_prefix.values()]  # Only what they use changes in place.
-        self._view = state.table.view((b"",), b"")
+        self._view = state.table.view_of_unpacked()
+        self._pages = PageWriter(state.table) if _needs_pages(state) else None
         self._history = state.history.copy()
         self._kept = KeptSnapshot(state, self._encoding)
         self._dates = state.first_date_us, state.date_us, *state.dates.numbers()
@@ -129,6 +131,7 @@ class StoreSnapshot:
         self._chunks = iter(())
         self._clients.close()
         self._view.close()
+        self._pages = None
         self._kept.close()
         self._layouts.clear()
 
@@ -164,21 +167,25 @@ class StoreSnapshot:
             yield cbor2.dumps((chunks.BACKUP, self._last_backup_us))
         yield from self._lock_chunks
         current_versions = yield from self._table_chunks()
+        if self._pages is not None:
+            yield from self._pages.finish()
         yield from self._kept.chunks(self._writer)
         yield from history_chunks(self._history, current_versions, self._writer)
         yield from self._purge_chunks(to_rewrite)
         yield cbor2.dumps((chunks.END,))
 
     def _table_chunks(self) -> Generator[bytes, None, set[int]]:
-        """Encode all files with their attributes, and return the versions whose content the history can share."""
+        """Encode the unpacked files, and return the versions whose content the history can share."""
         current_versions: set[int] = set()
         oldest = self._history.first_version
         while True:
             files = self._next_files()
+            if self._pages is not None:
+                files = yield from self._pages.merge(files)
             if not files:
                 if self._view.closed:
                     return current_versions
-                # An empty chunk keeps the server responsive while the view skips many newer files.
+                # An empty chunk keeps the server responsive while the view passes newer files, or only fills pages.
                 yield cbor2.dumps((chunks.ATTRIBUTES,))
                 continue
             without_columns = self._encoding.for_attribute_chunks(files)
@@ -205,6 +212,12 @@ class StoreSnapshot:
         if self._purge_count:
             yield cbor2.dumps((chunks.ERASED, self._purge_count, *self._erased))
         yield from chunks.item_chunks(chunks.TO_REWRITE, to_rewrite, CLIENTS_PER_CHUNK)
+
+
+def _needs_pages(state: State) -> bool:
+    files = state.table.files
+    is_large = len(files) > state.packing.unpacked_min
+    return files.packed.files > 0 or (is_large and state.cluster_version >= PACKED_FILES_SINCE)
 
 
 def _file_chunks(files: list[tuple[bytes, File]], writer: PieceWriter, encoding: RecordEncoding) -> Iterator[bytes]:
@@ -273,7 +286,8 @@ class StoreRestore:
     @property
     def blobs(self) -> Collection[Blob]:
         """The blobs that the chunks so far need. The snapshot doesn't have their bytes."""
-        return self._reader.blobs.values()
+        in_pages = map(self._state.sealer.table.open, self._state.table.files.pins.counts)
+        return [*dict.fromkeys(chain(self._reader.blobs.values(), in_pages))]
 
     @property
     def promised(self) -> Collection[BlobId]:
@@ -523,6 +537,8 @@ class StoreRestore:
         chunks.LEASES: lambda self, fields: load_leases(self._state.locks, fields),
         chunks.CLAIMS: lambda self, fields: load_claims(self._state.locks, fields),
         chunks.FILE_COLUMNS: lambda self, fields: self._load_files(record_chunks.files_in(fields)),
+        chunks.PAGE: lambda self, fields: self._state.table.load_page(page_in(fields)),
+        chunks.PAGE_TOTALS: lambda self, fields: self._state.table.load_totals(totals_in(fields)),
         chunks.FLAGGED: _read_flags,
         chunks.ATTRIBUTES: _read_attributes,
         chunks.ATTRIBUTE_COLUMNS: lambda self, fields: self._columns.read(*fields),

@@ -39,6 +39,8 @@ Theory of operation
     Users, quotas, files, rules and kept versions are in :mod:`fileserver.store.formats.record_chunks`. The first
     content of such a chunk can be `IN_PIECES`: then it is in the pieces before the chunk.
 
+    Since cluster version 8, most files of a large store are in :mod:`fileserver.store.formats.page_chunks` instead.
+
     Since cluster version 4, most attributes are in columns (:mod:`fileserver.store.formats.attribute_columns`).
 
     Here and in ``PIECES``, a number can stand for earlier content (:mod:`fileserver.store.formats.shared_content`).
@@ -105,6 +107,8 @@ LAST_CREDENTIAL: Final = 102
 FILE_COLUMNS: Final = 103
 KEPT_TOTALS: Final = 104
 ROW_COLUMNS: Final = 105
+PAGE: Final = 106
+PAGE_TOTALS: Final = 107
 ONLY_NUMBERS: Final = frozenset({DATE, BLOBS, ROPE, ROPE_PART, ADMISSIONS, BACKUP, METER, LAST_CREDENTIAL})
 """The kinds whose fields a restore checks with `require_numbers` before it reads them."""
 IN_PIECES: Final = -1

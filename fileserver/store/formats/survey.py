@@ -6,13 +6,17 @@ keeps its old state meanwhile, and has no memory for a second one.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Iterator
+from itertools import chain
 from typing import Any, Final
 
 from fileserver.model.blobs import Blob, BlobId
-from fileserver.store.content.blob_table import BlobTable, Sealer
+from fileserver.store.content.blob_table import BlobTable, Pins, Sealer
 from fileserver.store.formats import snapshot_chunks
+from fileserver.store.formats.page_chunks import page_in
 from fileserver.store.formats.shared_content import PieceReader
+from fileserver.store.tables.files.packed.entries import blob_ids_in
+from fileserver.store.tables.files.packed.pages import OpenPage
 
 
 class SnapshotSurvey:
@@ -23,13 +27,15 @@ class SnapshotSurvey:
         """The blobs of unfinished uploads, which may not have reached any server."""
         self._sealer: Final = Sealer(table)
         self._needed: Final[dict[BlobId, Blob]] = {}
+        self._in_pages: Final = Pins()
         self._in_rope: Final[dict[BlobId, Blob]] = {}
         self._in_staging: dict[BlobId, Blob] = {}
 
     @property
-    def blobs(self) -> Collection[Blob]:
+    def blobs(self) -> Iterator[Blob]:
         """The blobs that a server must have on disk before it installs the snapshot."""
-        return self._needed.values()
+        only_in_pages = (blob_id for blob_id in self._in_pages.counts if blob_id not in self._needed)
+        return chain(self._needed.values(), map(self._sealer.table.open, only_in_pages))
 
     def feed(self, chunk: bytes) -> None:
         """Read the next chunk. Raises BadSnapshot."""
@@ -43,6 +49,9 @@ class SnapshotSurvey:
         reader = PieceReader(self._sealer)  # One reader for all chunks would keep all ropes.
         if kind == snapshot_chunks.BLOBS:
             self._sealer.next_number = fields[0]
+        elif kind == snapshot_chunks.PAGE:
+            page = OpenPage(page_in(fields))
+            self._sealer.table.pin(self._in_pages, blob_ids_in(page.blob_ids))
         elif kind == snapshot_chunks.PLAIN:
             reader.add_plain(*fields)
         elif kind == snapshot_chunks.PIECES:

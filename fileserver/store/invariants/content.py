@@ -28,10 +28,13 @@ def check_blobs(state: State) -> None:
             require(state.sealer.table.get(blob.id) is blob, f"a reference to blob {number} isn't counted")
             require(number < state.sealer.next_number, f"the number of blob {number} would be used again")
             require(0 <= extent.start <= extent.end <= blob.id.size, f"an extent exceeds blob {number}")
+    for blob_id in state.table.files.pins.counts:
+        require(state.sealer.table.knows(blob_id), f"a pin of blob {blob_id.number} isn't counted")
+        require(blob_id.number < state.sealer.next_number, f"the number of blob {blob_id.number} would be used again")
 
 
 def _all_contents(state: State) -> Iterator[Content]:
-    for stored in state.table.files.values():
+    for stored in state.table.files.unpacked.by_name.values():
         yield as_file(stored).content
     for row in state.kept.index.all_rows():
         yield row.content

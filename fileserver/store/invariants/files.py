@@ -12,18 +12,23 @@ from fileserver.model.contents import (
     size_of,
     unused_bytes,
 )
-from fileserver.model.files import File, Name, as_file
+from fileserver.model.files import NO_FILE, File, Name, as_file
 from fileserver.model.names import path_of
+from fileserver.store.content.blob_table import BlobTable
 from fileserver.store.content.layout import Layout
 from fileserver.store.invariants.content import check_sealable
+from fileserver.store.invariants.pages import check_pages
 from fileserver.store.invariants.violation import require, require_equal, require_same_entries, require_same_order
-from fileserver.store.tables.files import file_table
-from fileserver.store.tables.files.file_table import FEW_ATTRIBUTES, FileTable, fingerprint
+from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES
+from fileserver.store.tables.files.file_table import FileTable
+from fileserver.store.tables.files.packed.entries import decode_entry
+from fileserver.store.tables.files.totals import fingerprint, total_of, total_of_origin
 
 
 def check_files(table: FileTable) -> None:
     """Check everything that is derived from the files."""
     _check_names(table)
+    check_pages(table.files)
     _check_sizes(table)
     _check_layouts(table)
     _check_digest(table)
@@ -39,12 +44,17 @@ def _files(table: FileTable) -> Iterator[tuple[Name, File]]:
     for shard in filter(None, table.files.shards):
         for name, stored in shard.items():
             yield name, as_file(stored)
+    blobs = BlobTable()  # Checks mustn't change the server's own table.
+    for listed in table.files.packed.pages:
+        for entry in listed.entries():
+            yield entry.name, as_file(decode_entry(entry, blobs))
 
 
 def _check_names(table: FileTable) -> None:
-    names = sorted(table.files)
-    require_same_order("the name index", table.names, names)
-    index = table.by_path
+    unpacked = table.files.unpacked
+    names = sorted(unpacked.by_name)
+    require_same_order("the name index", unpacked.names, names)
+    index = unpacked.by_path
     if not index._leaves:
         require_equal("the size of the path index", index._count, len(names))
         require_same_order("the path index", names, map(path_of, names))
@@ -74,27 +84,30 @@ def _check_sizes(table: FileTable) -> None:
 
 
 def _check_layouts(table: FileTable) -> None:
-    ropes = {name: file.content for name, file in _files(table) if isinstance(file.content, tuple)}
-    unused = {name: size for name, rope in ropes.items() if (size := unused_bytes(rope))}
+    unused = {}
+    rope_bytes = 0
+    for name, file in _files(table):
+        if isinstance(file.content, tuple):
+            rope_bytes += memory_of(file.content)
+            if size := unused_bytes(file.content):
+                unused[name] = size
     require_same_entries("the unused bytes of files", table.unused, unused)
     for name, layout in table.layouts.items():
-        require(name in ropes and layout == Layout.of(ropes[name]), f"the layout of {name!r} is outdated")
+        content = as_file(table.files.unpacked.by_name.get(name, NO_FILE)).content
+        require(isinstance(content, tuple) and layout == Layout.of(content), f"the layout of {name!r} is outdated")
     enclosed_bytes = sum(layout.enclosed_bytes for layout in table.layouts.values())
-    require_equal("the memory of ropes", table.rope_bytes, sum(map(memory_of, ropes.values())) + enclosed_bytes)
+    require_equal("the memory of ropes", table.rope_bytes, rope_bytes + enclosed_bytes)
+    require_equal("the enclosed bytes", table._enclosed_bytes, enclosed_bytes)
 
 
 def _check_digest(table: FileTable) -> None:
     digest = 0
     for name, file in _files(table):
-        details = file_table._total_of(file.attributes) + file_table._total_of_origin(file.origin)
+        details = total_of(file.attributes) + total_of_origin(file.origin)
         digest += fingerprint(file.version, file.deadline_us)
         digest += (crc32(name) + 1) * details << 160
     require_equal("the files' digest", table.digest, digest)
-    totals = {
-        name: file_table._total_of(file.attributes)
-        for name, file in _files(table)
-        if len(file.attributes) > FEW_ATTRIBUTES
-    }
+    totals = {name: total_of(file.attributes) for name, file in _files(table) if len(file.attributes) > FEW_ATTRIBUTES}
     require_same_entries("the checksums of attributes", table._totals, totals)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from fileserver.model.files import as_file
+from fileserver.model.names import end_of_prefix
 from fileserver.model.quotas import Quota
 from fileserver.store.invariants.violation import require_equal, require_same_entries, require_same_order
 from fileserver.store.state import State
@@ -23,10 +23,10 @@ def check_quotas(state: State) -> None:
 
 
 def _check_usage(state: State, quota: Quota) -> None:
-    files = used_bytes = unused = 0
+    files = unused = 0
+    used_bytes = sum(state.table.files.sizes_between(quota.prefix, end_of_prefix(quota.prefix)))
     for name in state.table.names_with(quota.prefix):
         files += 1
-        used_bytes += as_file(state.table.files[name]).size
         unused += state.table.unused.get(name, 0)
     for row in state.kept.index.rows_with(quota.prefix, KEPT | BARE):
         files += 1

@@ -21,7 +21,7 @@ def held_locks(table: FileTable, clock_us: int) -> Iterator[tuple[Name, File]]:
     """Yield the lock files, beginning with the first to expire. Skip waiters and announcements."""
     unexpired = table.deadlines.irange((clock_us + 1,))
     names = [name for _, _, name in islice(unexpired, SEARCHED_FILES_MAX)]
-    for name, stored in zip(names, table.files.get_all(names, NO_FILE), strict=True):
+    for name, stored in zip(names, table.files.unpacked.get_all(names, NO_FILE), strict=True):  # No lock is packed.
         # Clients set no other attribute on a lock. Announcements carry the mark too, but also name their owner.
         if stored[_ATTRIBUTES] == (LOCK_MARK,) and not _is_waiter(name):
             yield name, as_file(stored)

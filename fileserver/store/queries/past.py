@@ -178,7 +178,7 @@ class Past:
     def _current_names(self, start: bytes, end: bytes, at: int | None) -> Iterator[Name]:
         """Do for the current files what `RowIndex.names_between` does for the rows."""
         table = self._state.table
-        names = table.by_path.between(start, end)
+        names = table.files.names_by_path(start, end)
         if at is None:
             yield from names
             return

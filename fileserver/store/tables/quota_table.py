@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 import attrs
 from sortedcontainers import SortedList
@@ -61,6 +61,20 @@ class QuotaTable:
             if length <= len(name) and (quota := self.by_prefix.get(name[:length])):
                 quota.used_bytes += size
                 quota.used_files += files
+
+    def add_sorted(self, names: Sequence[Name], sizes: Sequence[int]) -> None:
+        """Count one or more new files, given in order of name. Neighbours usually have the same quotas."""
+        if not self.by_prefix:
+            return
+        first = names[0]
+        last = names[-1]
+        one_begins = any(self.prefixes.irange(first, last, inclusive=(False, True)))
+        one_ends = not all(last.startswith(quota.prefix) for quota in self.applying_to(first))
+        if one_begins or one_ends:
+            for name, size in zip(names, sizes, strict=True):
+                self.add(name, size, 1)
+        else:
+            self.add(first, sum(sizes), len(names))
 
     def add_unused(self, name: Name, size: int) -> None:
         """Count a change in the unused bytes of a file or an upload."""

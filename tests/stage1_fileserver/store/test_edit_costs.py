@@ -236,5 +236,5 @@ def test_a_follower_needs_the_blobs_that_a_file_shares_with_an_open_staging() ->
     survey = SnapshotSurvey(store.sealer.table)
     for chunk in store.snapshot():
         survey.feed(chunk)
-    assert len(survey.blobs) == 20
+    assert len([*survey.blobs]) == 20
     assert restored(store.snapshot()).lookup(NAME) == store.lookup(NAME)

@@ -22,6 +22,7 @@ from fileserver.store.invariants.violation import BrokenInvariant
 from fileserver.store.store import Store
 from fileserver.store.tables.clients import ClientTable
 from fileserver.store.tables.files.file_table import FileTable
+from fileserver.store.tables.files.unpacked_files import UnpackedFiles
 from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.lineages import LineageTable
@@ -114,7 +115,7 @@ def omit(monkeypatch, owner, method, statement):
     [
         (FileTable, "put", "self.deadlines.remove", "the files' deadlines"),
         (FileTable, "put_all", "self.content_bytes +=", "the bytes of all files"),
-        (FileTable, "_take_out", "self.by_path.remove", "the path index"),
+        (UnpackedFiles, "pop", "self.by_path.remove", "the path index"),
         (QuotaTable, "add", "quota.used_files +=", "the files of the quota b'd/'"),
         (History, "add_writes", "self.slots_bytes +=", "the bytes of the history's slots"),
         (LineageTable, "_count", "self.edited_bytes +=", "the bytes of edited lineages"),

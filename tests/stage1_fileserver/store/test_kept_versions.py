@@ -284,7 +284,7 @@ def test_a_lifecycle_rule_spares_a_held_lock(cluster_version, left):
     files = Write(b"s/held", b"me", 10, (LOCK_MARK,)), Write(b"s/copy", b"", 0, (LOCK_MARK,)), Write(b"s/data", b"", 10)
     run(store, *map(propose, files), lifecycle(LifecycleRule("x", date_us=1)))
     prune(store, SECOND_US, TODAY_US)
-    assert [*store.table.names] == left
+    assert [*store.table.files] == left
 
 
 def test_ending_a_rule_removes_nothing_even_under_a_stricter_one(store):
@@ -691,7 +691,7 @@ def test_objects_expire_at_midnight_after_their_days_and_the_bucket_stays(store)
     names = b"s/", b"s/l%20og", b"s/x", b"s/y"
     run(store, lifecycle(*rules, big), *map(write, names, (b"", b"", b"1234", b"123456")), date_us=TODAY_US + 1)
     prune(store, 3 * DAY_US - 1, TODAY_US + 3 * DAY_US - 1)
-    assert [*store.table.names] == [b"s/", b"s/a", b"s/l%20og", b"s/y"]
+    assert [*store.table.files] == [b"s/", b"s/a", b"s/l%20og", b"s/y"]
     prune(store, 3 * DAY_US, TODAY_US + 3 * DAY_US)
     assert find_version(store, b"s/l%20og", LATEST_ID).client == b"lifecycle"
 

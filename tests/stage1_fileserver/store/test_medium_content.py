@@ -88,7 +88,7 @@ def visible(store: Store) -> object:
     replaced = [history.replaced[each].content for each in range(history.first_with_content, history.next_version)]
     return (
         store.state_hash(),
-        {name: store.lookup(name)._replace(content=content_of_file(store, name)) for name in store.table.names},
+        {name: store.lookup(name)._replace(content=content_of_file(store, name)) for name in store.table.files},
         [joined(store.kept.file_of(row).content) for row in store.kept.index.rows_with(b"", KEPT)],
         [content and joined(content) for content in (*(event.content for event in changes), *replaced)],
         (history.small_bytes, history.size_bytes, history.replaced.size_bytes, history.lineages.large_bytes),

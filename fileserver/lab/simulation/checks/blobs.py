@@ -150,7 +150,7 @@ def _needed_by(store: Store) -> list[BlobId]:
     if not store.sealer.table.count:
         return []
     place = File._fields.index("content")
-    files = store.table.files.get_all(store.table.names, NO_FILE)
+    files = store.table.files.get_all(store.table.files, NO_FILE)
     ropes: Iterator[Content] = chain(
         [file[place] for file in files if type(file[place]) is tuple],  # type: ignore[misc]
         (part.content for upload in store.multipart.copy() for part in upload.parts.values()),

@@ -56,7 +56,7 @@ def _demand(what: object, found: object, expected: object) -> None:
 
 
 def _check_files(new: Store, files: dict[bytes, FileState]) -> None:
-    _demand("the names", [*new.table.names], sorted(files))
+    _demand("the names", [*new.table.files], sorted(files))
     for name, state in files.items():
         file = new.lookup(name)
         assert file is not None, "the names are equal"

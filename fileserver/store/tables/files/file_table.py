@@ -1,21 +1,21 @@
 """The files of a store, indexed by name, by path and by deadline.
 
 Theory of operation
-    A `ShardedDict` holds the files. The sorted names, the deadlines and the totals are derived from it and updated with
-    every change. Open views (:mod:`fileserver.store.tables.files.views`) get the old file before it changes.
+    A `FileMap` holds the files, packed or not. The deadlines, the identities and the totals are derived from it, and
+    updated with every change. Open views (:mod:`fileserver.store.tables.files.views`) get the old file before it
+    changes.
 
 Invariants
-    ``names`` and ``by_path`` hold all keys of ``files``, and ``deadlines`` one entry for each file that expires.
+    ``deadlines`` has one entry for each file that expires.
     ``content_bytes`` is the sum of all sizes and ``digest`` the sum of all fingerprints, those of attributes included.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import lru_cache
-from itertools import chain, islice, repeat
-from operator import add, mul
+from collections.abc import Callable, Iterator, Sequence
+from itertools import chain, compress, islice, repeat
+from operator import mul
 from typing import Final
 from zlib import crc32
 
@@ -23,9 +23,7 @@ import attrs
 
 from fileserver.model.contents import PIECE_BYTES, Content, memory_of, slice_of
 from fileserver.model.files import (
-    FLAGS_ATTRIBUTE,
     FLAGS_MAX,
-    NAME_BYTES_MAX,
     NO_FILE,
     Attributes,
     File,
@@ -33,16 +31,17 @@ from fileserver.model.files import (
     PackedOrigin,
     StoredFile,
     as_file,
-    size_in,
 )
+from fileserver.model.names import end_of_prefix
 from fileserver.model.quotas import Quota
 from fileserver.store.content.layout import LONG_ROPE_PIECES, Layout
 from fileserver.store.content.medium import LOOSE_BYTES_MAX, SealableIndex
 from fileserver.store.meter import Work
+from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES, shared_attribute
 from fileserver.store.tables.files.deadlines import Deadlines
-from fileserver.store.tables.files.path_index import PathIndex
-from fileserver.store.tables.files.sorted_names import SortedNames
-from fileserver.store.tables.files.views import PathView, StoreView
+from fileserver.store.tables.files.file_map import FileMap
+from fileserver.store.tables.files.totals import Totals, fingerprint, fingerprint_of_details, total_of, total_of_origin
+from fileserver.store.tables.files.views import PathView, StoreView, UnpackedView
 from fileserver.store.tables.quota_table import QuotaTable
 from fileserver.store.tables.sharded_dict import SHARDS, ShardedDict
 
@@ -51,58 +50,6 @@ DUE_FILES_SEARCHED: Final = 1000
 _SUMMED_AT_ONCE: Final = 5000
 _FEW_PIECES: Final = 16
 """With more extra pieces, a file may need compaction even if it wastes no byte."""
-FEW_ATTRIBUTES: Final = 16
-"""Going through more attributes than this takes longer than the rest of a change."""
-_LAST_SUFFIX: Final = b"\xff" * NAME_BYTES_MAX
-
-
-def fingerprint(version: int, deadline_us: int) -> int:
-    """Return what a file adds to the digest of all files.
-
-    The version identifies the content, since no two changes have the same version.
-    """
-    return version + (deadline_us << 64)
-
-
-def _total_of(attributes: Attributes) -> int:
-    """Return the part of a file's fingerprint that depends on its attributes. Flags count as in cluster version 1."""
-    total = 0
-    for key, value in attributes:
-        total += int(value) if key == FLAGS_ATTRIBUTE else (crc32(f"{key}\0{value}".encode()) + 1) * (FLAGS_MAX + 1)
-    return total
-
-
-def _total_of_origin(origin: PackedOrigin) -> int:
-    """Return the part of a file's fingerprint that depends on its origin.
-
-    The first two fields count as in earlier releases, so that an upgrade needn't visit every file.
-    """
-    if not origin:
-        return 0
-    identity, renamed_us, *later = origin
-    text = f"\0{renamed_us} {identity}"
-    if later:
-        text += ascii(later)
-    return (crc32(text.encode()) + 1) * (FLAGS_MAX + 1)
-
-
-def checksums_of(keys: Sequence[str], columns: Sequence[Sequence[str]], files: int) -> Iterable[int]:
-    """Return each file's `_total_of` divided by ``FLAGS_MAX + 1``, given attributes other than flags by column.
-
-    A column with a single value applies to all files.
-    """
-    common = len(keys)
-    varying = []
-    for key, values in zip(keys, columns, strict=True):
-        checksums = map(crc32, map(str.encode, values), repeat(crc32(f"{key}\0".encode())))
-        if len(values) == 1:
-            common += next(checksums)
-        else:
-            varying.append(checksums)
-    totals: Iterable[int] = repeat(common, files)
-    for checksums in varying:
-        totals = map(add, totals, checksums)
-    return totals
 
 
 def _if_large(size: int) -> int:
@@ -113,25 +60,11 @@ def _memory_if_rope(content: Content) -> int:
     return memory_of(content) if type(content) is tuple else 0
 
 
-@lru_cache(maxsize=256)
-def _shared_key(key: str) -> str:
-    return key
-
-
-@lru_cache(maxsize=256)
-def shared_attribute(attribute: tuple[str, str]) -> tuple[str, str]:
-    """Return an equal attribute that shares memory with recent ones. Most files have the same keys, type and mode."""
-    return _shared_key(attribute[0]), attribute[1]
-
-
 @attrs.define(eq=False, repr=False)
 class FileTable:
     """All files of one store. Its attributes are for reading only."""
 
-    files: ShardedDict[Name, StoredFile] = attrs.field(factory=ShardedDict, init=False)
-    names: SortedNames = attrs.field(factory=SortedNames, init=False)
-    by_path: PathIndex = attrs.field(init=False)
-    """The names in the order of listings. Snapshots and checkpoints have the order of names, as in earlier releases."""
+    files: FileMap
     deadlines: Deadlines = attrs.field(factory=Deadlines, init=False)
     """A tuple (deadline in microseconds, version, name) for each file that expires."""
     may_expire: bool = attrs.field(default=False, init=False)
@@ -145,6 +78,8 @@ class FileTable:
     """The part of ``content_bytes`` that is in large files."""
     rope_bytes: int = attrs.field(default=0, init=False)
     """The memory that large files take beside their blobs, above all for what was last appended."""
+    _enclosed_bytes: int = attrs.field(default=0, init=False)
+    """The part of ``rope_bytes`` that the layouts account for."""
     _small_rope_bytes: int = attrs.field(default=0, init=False)
     """The part of ``content_bytes`` that is in ropes, but not in large files."""
     sealable: SealableIndex[Name] = attrs.field(factory=SealableIndex, init=False)
@@ -160,15 +95,13 @@ class FileTable:
     _by_identity: ShardedDict[int, Name] = attrs.field(factory=ShardedDict, init=False)
     """The files whose identity isn't their version. Files that are only ever written cost no entry."""
     _totals: ShardedDict[Name, int] = attrs.field(factory=ShardedDict, init=False)
-    """The `_total_of` of each file with many attributes."""
-
-    def __attrs_post_init__(self) -> None:
-        """Create the index of paths."""
-        self.by_path = PathIndex(self.names)
+    """The `total_of` of each file with many attributes."""
 
     def get(self, name: Name) -> File | None:
         """Return a file, or None if it doesn't exist."""
         stored = self.files.shards[hash(name) % SHARDS].get(name)
+        if stored is None and self.files.packed.files:
+            stored = self.files.read_packed(name)
         return None if stored is None else as_file(stored)
 
     def name_of(self, identity: int, *guesses: Name) -> Name | None:
@@ -183,24 +116,23 @@ class FileTable:
 
     def view(self, prefixes: tuple[Name, ...], start: Name) -> StoreView:
         """Open a view of the files whose names start with one of the prefixes, from the name ``start`` on."""
-        return StoreView(prefixes, start, self.files, self.names, self.views)
+        return StoreView(prefixes, start, self.files, self.views)
 
     def view_by_path(self, prefixes: tuple[Name, ...], start: Name) -> PathView:
         """Open a view as `view` does, but in order of path."""
-        return PathView(prefixes, start, self.files, self.names, self.views, self.by_path)
+        return PathView(prefixes, start, self.files, self.views)
 
     def names_with(self, prefix: Name) -> Iterator[Name]:
         """Yield the names that start with ``prefix``, in order. The table must not change meanwhile."""
-        names: Iterator[Name] = self.names.irange(prefix, prefix + _LAST_SUFFIX)
-        return names
+        return self.files.names_between(prefix, end_of_prefix(prefix))
 
     def has_prefix(self, prefix: Name) -> bool:
         """Return whether any name starts with ``prefix``. A folder's marker saves the search."""
         return prefix in self.files or next(self.names_with(prefix), None) is not None
 
-    def count(self, prefix: Name) -> int:
-        """Count the files whose names start with ``prefix``."""
-        return int(self.names.bisect_right(prefix + _LAST_SUFFIX) - self.names.bisect_left(prefix))
+    def count(self, prefix: Name, limit: int) -> int:
+        """Count the files whose names start with ``prefix``, up to a limit."""
+        return self.files.count_between(prefix, end_of_prefix(prefix), limit)
 
     @property
     def small_bytes(self) -> int:
@@ -214,7 +146,7 @@ class FileTable:
 
     def has_versions(self, names: Sequence[Name], versions: Sequence[int]) -> bool:
         """Return whether these are different files, and each has its version; 0 means that it doesn't exist."""
-        current = [self.files.shards[hash(name) % SHARDS].get(name, NO_FILE)[0] for name in names]
+        current = [file[0] for file in self.files.get_all(names, NO_FILE)]
         return current == [*versions] and len(set(names)) == len(names)
 
     # Changes
@@ -222,13 +154,12 @@ class FileTable:
     def put(self, name: Name, file: StoredFile) -> None:
         """Create or replace a file."""
         files = self.files.shards[hash(name) % SHARDS]
-        old = files.get(name, NO_FILE)
+        old = files.get(name) or self._unpack(name)
         if self.views:
             for view in self.views:
                 view.save(name, old)
         if old is NO_FILE:
-            self.by_path.add(name)
-            self.names.add(name)
+            self.files.unpacked.add(name, file)
         old_version, old_deadline_us, old_size, old_content, old_attributes, _, old_origin = old
         version, deadline_us, size, content, attributes, modified_us, origin = file
         if old_deadline_us or deadline_us:
@@ -261,6 +192,15 @@ class FileTable:
             self._replace_origin(name, old_origin, origin)
         files[name] = (version, deadline_us, size, content, attributes, modified_us, origin)
 
+    def _unpack(self, name: Name) -> StoredFile:
+        """Unpack a file that is about to change, and return it; `NO_FILE` if it doesn't exist."""
+        if not self.files.packed.files:
+            return NO_FILE
+        file = self.files.unpack(name)
+        for view in self.views:
+            view.name_unpacked(name)
+        return file
+
     def _count_rope(self, content: Content, size: int, sign: int) -> None:
         """Add content to the totals of ropes (1), or take it out (-1), if it is a rope."""
         if type(content) is tuple:
@@ -272,6 +212,7 @@ class FileTable:
         """Note the layout of a file's new content; None if it wastes nothing. Short content resets it by itself."""
         if (old := self.layouts.pop(name, None)) is not None:
             self.rope_bytes -= old.enclosed_bytes
+            self._enclosed_bytes -= old.enclosed_bytes
         unused_bytes = enclosed_bytes = 0
         if layout is not None:
             unused_bytes = layout.unused_bytes
@@ -283,6 +224,7 @@ class FileTable:
             self.layouts[name] = layout
             self.reshaped[name] = None
             self.rope_bytes += enclosed_bytes
+            self._enclosed_bytes += enclosed_bytes
         else:
             self.reshaped.pop(name, None)
             if layout is not None and len(layout.pieces) > LONG_ROPE_PIECES:
@@ -299,10 +241,13 @@ class FileTable:
         """Update the digest and the identity index. The identity is the first field of a packed origin."""
         if old and self._by_identity.get(old[0]) == name:  # A rename has added the new name already.
             del self._by_identity[old[0]]
-        if new and new[0]:
-            self._by_identity[new[0]] = name
-        growth = _total_of_origin(new) - _total_of_origin(old)
-        self.digest += (crc32(name) + 1) * growth << 160
+        self._index_identity(name, new)
+        growth = total_of_origin(new) - total_of_origin(old)
+        self.digest += fingerprint_of_details(name, growth)
+
+    def _index_identity(self, name: Name, origin: PackedOrigin) -> None:
+        if origin and origin[0]:
+            self._by_identity[origin[0]] = name
 
     def _replace_attributes(self, name: Name, old: Attributes, new: Attributes) -> Attributes:
         """Update the digest, and return the new attributes in the form to store."""
@@ -310,9 +255,9 @@ class FileTable:
         if len(old) > FEW_ATTRIBUTES:
             old_total = self._totals.pop(name)
         elif old:
-            old_total = _total_of(old)
-        total = _total_of(new) if new else 0
-        self.digest += (crc32(name) + 1) * (total - old_total) << 160
+            old_total = total_of(old)
+        total = total_of(new) if new else 0
+        self.digest += fingerprint_of_details(name, total - old_total)
         if len(new) <= FEW_ATTRIBUTES:
             return tuple(map(shared_attribute, new))
         self._totals[name] = total
@@ -339,10 +284,11 @@ class FileTable:
         old_dates = [0] * count
         all_old_attributes: list[Attributes] = [()] * count
         old_contents: list[Content] = [*contents]  # Overwriting is faster than appending.
-        for files in self.files.shards_of(names):
+        for files in self.files.unpacked.by_name.shards_of(names):
             place += 1  # `enumerate` and `zip` are slower.
             name = names[place]
-            old_version, expiry, old_size, old_content, old_attributes, old_date_us, origin = files.get(name, NO_FILE)
+            old = files.get(name) or self._unpack(name)
+            old_version, expiry, old_size, old_content, old_attributes, old_date_us, origin = old
             version += 1
             old_versions[place] = old_version
             old_sizes[place] = old_size
@@ -370,10 +316,10 @@ class FileTable:
         return old_versions, old_sizes, old_contents, old_dates, all_old_attributes
 
     def seal(self, name: Name, seal: Callable[[Content], Content]) -> None:
-        """Replace a file's content by equal content."""
+        """Replace the content of a large file from before an upgrade by equal content."""
         file = as_file(self.files[name])
         sealed = seal(file.content)
-        self.files[name] = (*file._replace(content=sealed),)
+        self.files.unpacked.by_name[name] = (*file._replace(content=sealed),)
         self.rope_bytes += _memory_if_rope(sealed) - _memory_if_rope(file.content)
         self.set_layout(name, Layout.of(sealed))
         self.sealable.note(name, sealed)
@@ -387,10 +333,10 @@ class FileTable:
 
     def _take_out(self, name: Name) -> StoredFile:
         """Remove a file from everything but `deadlines`, and return it."""
-        file = self.files.shards[hash(name) % SHARDS].pop(name)
+        if self.files.packed.files and name not in self.files.unpacked.by_name:
+            self._unpack(name)
+        file = self.files.unpacked.pop(name)
         version, deadline_us, size, content, attributes, _, origin = file
-        self.names.remove(name)
-        self.by_path.remove(name)
         for view in self.views:
             view.save(name, file)
             view.name_removed(name)
@@ -421,17 +367,18 @@ class FileTable:
         if not quota.bytes_max and not quota.files_max:
             return
         if prefix:
-            used_bytes = 0
-            names = self.names_with(prefix)
-            while some := [*islice(names, _SUMMED_AT_ONCE)]:
-                used_bytes += sum(map(size_in, self.files.get_all(some, NO_FILE)))
+            used_bytes = used_files = 0
+            sizes = self.files.sizes_between(prefix, end_of_prefix(prefix))
+            while some := [*islice(sizes, _SUMMED_AT_ONCE)]:
+                used_bytes += sum(some)
+                used_files += len(some)
                 yield
         else:
             used_bytes = self.content_bytes
+            used_files = len(self.files)
         unused_bytes = 0
         if self.quotas.counts_unused:
             unused_bytes = sum(size for name, size in self.unused.items() if name.startswith(prefix))
-        used_files = self.count(prefix)
         self.quotas.put(attrs.evolve(quota, used_bytes=used_bytes, used_files=used_files, unused_bytes=unused_bytes))
 
     def has_room(self, names: Sequence[Name], sizes: Sequence[int]) -> bool:
@@ -477,6 +424,19 @@ class FileTable:
 
     # Snapshots
 
+    def view_of_unpacked(self) -> UnpackedView:
+        """Open a view of the files that aren't in the pages. No file is packed while it is open."""
+        return UnpackedView((b"",), b"", self.files.unpacked, self.views)
+
+    @property
+    def is_being_saved(self) -> bool:
+        """Whether a `view_of_unpacked` is open."""
+        return any(isinstance(view, UnpackedView) for view in self.views)
+
+    def totals(self) -> Totals:
+        """Return the totals of all files."""
+        return Totals(self.digest, self.large_bytes, self._small_rope_bytes, self.rope_bytes - self._enclosed_bytes)
+
     def load(
         self,
         names: Sequence[Name],
@@ -494,9 +454,7 @@ class FileTable:
         """
         self.digest += (sum(map(mul, checksums, map(crc32, names))) + sum(checksums)) * (FLAGS_MAX + 1) << 160
         self.content_bytes += sum(sizes)
-        if self.quotas.by_prefix:
-            for name, size in zip(names, sizes, strict=True):
-                self.quotas.add(name, size, 1)
+        self.quotas.add_sorted(names, sizes)
         if tuple in map(type, contents):
             self.large_bytes += sum(size for size in sizes if size > PIECE_BYTES)
             self.rope_bytes += sum(memory_of(content) for content in contents if type(content) is tuple)
@@ -511,15 +469,34 @@ class FileTable:
             expiring = zip(deadlines, versions, names, strict=True)
             self.deadlines.update([deadline for deadline in expiring if deadline[0]])
             self.may_expire = True
-        self.by_path.load(names)
-        self.names.load(names)
         files = zip(versions, deadlines, sizes, contents, chain(attributes, repeat(())), dates, repeat(()))
-        self.files.set_all(names, files)
+        self.files.unpacked.load(names, files)
+
+    def load_page(self, data: bytes) -> None:
+        """Add packed files from a snapshot. Call `load_totals` after the last page. Raises ValueError."""
+        page = self.files.load_page(data)
+        self.content_bytes += sum(page.sizes)
+        self.quotas.add_sorted(page.names, page.sizes)
+        if not any(page.are_indexed):
+            return
+        for entry in compress(page.entries(), page.are_indexed):
+            file = as_file(self.files.decode(entry))
+            self._index_identity(entry.name, file.origin)
+            if file.deadline_us:
+                self.deadlines.add((file.deadline_us, file.version, entry.name))
+                self.may_expire = True
+
+    def load_totals(self, totals: Totals) -> None:
+        """Count the files of all pages."""
+        self.digest += totals.digest
+        self.large_bytes += totals.large_bytes
+        self._small_rope_bytes += totals.small_rope_bytes
+        self.rope_bytes += totals.rope_bytes
 
     def load_origin(self, name: Name, origin: PackedOrigin) -> None:
         """Set the origin of a file from a snapshot."""
         self._replace_origin(name, (), origin)
-        self.files[name] = (*self.files[name][:-1], origin)
+        self.files.unpacked.by_name[name] = (*self.files[name][:-1], origin)
 
     def load_layout(self, name: Name, content: Content) -> None:
         """Note the layout of a file from a snapshot."""
@@ -530,5 +507,5 @@ class FileTable:
 
     def finish_loading(self) -> None:
         """Drop what only loading needs."""
-        self.by_path.finish_loading()
+        self.files.unpacked.by_path.finish_loading()
         self._loaded_layouts.clear()

@@ -22,7 +22,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, MutableMapping
 from heapq import merge
-from itertools import accumulate, chain, islice, takewhile, tee
+from itertools import accumulate, chain, islice, tee
 from operator import methodcaller
 from typing import Final
 
@@ -31,8 +31,9 @@ from sortedcontainers import SortedKeyList, SortedList
 
 from fileserver.model.contents import pieces_of
 from fileserver.model.files import FOLDER, NO_FILE, File, StoredFile, as_file, size_in
-from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges
-from fileserver.store.tables.files.path_index import PathIndex
+from fileserver.model.names import AFTER_ALL_PATHS, end_of_prefix, path_of, path_ranges
+from fileserver.store.tables.files.file_map import FileMap
+from fileserver.store.tables.files.unpacked_files import UnpackedFiles
 from fileserver.store.tables.sharded_dict import ShardedDict
 
 SAVED_FILE_BYTES: Final = 300
@@ -40,7 +41,7 @@ SAVED_FILE_BYTES: Final = 300
 _SHARDED_FROM: Final = 10_000
 """Enlarging one dictionary of many more saved records would stall the server. Most views save next to none."""
 _AFTER_SLASH: Final = b"0"
-_NO_RECORDS: Final = ShardedDict[bytes, StoredFile]()
+_NO_RECORDS: Final = UnpackedFiles()
 
 
 def _memory_of(record: StoredFile) -> int:
@@ -60,10 +61,7 @@ class StoreView:
     """In order. None begins with another one."""
     _start: bytes
     """The name from which on they are shown."""
-    _records: ShardedDict[bytes, StoredFile] = attrs.field(repr=False)
-    """The table's files, by name."""
-    _names: SortedList = attrs.field(repr=False)
-    """The table's names, in order."""
+    _records: FileMap | UnpackedFiles = attrs.field(repr=False)
     _open_views: list[StoreView] = attrs.field(repr=False)
     """The table's open views, this one included."""
     _cursor: bytes | None = attrs.field(default=None, init=False)
@@ -141,6 +139,9 @@ class StoreView:
         if self._saved.get(name, NO_FILE) is not NO_FILE and name not in self._removed_names:
             self._removed_names.add(name)
 
+    def name_unpacked(self, name: bytes) -> None:
+        """Do nothing, since the view shows files in either form. Called by the table."""
+
     def close(self) -> None:
         """Stop saving changes. Can be called more than once."""
         if not self.closed:
@@ -152,34 +153,26 @@ class StoreView:
 
     def _next_names(self, limit: int) -> list[bytes]:
         """Return up to ``limit`` names after the cursor, including those of files created since."""
-        names = self._names_after_cursor(self._names, limit)
+        start = self._start if self._cursor is None else self._cursor + b"\0"
+        ranges = (self._records.names_between(max(prefix, start), end_of_prefix(prefix)) for prefix in self._prefixes)
+        names = [*islice(chain.from_iterable(ranges), limit)]
         if not self._removed_names:
             return names
-        return sorted({*names, *self._names_after_cursor(self._removed_names, limit)})[:limit]
+        return sorted({*names, *islice(self._removed_names, limit)})[:limit]
 
-    def _names_after_cursor(self, names: SortedList, limit: int) -> list[bytes]:
-        cursor = self._cursor
-        found: list[bytes] = []
-        for prefix in self._prefixes:
-            first = max(prefix, self._start)
-            following: Iterator[bytes]
-            if cursor is None or cursor < first:
-                following = names.irange(minimum=first)
-            else:
-                following = names.irange(minimum=cursor, inclusive=(False, True))
-            if prefix:
-                following = takewhile(methodcaller("startswith", prefix), following)
-            found += islice(following, limit - len(found))
-            if len(found) == limit:
-                break
-        return found
+
+class UnpackedView(StoreView):
+    """The files that were unpacked when the view was opened. With the pages of that moment, they are a snapshot."""
+
+    def name_unpacked(self, name: bytes) -> None:
+        """Leave out a file that was in the pages."""
+        self.save(name, NO_FILE)
 
 
 @attrs.define(eq=False)
 class PathView(StoreView):
     """A view in order of path, which can also show a folder in place of all files in it."""
 
-    _by_path: PathIndex = attrs.field(repr=False)
     _next_path: bytes = attrs.field(default=b"", init=False)
     """The lowest path that is still to come."""
     _saved_names: SortedKeyList = attrs.field(factory=lambda: SortedKeyList(key=path_of), init=False, repr=False)
@@ -270,5 +263,6 @@ class PathView(StoreView):
         return zip(names, map(as_file, self._records.get_all(keys, NO_FILE)), strict=True)
 
     def _range(self, prefix: bytes, start: bytes, end: bytes) -> Iterator[bytes]:
-        ranges = (self._by_path.between(max(low, start), min(high, end)) for low, high in path_ranges(prefix))
+        names_by_path = self._records.names_by_path
+        ranges = (names_by_path(max(low, start), min(high, end)) for low, high in path_ranges(prefix))
         return filter(methodcaller("startswith", prefix), chain.from_iterable(ranges))

@@ -19,7 +19,7 @@ from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.scrubber import FILE_BYTES_MIN, Scrubber
 from fileserver.server.blobs.states import BlobStates
 from fileserver.server.blobs.writer import BlobWriter
-from fileserver.store.content.blob_table import SLICES
+from fileserver.store.content.blob_counts import SLICES
 from fileserver.store.store import Store
 from raftnode.node.trio_runtime import TrioRuntime
 from raftnode.storage.errors import DiskHealth

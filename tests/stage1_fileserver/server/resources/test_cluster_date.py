@@ -165,9 +165,9 @@ def test_files_get_their_full_days_if_one_of_two_clocks_has_missed_an_outage(sta
     assert server.write(b"other") == 0
     server.restart()
     server.run(27 * DAY_US)
-    assert [*server.store.table.names] == [b"b/first", b"b/second", b"other"]
+    assert [*server.store.table.files] == [b"b/first", b"b/second", b"other"]
     server.run(4 * DAY_US)
-    assert [*server.store.table.names] == [b"other"]
+    assert [*server.store.table.files] == [b"other"]
 
 
 def test_doubts_that_the_voters_have_dispelled_delay_no_rule():
@@ -179,7 +179,7 @@ def test_doubts_that_the_voters_have_dispelled_delay_no_rule():
     server.restart(down_us=40 * DAY_US)
     server.write(b"other")
     server.run(61 * MINUTE_US)
-    assert [*server.store.table.names] == [b"other"]
+    assert [*server.store.table.files] == [b"other"]
 
 
 def test_a_change_after_an_expiry_has_no_earlier_date():

@@ -1,0 +1,76 @@
+"""The packed files in a snapshot, since cluster version 8.
+
+===============  =====================================================================================================
+``PAGE``         a page (:mod:`fileserver.store.tables.files.packed.pages`)
+``PAGE_TOTALS``  the `Totals` of the files in all pages, with the digest in hexadecimal. It follows the last file
+===============  =====================================================================================================
+
+Pages are copied as they are. The unpacked files are merged into them on the way, so a snapshot loads quickly and into
+little memory, whatever the budget of the server that wrote it. Only files that can't be packed have other chunks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator, Sequence
+from itertools import groupby
+from typing import Any, Final
+
+import cbor2
+
+from fileserver.model.files import File, Name
+from fileserver.store.formats.snapshot_chunks import PAGE, PAGE_TOTALS, require_numbers
+from fileserver.store.tables.files.file_table import FileTable
+from fileserver.store.tables.files.packed.entries import encode_entry
+from fileserver.store.tables.files.totals import Totals
+
+
+class PageWriter:
+    """Encodes the pages of a table as it was when this object was created."""
+
+    def __init__(self, table: FileTable) -> None:
+        self._packed: Final = table.files.packed.copy()
+        self._written = 0
+        """The number of the next page to write."""
+        self._totals = table.totals()
+
+    def merge(self, files: Sequence[tuple[Name, File]]) -> Generator[bytes, None, list[tuple[Name, File]]]:
+        """Add the next unpacked files, and yield the pages before them. Return the files that can't be packed."""
+        others = dict(files)
+        entries = [encode_entry(name, file) for name, file in files]
+        by_page = groupby(filter(None, entries), lambda entry: self._packed.number_of(entry.name))
+        groups = [[*group] for _, group in by_page]  # Inserting changes the numbers.
+        for group in groups:
+            yield from self._pages_before(self._packed.number_of(group[0].name))
+            for entry in self._packed.insert(group):
+                del others[entry.name]
+        for name, file in others.items():
+            self._totals = self._totals.without(name, file)
+        return [*others.items()]
+
+    def finish(self) -> Iterator[bytes]:
+        """Yield the remaining pages and the totals."""
+        yield from self._pages_before(len(self._packed.pages))
+        digest, *sizes = self._totals
+        if self._packed.files:
+            yield cbor2.dumps((PAGE_TOTALS, b"%x" % digest, *sizes))
+
+    def _pages_before(self, end: int) -> Iterator[bytes]:
+        while self._written < end:
+            listed = self._packed.release(self._written)
+            self._written += 1
+            yield cbor2.dumps((PAGE, listed.for_snapshot()))
+
+
+def page_in(fields: Sequence[Any]) -> bytes:
+    """Read the fields of ``PAGE``. Raises TypeError or ValueError."""
+    (page,) = fields
+    if type(page) is not bytes:
+        raise TypeError("a page isn't a byte string")
+    return page
+
+
+def totals_in(fields: Sequence[Any]) -> Totals:
+    """Read the fields of ``PAGE_TOTALS``. Raises OverflowError, TypeError or ValueError."""
+    digest, *sizes = fields
+    require_numbers(*sizes)
+    return Totals(int(digest, 16), *sizes)

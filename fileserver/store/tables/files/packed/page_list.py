@@ -1,0 +1,200 @@
+"""All packed files, as a sorted list of pages.
+
+Theory of operation
+    A page covers the names from its first one up to the first one of the next page. Inserting entries rewrites their
+    page, and splits it if it is full. Removing one only sets a bit, until half of the page is gone.
+
+Invariants
+    The entries ascend both by name and by path, so one list serves both orders. The two orders rarely disagree, as
+    they do for ``a#`` and ``a%20b``, and then `PageList.insert` declines the entry that comes later. No page is empty.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator, Sequence
+from itertools import chain, pairwise
+from math import ceil
+from operator import attrgetter
+from typing import Final, NamedTuple, TypeAlias, TypeVar
+
+import attrs
+
+from fileserver.model.files import Name
+from fileserver.model.names import path_of
+from fileserver.store.tables.files.packed.entries import Entry
+from fileserver.store.tables.files.packed.pages import OpenPage, encode_page, open_page, verify_page
+
+PAGE_BYTES: Final = 16 << 10
+"""Pages with larger entries get fewer, because a lookup decompresses the whole page."""
+_PAGE_OVERHEAD_BYTES: Final = 250
+_name_of: Final = attrgetter("name")
+_record_of: Final = attrgetter("record")
+
+T = TypeVar("T")
+Order: TypeAlias = Callable[[Name], bytes] | None
+"""`path_of` for the order of paths, or None for that of names."""
+
+
+class ListedPage(NamedTuple):
+    """A page, and the entries that were removed since it was written."""
+
+    data: bytes
+    removed: int = 0
+    """A bit for each place."""
+
+    def remaining(self, column: Sequence[T], places: range) -> Sequence[T]:
+        """Return a part of a column without the removed entries."""
+        if not self.removed:
+            return column[places.start : places.stop]
+        return [column[place] for place in places if not self.removed >> place & 1]
+
+    def entries(self) -> Sequence[Entry]:
+        """Return the remaining entries."""
+        entries = open_page(self.data).entries()
+        return self.remaining(entries, range(len(entries)))
+
+    def for_snapshot(self) -> bytes:
+        """Return the page without any trace of the removed entries, which may have been purged."""
+        if self.removed:
+            return encode_page(self.entries())
+        verify_page(self.data)
+        return self.data
+
+
+@attrs.define(eq=False, repr=False)
+class PageList:
+    """A sorted set of entries. The attributes are for reading only."""
+
+    _page_files: int
+    """The most entries in a new page."""
+    pages: list[ListedPage] = attrs.Factory(list)
+    first_names: list[Name] = attrs.Factory(list)
+    """The first name in each page, even if that entry was removed."""
+    files: int = 0
+    memory_bytes: int = 0
+
+    def copy(self) -> PageList:
+        """Return a copy that shares the pages."""
+        return attrs.evolve(self, pages=self.pages.copy(), first_names=self.first_names.copy())
+
+    # Reading
+
+    def number_of(self, name: Name) -> int:
+        """Return the number of the page that covers a name. The first page also covers all lower names."""
+        return max(bisect_right(self.first_names, name) - 1, 0)
+
+    def end_of_page(self, name: Name) -> Name | None:
+        """Return the lowest name beyond the page that covers this one; None for the last page."""
+        following = self.number_of(name) + 1
+        return self.first_names[following] if following < len(self.pages) else None
+
+    def get(self, name: Name) -> Entry | None:
+        """Return an entry, or None if there is none."""
+        number = bisect_right(self.first_names, name) - 1
+        if number < 0:
+            return None
+        data, removed = self.pages[number]
+        page = open_page(data)
+        place = bisect_right(page.names, name) - 1
+        if page.names[place] != name or removed >> place & 1:
+            return None
+        return page.entry(place)
+
+    def names(self, start: bytes, end: bytes, order: Order = None) -> Iterator[Name]:
+        """Iterate over the names from ``start`` to before ``end``. The list must not change meanwhile."""
+        ranges = self._ranges(start, end, order)
+        return chain.from_iterable(listed.remaining(page.names, places) for listed, page, places in ranges)
+
+    def sizes(self, start: Name, end: Name) -> Iterator[int]:
+        """Iterate over the sizes of the files that `names` returns."""
+        ranges = self._ranges(start, end, None)
+        return chain.from_iterable(listed.remaining(page.sizes, places) for listed, page, places in ranges)
+
+    def _ranges(self, start: bytes, end: bytes, order: Order) -> Iterator[tuple[ListedPage, OpenPage, range]]:
+        first = max(bisect_right(self.first_names, start, key=order) - 1, 0)
+        for number in range(first, bisect_left(self.first_names, end, key=order)):
+            listed = self.pages[number]
+            page = open_page(listed.data)
+            places = range(bisect_left(page.names, start, key=order), bisect_left(page.names, end, key=order))
+            yield listed, page, places
+
+    # Changes
+
+    def insert(self, new: Sequence[Entry]) -> list[Entry]:
+        """Add sorted entries with new names that one page covers. Return those that fit into both orders."""
+        if not new:
+            return []
+        number = self.number_of(new[0].name)
+        entries = [*self.pages[number].entries()] if self.pages else []
+        # The first names of this page and the next one stand for the entries of all other pages.
+        neighbours = sorted({*self.first_names[number : number + 2], *map(_name_of, entries)})
+        accepted = [entry for entry in new if _insert_in_both_orders(neighbours, entry.name)]
+        if accepted:
+            self._replace(number, sorted(entries + accepted, key=_name_of))
+            self.files += len(accepted)
+        return accepted
+
+    def remove(self, name: Name) -> None:
+        """Remove an entry, which must be there."""
+        number = self.number_of(name)
+        data, removed = self.pages[number]
+        names = open_page(data).names
+        listed = ListedPage(data, removed | 1 << bisect_left(names, name))
+        self.pages[number] = listed
+        self.files -= 1
+        if 2 * listed.removed.bit_count() > len(names):
+            self._replace(number, listed.entries())
+
+    def append(self, data: bytes) -> OpenPage:
+        """Add a page from a snapshot, and return it. Raises ValueError."""
+        page = open_page(data)
+        first_name = page.names[0]
+        if self.pages and not _precedes(open_page(self.pages[-1].data).names[-1], first_name):
+            raise ValueError("the pages are out of order")
+        self.pages.append(ListedPage(data))
+        self.first_names.append(first_name)
+        self.files += len(page.names)
+        self.memory_bytes += memory_of_pages(self.pages[-1:])
+        return page
+
+    def release(self, number: int) -> ListedPage:
+        """Return a page, and stop holding it in memory. Only the later pages can be used afterwards."""
+        listed = self.pages[number]
+        self.pages[number] = ListedPage(b"")
+        return listed
+
+    def _replace(self, number: int, entries: Sequence[Entry]) -> None:
+        """Replace a page by as many as the entries need."""
+        groups = self._divide(entries) if entries else []
+        pages = [ListedPage(encode_page(group)) for group in groups]
+        old = slice(number, number + 1)
+        self.memory_bytes += memory_of_pages(pages) - memory_of_pages(self.pages[old])
+        self.pages[old] = pages
+        self.first_names[old] = [group[0].name for group in groups]
+
+    def _divide(self, entries: Sequence[Entry]) -> list[Sequence[Entry]]:
+        size_bytes = sum(map(len, map(_name_of, entries))) + sum(map(len, map(_record_of, entries)))
+        count = ceil(max(len(entries) / self._page_files, size_bytes / PAGE_BYTES))
+        bounds = [len(entries) * number // count for number in range(count + 1)]
+        return [entries[start:end] for start, end in pairwise(bounds)]
+
+
+def memory_of_pages(pages: Sequence[ListedPage]) -> int:
+    """Estimate the memory that some pages take."""
+    return sum([len(listed.data) + _PAGE_OVERHEAD_BYTES for listed in pages])
+
+
+def _precedes(name: Name, other: Name) -> bool:
+    return name < other and path_of(name) < path_of(other)
+
+
+def _insert_in_both_orders(names: list[Name], name: Name) -> bool:
+    """Insert a name unless its path belongs elsewhere, and return whether the list has it now."""
+    place = bisect_left(names, name)
+    if place > 0 and not _precedes(names[place - 1], name):
+        return False
+    if place < len(names) and not _precedes(name, names[place]):
+        return name == names[place]
+    names.insert(place, name)
+    return True

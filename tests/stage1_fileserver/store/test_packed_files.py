@@ -1,0 +1,298 @@
+"""Packing saves memory, and changes nothing else."""
+
+from __future__ import annotations
+
+import tracemalloc
+from random import Random
+
+import cbor2
+import pytest
+
+from fileserver.model.blobs import BlobId
+from fileserver.model.commands import ANY_VERSION, Patch, Seal, Write
+from fileserver.model.contents import PIECE_BYTES, bytes_of
+from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.names import name_of
+from fileserver.model.users import BY_SERVER, Author
+from fileserver.model.versions import PACKED_FILES_SINCE, SUPPORTED_VERSION
+from fileserver.store.content.blob_counts import BlobCounts
+from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
+from fileserver.store.formats.snapshot_chunks import PAGE, PAGE_TOTALS, BadSnapshot
+from fileserver.store.formats.survey import SnapshotSurvey
+from fileserver.store.invariants.check import check_invariants
+from fileserver.store.queries.lock_files import held_locks
+from fileserver.store.store import Store
+from fileserver.store.tables.files.packed.pages import OpenPage, open_page
+from fileserver.store.tables.files.packing_limits import PackingLimits
+from fileserver.store.tables.history.history import History
+from tests.stage1_fileserver.store import store_commands as do
+from tests.stage1_fileserver.store.store_commands import SECOND_US, propose, run, write
+
+EAGER = PackingLimits(unpacked_min=0, unpacked_max=0, page_files=4)
+NEVER = PackingLimits(unpacked_min=1 << 40, unpacked_max=1 << 40)
+PARTS = "a", "b", "c", "/", "/", " ", "#", "%", "%20", "\t", "é", "\N{NO-BREAK SPACE}"
+CONTENTS = b"", b"7", b"text", b"x" * 1020, b"y" * 2000, b"medium" * 900, b"12" + b"medium" * 900
+ATTRIBUTES = (), (), (("content-type", "a/b"), ("é", "\0")), (LOCK_MARK,), tuple((f"k{n:02}", "v") for n in range(17))
+
+
+def store_with(limits, history_bytes=0, cluster_version=SUPPORTED_VERSION):
+    store = Store(History(history_bytes), packing=limits)
+    store.upgrade(cluster_version)
+    return store
+
+
+def load(store, chunks):
+    restore = store.begin_restore()
+    for chunk in chunks:
+        restore.feed(chunk)
+    restore.finish()
+    return store
+
+
+def sealing(name):
+    return do.by(Author(b"sealing", BY_SERVER), propose(Seal(name, ANY_VERSION, b"", 0)))
+
+
+def remaining(view):
+    return [file for some in iter(lambda: view.next_slice(7), []) for file in some]
+
+
+def pages_in(chunks):
+    return [fields[1] for fields in map(cbor2.loads, chunks) if fields[0] == PAGE]
+
+
+def filled(count, limits=EAGER, **options):
+    store = store_with(limits, **options)
+    run(store, *(write(b"%04d" % number, b"secret %04d" % number) for number in range(count)))
+    return store
+
+
+def random_changes(rng, names):
+    name, other = rng.sample(names, 2)
+    content = rng.choice(CONTENTS)
+    written = propose(Write(name, content, rng.choice((0, 0, 0, 9)), rng.choice(ATTRIBUTES)))
+    large = [do.append(name, b"z" * PIECE_BYTES), do.append(name, b"end")]
+    return rng.choice(
+        [
+            [write(each, rng.choice(CONTENTS[:3])) for each in rng.sample(names, 9)],
+            [written],
+            [written, sealing(name)],
+            [written, sealing(name), do.copy(name, other)],
+            [do.cas(name, 0, content), do.cas(other, 0, content)],
+            [do.delete(name)],
+            [do.rename(name, other)],
+            [do.touch(name, rng.choice((0, 3, 900)))],
+            large,
+            [propose(Patch(name, content=b"patch", offset=rng.choice((3, 300_000)), size_max=1 << 26))],
+            [do.together(do.rename_all(name + b"/", other + b"/"), do.delete_all(other))],
+            [do.quota(name[:2], files=rng.choice((0, 20, 900)))],
+        ]
+    )
+
+
+def observations(store, name):
+    prefix = name[:2]
+    folders = store.table.view_by_path((prefix,), b"")
+    return {
+        "hash": store.state_hash(),
+        "charge": store.meter.batch_steps,
+        "file": store.lookup(name),
+        "count": store.count(prefix, 10),
+        "folder": store.table.has_prefix(name),
+        "entries": [*iter(lambda: folders.next_entries(3, prefix), [])],
+        "quotas": [*store.quotas],
+        "locks": [*held_locks(store.table, store.clock_us)],
+        "memory": store.table.resident_bytes,
+    }
+
+
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 40))])
+def test_a_store_that_packs_behaves_like_one_that_does_not(seed):
+    rng = Random(seed)
+    paths = {"".join(rng.choices(PARTS, k=rng.randint(1, 4))) for _ in range(120)}
+    names = [name_of(path.encode()) for path in sorted({*paths, " " * 400})]
+    limits = PackingLimits(unpacked_min=seed % 3, unpacked_max=seed % 2 * 40, page_files=2 + seed % 7)
+    plain, packing = (store_with(each, history_bytes=seed % 2 * 50_000) for each in (NEVER, limits))
+
+    def change(times):
+        for _ in range(times):
+            proposals = random_changes(rng, names)
+            clock_us = plain.clock_us + SECOND_US
+            assert run(packing, *proposals, clock_us=clock_us) == run(plain, *proposals, clock_us=clock_us)
+            name = rng.choice(names)
+            assert observations(packing, name) == observations(plain, name)
+
+    for _ in range(8):
+        start = rng.choice([b"", *names[:9]])
+        views = [(each.view(b"", start), each.table.view_by_path((b"",), start)) for each in (plain, packing)]
+        change(30)
+        for expected, actual in zip(*views, strict=True):
+            assert remaining(actual) == remaining(expected)
+        check_invariants(packing)
+
+        files = remaining(plain.view())
+        chunks = []
+        for chunk in packing.snapshot():
+            chunks.append(chunk)
+            change(len(chunks) < 12)
+        saved = load(store_with(NEVER), chunks)
+        check_invariants(saved)
+        assert remaining(saved.view()) == files
+
+        if rng.random() < 0.5:
+            load(packing, packing.snapshot())
+        for store in plain, packing:
+            store.sealer.table.forget_freed()
+    assert packing.table.files.packed.files > 0
+    for name, file in remaining(packing.view()):
+        assert bytes_of(file.content) == bytes_of(plain.lookup(name).content)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("pattern", [b"photos/2026/%032x.jpg", b"my%%20photos/IMG%%20%032x.jpg", b"user#%032x"])
+def test_a_file_takes_little_memory_even_after_a_scan(pattern):
+    rng = Random(1)
+    store = store_with(PackingLimits(unpacked_min=100))
+    attributes = (("content-type", "image/jpeg"),)
+    for _ in range(20):
+        names = [pattern % rng.getrandbits(128) for _ in range(200)]
+        run(store, *(propose(Write(name, rng.randbytes(16), 0, attributes)) for name in names))
+    assert store.table.files.packed.files > 3500
+    chunks = [*store.snapshot()]
+    tracemalloc.start()
+    try:
+        load(store, chunks)
+        view = store.view()
+        assert sum(map(len, iter(lambda: view.next_slice(10), []))) == 4000
+        open_page.cache_clear()
+        size_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert size_bytes < 4000 * 160
+
+
+@pytest.mark.parametrize(("budget", "unpacked"), [(1000, 200), (50, 50)])
+def test_the_working_set_stays_unpacked_within_the_budget(budget, unpacked):
+    store = filled(600, PackingLimits(unpacked_min=0, unpacked_max=budget, page_files=4))
+    for _ in range(3):
+        run(store, *(write(b"%04d" % number) for number in range(0, 600, 3)))
+    assert unpacked - 4 <= store.files - store.table.files.packed.files <= min(unpacked + 40, budget)
+
+
+def test_reads_beyond_the_budget_are_right_and_unpack_nothing():
+    store = filled(600)
+    for number in [*range(600), 599]:
+        assert store.lookup(b"%04d" % number).content == b"secret %04d" % number
+    assert store.table.files.packed.files == 600
+
+
+def test_a_snapshot_copies_unchanged_pages_and_has_no_trace_of_deleted_files():
+    store = filled(40)
+    before = pages_in(store.snapshot())
+    run(store, do.delete(b"0008"))
+    after = pages_in(store.snapshot())
+    assert len({*before} - {*after}) == 1
+    assert not any(b"0008" in entry.name + entry.record for page in after for entry in OpenPage(page).entries())
+
+
+def test_deleting_all_files_frees_all_pages():
+    store = filled(40)
+    run(store, do.delete_all(b"0"))
+    assert store.table.files.packed.memory_bytes == 0
+
+
+def test_pages_of_long_entries_fit_into_a_chunk():
+    rng = Random(1)
+    store = store_with(PackingLimits(unpacked_min=0))
+    run(store, *(write(rng.randbytes(512).hex().encode(), rng.randbytes(1000)) for _ in range(200)))
+    assert max(map(len, pages_in(store.snapshot()))) < CHUNK_BYTES_MAX // 10
+
+
+def test_long_content_is_not_packed_so_copies_go_on_sharing_it():
+    store = store_with(EAGER)
+    run(store, write(b"a", bytes(2000)), *(do.copy(b"a", b"copy%d" % number) for number in range(9)))
+    load(store, store.snapshot())
+    assert store.lookup(b"copy8").content is store.lookup(b"a").content
+
+
+def test_released_cluster_versions_write_no_pages():
+    store = filled(40, cluster_version=PACKED_FILES_SINCE - 1)
+    assert pages_in(store.snapshot()) == []
+    store.upgrade(PACKED_FILES_SINCE)
+    assert load(store, store.snapshot()).table.files.packed.files == 40
+
+
+@pytest.mark.parametrize(
+    ("damage", "why"),
+    [
+        (lambda pages: [pages[0][:-1] + b"!", *pages[1:]], "checksum"),
+        (lambda pages: [b"", *pages], "checksum"),
+        (lambda pages: [7, *pages], "byte string"),
+        (lambda pages: pages[::-1], "out of order"),
+        (lambda pages: pages[:1] + pages, "out of order"),
+        (lambda pages: pages[1:], "totals"),
+    ],
+)
+def test_corrupt_pages_are_refused(damage, why):
+    chunks = [*filled(40).snapshot()]
+    header, *others = (chunk for chunk in chunks if cbor2.loads(chunk)[0] != PAGE)
+    damaged = [cbor2.dumps((PAGE, page)) for page in damage(pages_in(chunks))]
+    with pytest.raises(BadSnapshot, match=why):
+        load(store_with(NEVER), [header, *damaged, *others])
+
+
+def test_pages_without_their_totals_are_refused():
+    chunks = [chunk for chunk in filled(40).snapshot() if cbor2.loads(chunk)[0] != PAGE_TOTALS]
+    with pytest.raises(BadSnapshot, match="totals"):
+        load(store_with(NEVER), chunks)
+
+
+class TestBlobs:
+    @pytest.fixture
+    def store(self):
+        """A store whose four packed files share one blob."""
+        store = store_with(EAGER)
+        run(store, write(b"a", b"medium" * 900), sealing(b"a"), *(do.copy(b"a", name) for name in (b"b", b"c", b"d")))
+        assert store.table.files.packed.files == 4
+        return store
+
+    def freed_in(self, store):
+        freed = []
+        store.sealer.table.on_freed = freed.append
+        store.sealer.table.forget_freed()
+        return freed
+
+    def test_a_blob_lasts_as_long_as_any_packed_file_has_it(self, store):
+        (blob_id,) = store.sealer.table.ids()
+        run(store, *map(do.delete, (b"a", b"b", b"c")))
+        assert self.freed_in(store) == []
+        assert bytes_of(store.lookup(b"d").content) == b"medium" * 900
+        run(store, do.delete(b"d"))
+        assert self.freed_in(store) == [blob_id]
+
+    def test_a_blob_that_is_not_cached_needs_no_object(self, store):
+        started = load(store_with(NEVER), store.snapshot())
+        table = started.sealer.table
+        (blob_id,) = table.ids()
+        assert table.get(blob_id).id == blob_id
+        assert self.freed_in(started) == []
+        assert table.objects == 0
+        assert table.count == 1
+
+    def test_a_survey_protects_the_blobs_of_an_unloaded_store(self, store):
+        (blob_id,) = store.sealer.table.ids()
+        survey = SnapshotSurvey(store.sealer.table)
+        for chunk in store.snapshot():
+            survey.feed(chunk)
+        [*store.unload()]
+        assert self.freed_in(store) == []
+        assert [blob.id for blob in survey.blobs] == [blob_id]
+        del survey
+        assert self.freed_in(store) == [blob_id]
+
+
+def test_blob_counts_ignore_a_match_across_two_ids():
+    first, second = BlobId(1, 151, 0), BlobId(151, 9, 9)
+    straddling = BlobId(151, 1, 151)
+    counts = BlobCounts([first, second, second])
+    assert [counts.count(each) for each in (first, second, straddling)] == [1, 2, 0]
