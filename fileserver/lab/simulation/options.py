@@ -255,6 +255,8 @@ class RunOptions:
     """The fraction of servers that support only an earlier cluster version, until a restart upgrades them."""
     released_only: bool = False
     """Whether the servers stay out of the open cluster version, as they do for users."""
+    packs_files: bool = False
+    """Whether each server draws tiny limits at each start, so that the servers pack different files."""
     old_majority: bool = False
     """Whether the majority comes back with its files after the fault ``recovery``."""
     blobs: BlobOptions = BlobOptions(memory_bytes=1 << 30)  # noqa: RUF009 - it is frozen

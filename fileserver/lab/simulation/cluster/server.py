@@ -55,6 +55,7 @@ from fileserver.server.service.service import Service
 from fileserver.store.formats.batches import Payload, blobs_in
 from fileserver.store.meter import Meter
 from fileserver.store.store import Store
+from fileserver.store.tables.files.packing_limits import PackingLimits
 from fileserver.store.tables.history.history import History
 from raftnode.attachments import ApplicationMessage
 from raftnode.disk_tasks.snapshot_keeper import load_limit
@@ -673,6 +674,16 @@ class SimulatedServer:
         if not self.has_rot:
             raise Violation(f"server {self.server_id} takes a crash for damage: {why}")
 
+    def _draw_packing_limits(self) -> PackingLimits:
+        if not self.options.packs_files:
+            return PackingLimits()
+        rng = Random(f"packing {self.environment.seed} {self.server_id} {self.boots}")
+        return PackingLimits(
+            unpacked_min=rng.choice((0, 0, 5)),
+            unpacked_max=rng.choice((0, 0, 5, 1000)),
+            page_files=rng.choice((2, 3, 8)),
+        )
+
     def _recover(self) -> None:
         environment = self.environment
         self.runtime = self.make_runtime()
@@ -680,7 +691,8 @@ class SimulatedServer:
         distrusted: list[Path] = []
         while True:
             self.storage, recovered = self._open_storage(distrusted)
-            self.store = Store(History(self.options.history_bytes, self.options.history_changes))
+            history = History(self.options.history_bytes, self.options.history_changes)
+            self.store = Store(history, packing=self._draw_packing_limits())
             self.machine = self.make_machine(self.store)
             try:
                 self.node = WatchedNode(

@@ -59,6 +59,9 @@ FIRST_SEED_WITH_SERVICES: Final = 100
 SITES: Final = 0.3
 FIRST_SEED_WITH_SITES: Final = 100
 """In this share of the runs with several servers, from this seed on, the servers are far apart and requests overlap."""
+PACKING: Final = 0.8
+FIRST_SEED_WITH_PACKING: Final = 100
+"""In this share of the runs from this seed on, servers pack even a few files."""
 RELEASED_ONLY: Final = 0.25
 """In this share of the runs, the servers don't opt in to the open cluster version."""
 SHARED_NAMES: Final = 0.75
@@ -220,6 +223,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("founders", _Part.OPTIONS, "founders", _YesOrNo()),
         Setting("old-servers", _Part.OPTIONS, "old_servers", _Share()),
         Setting("released-only", _Part.OPTIONS, "released_only", _YesOrNo()),
+        Setting("packs-files", _Part.OPTIONS, "packs_files", _YesOrNo()),
         Setting("old-majority", _Part.OPTIONS, "old_majority", _YesOrNo()),
         Setting("history-bytes", _Part.OPTIONS, "history_bytes", _Whole(0, 1 << 40)),
         Setting("history-changes", _Part.OPTIONS, "history_changes", _SIZE),
@@ -324,6 +328,8 @@ def draw(seed: int) -> Scenario:
     load = attrs.evolve(load, corner_cases=Random(f"corner cases {seed}").random() < 0.5 and not load.initial_files)
     options = attrs.evolve(options, old_majority=Random(f"old majority {seed}").random() < 0.5)
     options = attrs.evolve(options, released_only=Random(f"released only {seed}").random() < RELEASED_ONLY)
+    packs_files = seed >= FIRST_SEED_WITH_PACKING and Random(f"packing {seed}").random() < PACKING
+    options = attrs.evolve(options, packs_files=packs_files)
     load = attrs.evolve(load, tunnel=Random(f"tunnel {seed}").random() < 0.5)
     if Random(f"standbys {seed}").random() < STANDBYS and not load.initial_files:
         load = attrs.evolve(load, standbys=1)
