@@ -92,6 +92,8 @@ def execute_batch(
                     return versions
                 results += versions
                 meter.batch_steps += _STEPS_PER_COMMAND * len(versions)
+                if state.table.files.packed.files:  # Unpacking a file takes twenty times as long as writing it.
+                    yield
                 continue
             proposals = item.proposals()  # The shortcut declined, so each write takes the general path.
         for proposal in proposals:

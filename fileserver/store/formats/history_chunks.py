@@ -345,8 +345,7 @@ class HistoryRestore:
             if self._ropes:
                 contents = [self._ropes.popleft() if each == IN_PLAIN else each for each in contents]
             whole = [self._file(name).content if it == SHARED else it for name, it in zip(names, contents, strict=True)]
-            for content, size in zip(whole, sizes, strict=True):
-                _check_content(content, size)
+            _check_contents(whole, sizes)
             if max(sizes) >= SHARED_BYTES_MIN:
                 whole = [*map(self._shared, names, count(self._history.next_version), whole)]
             # Release 0.4.0 let a run share the content of a compacted file, but a run holds only small content.
@@ -387,6 +386,11 @@ class HistoryRestore:
             require_numbers(first, *versions)
             if not versions or first < history.first_with_content or first <= self._last_change:
                 raise BadSnapshot("replaced content doesn't match a change of the history")
+            if not (any(versions) or details) and encoded == [b""] * len(versions):
+                # Writes that created their files, of which a growing store has hundreds of thousands.
+                history.replaced.set_empty(range(first, first + len(versions)))
+                self._last_change = first + len(versions) - 1
+                continue
             columns = zip(versions, self._reader.decode(encoded), dates, attributes, strict=True)
             for change, (version, field, modified_us, packed) in enumerate(columns, first):
                 _check_attributes(packed)
@@ -440,6 +444,13 @@ class HistoryRestore:
         chunks.REPLACED: _read_replaced,
         chunks.PURGED: _read_purged,
     }
+
+
+def _check_contents(contents: list[Any], sizes: list[int]) -> None:
+    if {*map(type, contents)} == {bytes} and [*map(len, contents)] == sizes:
+        return  # The usual case, without a call for each.
+    for content, size in zip(contents, sizes, strict=True):
+        _check_content(content, size)
 
 
 def _check_content(content: Any, size: int) -> None:

@@ -1,7 +1,7 @@
 """The packed files in a snapshot, since cluster version 8.
 
 ===============  =====================================================================================================
-``PAGE``         a page (:mod:`fileserver.store.tables.files.packed.pages`)
+``PAGES``        some pages (:mod:`fileserver.store.tables.files.packed.pages`)
 ``PAGE_TOTALS``  the `Totals` of the files in all pages, with the digest in hexadecimal. It follows the last file
 ===============  =====================================================================================================
 
@@ -18,10 +18,13 @@ from typing import Any, Final
 import cbor2
 
 from fileserver.model.files import File, Name
-from fileserver.store.formats.snapshot_chunks import PAGE, PAGE_TOTALS, require_numbers
+from fileserver.store.formats.snapshot_chunks import PAGE_TOTALS, PAGES, require_numbers
 from fileserver.store.tables.files.file_table import FileTable
 from fileserver.store.tables.files.packed.entries import encode_entry
 from fileserver.store.tables.files.totals import Totals
+
+_PAGES_PER_CHUNK: Final = 8
+_FULL_CHUNK_BYTES: Final = 64 << 10
 
 
 class PageWriter:
@@ -31,6 +34,7 @@ class PageWriter:
         self._packed: Final = table.files.packed.copy()
         self._written = 0
         """The number of the next page to write."""
+        self._waiting: Final[list[bytes]] = []
         self._totals = table.totals()
 
     def merge(self, files: Sequence[tuple[Name, File]]) -> Generator[bytes, None, list[tuple[Name, File]]]:
@@ -50,6 +54,8 @@ class PageWriter:
     def finish(self) -> Iterator[bytes]:
         """Yield the remaining pages and the totals."""
         yield from self._pages_before(len(self._packed.pages))
+        if self._waiting:
+            yield self._take_chunk()
         digest, *sizes = self._totals
         if self._packed.files:
             yield cbor2.dumps((PAGE_TOTALS, b"%x" % digest, *sizes))
@@ -58,15 +64,21 @@ class PageWriter:
         while self._written < end:
             listed = self._packed.release(self._written)
             self._written += 1
-            yield cbor2.dumps((PAGE, listed.for_snapshot()))
+            self._waiting.append(listed.for_snapshot())
+            if len(self._waiting) == _PAGES_PER_CHUNK or sum(map(len, self._waiting)) >= _FULL_CHUNK_BYTES:
+                yield self._take_chunk()
+
+    def _take_chunk(self) -> bytes:
+        chunk = cbor2.dumps([PAGES, *self._waiting])
+        self._waiting.clear()
+        return chunk
 
 
-def page_in(fields: Sequence[Any]) -> bytes:
-    """Read the fields of ``PAGE``. Raises TypeError or ValueError."""
-    (page,) = fields
-    if type(page) is not bytes:
+def pages_in(fields: Sequence[Any]) -> Sequence[bytes]:
+    """Read the fields of ``PAGES``. Raises TypeError."""
+    if {*map(type, fields)} != {bytes}:
         raise TypeError("a page isn't a byte string")
-    return page
+    return fields
 
 
 def totals_in(fields: Sequence[Any]) -> Totals:

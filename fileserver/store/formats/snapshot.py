@@ -39,7 +39,7 @@ from fileserver.store.formats.fields import are_attributes
 from fileserver.store.formats.history_chunks import HistoryRestore, history_chunks
 from fileserver.store.formats.kept_chunks import KeptReader, KeptSnapshot
 from fileserver.store.formats.lock_chunks import load_claims, load_leases, lock_chunks
-from fileserver.store.formats.page_chunks import PageWriter, page_in, totals_in
+from fileserver.store.formats.page_chunks import PageWriter, pages_in, totals_in
 from fileserver.store.formats.record_encoding import RecordEncoding, encoding_for
 from fileserver.store.formats.record_kinds import rule_set_among
 from fileserver.store.formats.released import legacy
@@ -463,6 +463,10 @@ class StoreRestore:
             if origin:
                 self._state.table.load_origin(name, origin)
 
+    def _read_pages(self, fields: list[Any]) -> None:
+        for page in pages_in(fields):
+            self._state.table.load_page(page)
+
     def _read_flags(self, fields: list[Any]) -> None:
         names, column = fields
         for name, flags in zip(names, unpack_numbers(column, len(names)), strict=True):
@@ -537,7 +541,7 @@ class StoreRestore:
         chunks.LEASES: lambda self, fields: load_leases(self._state.locks, fields),
         chunks.CLAIMS: lambda self, fields: load_claims(self._state.locks, fields),
         chunks.FILE_COLUMNS: lambda self, fields: self._load_files(record_chunks.files_in(fields)),
-        chunks.PAGE: lambda self, fields: self._state.table.load_page(page_in(fields)),
+        chunks.PAGES: _read_pages,
         chunks.PAGE_TOTALS: lambda self, fields: self._state.table.load_totals(totals_in(fields)),
         chunks.FLAGGED: _read_flags,
         chunks.ATTRIBUTES: _read_attributes,

@@ -107,7 +107,7 @@ LAST_CREDENTIAL: Final = 102
 FILE_COLUMNS: Final = 103
 KEPT_TOTALS: Final = 104
 ROW_COLUMNS: Final = 105
-PAGE: Final = 106
+PAGES: Final = 106
 PAGE_TOTALS: Final = 107
 ONLY_NUMBERS: Final = frozenset({DATE, BLOBS, ROPE, ROPE_PART, ADMISSIONS, BACKUP, METER, LAST_CREDENTIAL})
 """The kinds whose fields a restore checks with `require_numbers` before it reads them."""

@@ -13,7 +13,7 @@ from typing import Any, Final
 from fileserver.model.blobs import Blob, BlobId
 from fileserver.store.content.blob_table import BlobTable, Pins, Sealer
 from fileserver.store.formats import snapshot_chunks
-from fileserver.store.formats.page_chunks import page_in
+from fileserver.store.formats.page_chunks import pages_in
 from fileserver.store.formats.shared_content import PieceReader
 from fileserver.store.tables.files.packed.entries import blob_ids_in
 from fileserver.store.tables.files.packed.pages import OpenPage
@@ -49,9 +49,9 @@ class SnapshotSurvey:
         reader = PieceReader(self._sealer)  # One reader for all chunks would keep all ropes.
         if kind == snapshot_chunks.BLOBS:
             self._sealer.next_number = fields[0]
-        elif kind == snapshot_chunks.PAGE:
-            page = OpenPage(page_in(fields))
-            self._sealer.table.pin(self._in_pages, blob_ids_in(page.blob_ids))
+        elif kind == snapshot_chunks.PAGES:
+            for page in map(OpenPage, pages_in(fields)):
+                self._sealer.table.pin(self._in_pages, blob_ids_in(page.blob_ids))
         elif kind == snapshot_chunks.PLAIN:
             reader.add_plain(*fields)
         elif kind == snapshot_chunks.PIECES:

@@ -17,7 +17,7 @@ from fileserver.model.users import BY_SERVER, Author
 from fileserver.model.versions import PACKED_FILES_SINCE, SUPPORTED_VERSION
 from fileserver.store.content.blob_counts import BlobCounts
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
-from fileserver.store.formats.snapshot_chunks import PAGE, PAGE_TOTALS, BadSnapshot
+from fileserver.store.formats.snapshot_chunks import PAGE_TOTALS, PAGES, BadSnapshot
 from fileserver.store.formats.survey import SnapshotSurvey
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.lock_files import held_locks
@@ -58,7 +58,7 @@ def remaining(view):
 
 
 def pages_in(chunks):
-    return [fields[1] for fields in map(cbor2.loads, chunks) if fields[0] == PAGE]
+    return [page for kind, *fields in map(cbor2.loads, chunks) if kind == PAGES for page in fields]
 
 
 def filled(count, limits=EAGER, **options):
@@ -235,8 +235,8 @@ def test_released_cluster_versions_write_no_pages():
 )
 def test_corrupt_pages_are_refused(damage, why):
     chunks = [*filled(40).snapshot()]
-    header, *others = (chunk for chunk in chunks if cbor2.loads(chunk)[0] != PAGE)
-    damaged = [cbor2.dumps((PAGE, page)) for page in damage(pages_in(chunks))]
+    header, *others = (chunk for chunk in chunks if cbor2.loads(chunk)[0] != PAGES)
+    damaged = [cbor2.dumps((PAGES, page)) for page in damage(pages_in(chunks))]
     with pytest.raises(BadSnapshot, match=why):
         load(store_with(NEVER), [header, *damaged, *others])
 

@@ -108,6 +108,11 @@ class ReplacedTable:
             self._attributes[change] = packed
         _VERSION.pack_into(self._versions, _VERSION.size * at, version)
 
+    def set_empty(self, changes: range) -> None:
+        """Give empty content to changes that `fill` has added. Raises IndexError for other changes."""
+        for change in changes:
+            self._contents[change - self.first_change] = b""
+
     def erase(self, changes: Iterable[int], versions: range) -> None:
         """Forget what these changes have replaced, if that is one of the versions."""
         contents = self._contents

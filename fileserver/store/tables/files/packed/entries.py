@@ -1,13 +1,15 @@
 """One file in packed form, and the rules for which files can be packed.
 
-A *record* is a CBOR array of the version, the deadline, the date, the attributes, the origin and the content. The
-origin is JSON, or empty. A rope is an array of its pieces, in which ``[digest]`` stands for the entry's next blob.
+A *record* is a CBOR array of the version, the deadline, the date, the origin, the content, and then the key and value
+of each attribute. The origin is JSON, or empty. A rope is an array of its pieces, in which ``[digest]`` stands for the
+entry's next blob.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
 import cbor2
@@ -54,7 +56,7 @@ def encode_entry(name: Name, file: StoredFile) -> Entry | None:
         blob_ids = pack_ids([extent.blob.id for extent in extents_of(content)])
         encoded_content = [[piece.blob.digest] if isinstance(piece, Extent) else piece for piece in content]
     encoded_origin = to_json(Origin(*origin)) if origin else b""
-    record = cbor2.dumps((version, deadline_us, modified_us, attributes, encoded_origin, encoded_content))
+    record = cbor2.dumps([version, deadline_us, modified_us, encoded_origin, encoded_content, *chain(*attributes)])
     if len(record) >= SHARED_BYTES_MIN:
         return None
     return Entry(name, size, bool(deadline_us or origin), blob_ids, record)
@@ -62,9 +64,10 @@ def encode_entry(name: Name, file: StoredFile) -> Entry | None:
 
 def decode_entry(entry: Entry, blobs: BlobTable) -> StoredFile:
     """Return a file that equals the one that was packed."""
-    version, deadline_us, modified_us, pairs, encoded_origin, content = cbor2.loads(entry.record, immutable=True)
+    version, deadline_us, modified_us, encoded_origin, content, *texts = cbor2.loads(entry.record)
     if entry.blob_ids:
         content = _decode_rope(content, blob_ids_in(entry.blob_ids), blobs)
+    pairs = zip(texts[::2], texts[1::2], strict=True)
     attributes = tuple(map(shared_attribute, pairs))
     origin = from_json(Origin, encoded_origin).packed if encoded_origin else ()
     return version, deadline_us, entry.size, content, attributes, modified_us, origin
@@ -101,7 +104,7 @@ def _suits_pages(name: Name) -> bool:
     return path_of(name) == name or not _HIGH_ESCAPE.search(name)
 
 
-def _decode_rope(encoded: tuple[Any, ...], ids: Iterator[BlobId], blobs: BlobTable) -> Rope:
+def _decode_rope(encoded: list[Any], ids: Iterator[BlobId], blobs: BlobTable) -> Rope:
     pieces: list[Piece] = []
     for piece in encoded:
         if isinstance(piece, bytes):

@@ -51,7 +51,7 @@ class ListedPage(NamedTuple):
 
     def entries(self) -> Sequence[Entry]:
         """Return the remaining entries."""
-        entries = open_page(self.data).entries()
+        entries = OpenPage(self.data).entries()
         return self.remaining(entries, range(len(entries)))
 
     def for_snapshot(self) -> bytes:
@@ -73,6 +73,7 @@ class PageList:
     """The first name in each page, even if that entry was removed."""
     files: int = 0
     memory_bytes: int = 0
+    _last_appended: Name = b""
 
     def copy(self) -> PageList:
         """Return a copy that shares the pages."""
@@ -128,8 +129,8 @@ class PageList:
         number = self.number_of(new[0].name)
         entries = [*self.pages[number].entries()] if self.pages else []
         # The first names of this page and the next one stand for the entries of all other pages.
-        neighbours = sorted({*self.first_names[number : number + 2], *map(_name_of, entries)})
-        accepted = [entry for entry in new if _insert_in_both_orders(neighbours, entry.name)]
+        neighbours = [*self.first_names[number : number + 2], *map(_name_of, entries)]
+        accepted = _fitting_both_orders(new, neighbours)
         if accepted:
             self._replace(number, sorted(entries + accepted, key=_name_of))
             self.files += len(accepted)
@@ -148,10 +149,11 @@ class PageList:
 
     def append(self, data: bytes) -> OpenPage:
         """Add a page from a snapshot, and return it. Raises ValueError."""
-        page = open_page(data)
+        page = OpenPage(data)
         first_name = page.names[0]
-        if self.pages and not _precedes(open_page(self.pages[-1].data).names[-1], first_name):
+        if self.pages and not _precedes(self._last_appended, first_name):
             raise ValueError("the pages are out of order")
+        self._last_appended = page.names[-1]
         self.pages.append(ListedPage(data))
         self.first_names.append(first_name)
         self.files += len(page.names)
@@ -187,6 +189,14 @@ def memory_of_pages(pages: Sequence[ListedPage]) -> int:
 
 def _precedes(name: Name, other: Name) -> bool:
     return name < other and path_of(name) < path_of(other)
+
+
+def _fitting_both_orders(new: Sequence[Entry], neighbours: list[Name]) -> list[Entry]:
+    all_names = b"".join([*neighbours, *map(_name_of, new)])
+    if b"%" not in all_names:
+        return [*new]
+    names = sorted({*neighbours})
+    return [entry for entry in new if _insert_in_both_orders(names, entry.name)]
 
 
 def _insert_in_both_orders(names: list[Name], name: Name) -> bool:
