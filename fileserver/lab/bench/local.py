@@ -18,7 +18,9 @@ from fileserver.host.process.unreleased import opt_in_by_default
 from fileserver.local_cluster.directory import RequestedCluster, Unusable, prepare
 from fileserver.local_cluster.launcher import READY_SECONDS, LocalCluster, NotReady, reserve_address, reserve_server
 from fileserver.local_cluster.processes import POLL_SECONDS
+from fileserver.platforms.machine import limit_memory
 
+_CATCH_UP_SECONDS = 900.0
 _ON_A_DISK = Path("/var/tmp")
 
 
@@ -43,6 +45,22 @@ def await_settled(cluster: LocalCluster, timeout_seconds: float) -> None:
         )
 
     wait_until("all servers have caught up", is_settled, timeout_seconds)
+
+
+def restart_capped(cluster: LocalCluster, server_ids: Sequence[int], cap_bytes: int) -> float:
+    """Kill servers, start them with limited memory, and return after how many seconds they have caught up."""
+    cluster.kill(*(each for each in server_ids if each in cluster.running))
+    started_at = time.monotonic()
+    for server_id in server_ids:
+        cluster.launch(server_id)
+        limit_memory(cluster.pid(server_id), cap_bytes)
+    await_settled(cluster, _CATCH_UP_SECONDS)
+    return time.monotonic() - started_at
+
+
+def peak_bytes_of(cluster: LocalCluster) -> int:
+    """Return the most memory that any running server has used."""
+    return max(process_figure(pid, "status", "VmHWM") for pid in cluster.pids) << 10
 
 
 def process_figure(pid: int, file: str, key: str) -> int:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 import socket
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -14,10 +13,9 @@ from random import Random
 from typing import Final
 
 from fileserver.config import Address
-from fileserver.lab.bench.local import await_settled, local_servers, process_figure, written_bytes
+from fileserver.lab.bench.local import await_settled, local_servers, peak_bytes_of, restart_capped, written_bytes
 from fileserver.lab.bench.scale_cases import Row, Run
 from fileserver.local_cluster.launcher import LocalCluster
-from fileserver.platforms.machine import limit_memory
 
 PICTURES: Final = 100_000
 PICTURE_BYTES: Final = 55_000
@@ -34,14 +32,14 @@ def measure(run: Run) -> Iterator[Row]:
     """Store the pictures, and read them back after a restart and from a refilled server."""
     numbers = range(max(run.scaled(PICTURES), _QUARTERS))
     with local_servers(run.servers, run.directory / "data") as cluster:
-        _restart(cluster, *cluster.ids)
+        restart_capped(cluster, cluster.ids, CAP_BYTES)
         yield from _fill(run, cluster, numbers)
-        peak_bytes = _peak_bytes(cluster)
+        peak_bytes = peak_bytes_of(cluster)
 
         run.tell("restarting all servers")
-        what = f"read back after a restart of {_restart(cluster, *cluster.ids):.0f} s"
+        what = f"read back after a restart of {restart_capped(cluster, cluster.ids, CAP_BYTES):.0f} s"
         yield _all(what, _count(_read, cluster.addresses, numbers), numbers)
-        peak_bytes = max(peak_bytes, _peak_bytes(cluster))
+        peak_bytes = max(peak_bytes, peak_bytes_of(cluster))
 
         if run.servers >= 3:
             run.tell("refilling an empty server")
@@ -49,9 +47,10 @@ def measure(run: Run) -> Iterator[Row]:
             cluster.kill(emptied)
             shutil.rmtree(cluster.directory_of(emptied))
             cluster.directory_of(emptied).mkdir()
-            what = f"read back from a server that was refilled in {_restart(cluster, emptied):.0f} s"
+            seconds = restart_capped(cluster, [emptied], CAP_BYTES)
+            what = f"read back from a server that was refilled in {seconds:.0f} s"
             yield _all(what, _count(_read, cluster.addresses[-1:], numbers), numbers)
-        peak_bytes = max(peak_bytes, _peak_bytes(cluster))
+        peak_bytes = max(peak_bytes, peak_bytes_of(cluster))
         yield Row("peak memory of a server", f"{peak_bytes >> 20} MiB", "under 1 GiB", peak_bytes < CAP_BYTES)
 
 
@@ -78,21 +77,6 @@ def _fill(run: Run, cluster: LocalCluster, numbers: range) -> Iterator[Row]:
 
 def _all(what: str, count: int, numbers: range) -> Row:
     return Row(what, f"{count:,}", f"{len(numbers):,}", count == len(numbers))
-
-
-def _peak_bytes(cluster: LocalCluster) -> int:
-    return max(process_figure(pid, "status", "VmHWM") for pid in cluster.pids) << 10
-
-
-def _restart(cluster: LocalCluster, *server_ids: int) -> float:
-    """Kill servers, start them under the cap, and return after how many seconds they have caught up."""
-    cluster.kill(*(each for each in server_ids if each in cluster.running))
-    started_at = time.monotonic()
-    for server_id in server_ids:
-        cluster.launch(server_id)
-        limit_memory(cluster.pid(server_id), CAP_BYTES)
-    await_settled(cluster, _PATIENCE_SECONDS)
-    return time.monotonic() - started_at
 
 
 def _count(client: Callable[[BufferedRWPair, range], int], addresses: tuple[Address, ...], numbers: range) -> int:
