@@ -48,7 +48,7 @@ class Budget:
         bytes_max = bytes_max or max(usable_bytes() // 4, _BUDGET_BYTES_MIN)
         self._bytes_max: Final = bytes_max
         self.streams_per_user: Final = bytes_max // 2 // STREAM_BYTES
-        self.streams_max: Final = bytes_max // STREAM_BYTES
+        self.idle_bytes_per_port: Final = bytes_max // 2
         # A transfer takes up to three files. At this price, one user gets at most three quarters of them.
         self._least_bytes: Final = max(2 * bytes_max // resource.getrlimit(resource.RLIMIT_NOFILE)[0], _WATCH_BYTES)
         self._held: Final[dict[object, tuple[str, int]]] = {}

@@ -54,6 +54,8 @@ class Shared:
     """The connections that are open, or whose last request is still being executed."""
     idle: dict[Connection, None] = attrs.field(factory=dict)
     """The connections that wait for a request to begin, oldest first."""
+    idle_tls_bytes: int = 0
+    """The grown TLS buffers of all waiting connections."""
     in_head: dict[Connection, None] = attrs.field(factory=dict)
     """Connections with an incomplete head. A separate limit keeps idle connections from displacing them."""
 
@@ -220,11 +222,14 @@ class Connection(asyncio.Protocol):
                 elif wire.has_eof:
                     break
                 else:
+                    buffer_bytes = wire.tls_buffer_bytes
+                    self._shared.idle_tls_bytes += buffer_bytes
                     queue = self._begin_waiting()
                     try:
                         await wire.next_event()
                     finally:
                         queue.pop(self, None)
+                        self._shared.idle_tls_bytes -= buffer_bytes
         except asyncio.CancelledError:
             pass  # The task would keep the traceback, and with it the response's content, in a cycle.
         except Exception:  # noqa: BLE001 - only this connection ends
@@ -265,9 +270,9 @@ class Connection(asyncio.Protocol):
     # Timeouts and closing
 
     def _idle_seconds(self) -> float:
-        """Return how long to wait for a request. Only a limited number of connections keep large buffers for long."""
+        """Return how long to wait for a request. Buffers beyond the port's memory limit aren't kept for long."""
         shared = self._shared
-        if self._wire.has_grown_tls_buffers and len(shared.idle) >= shared.budget.streams_max:
+        if self._wire.tls_buffer_bytes and shared.idle_tls_bytes > shared.budget.idle_bytes_per_port:
             return min(shared.limits.idle_seconds, shared.limits.head_seconds)
         return shared.limits.idle_seconds
 

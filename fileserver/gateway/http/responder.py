@@ -25,6 +25,10 @@ from fileserver.host.logs.request_log import AnsweredRequest
 from fileserver.host.monitoring.traffic import Who
 
 _TLS_RECORD_BYTES: Final = 16 * 1024
+_TLS_GROWTH_FACTOR: Final = 3
+"""After a transfer of 120 kB, an idle connection takes about 360 kB more than usual."""
+_TLS_GROWTH_BYTES_MAX: Final = 384 * 1024
+"""A crowded port closes a connection after a larger transfer anyway."""
 
 
 @attrs.define(eq=False, kw_only=True)
@@ -197,7 +201,8 @@ class Responder:
         self._ledger.add(who, self._uncounted_requests, wire.uncounted_bytes, is_refused)
         self._request_bytes += wire.uncounted_bytes
         if wire.is_encrypted and self._request_bytes > _TLS_RECORD_BYTES:
-            wire.has_grown_tls_buffers = True
+            grown_bytes = min(_TLS_GROWTH_FACTOR * self._request_bytes, _TLS_GROWTH_BYTES_MAX)
+            wire.tls_buffer_bytes = max(wire.tls_buffer_bytes, grown_bytes)
         wire.uncounted_bytes = 0
         self._uncounted_requests = 0
 

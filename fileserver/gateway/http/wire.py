@@ -64,8 +64,8 @@ class Wire:
         self.is_lost = False
         self.is_reading = True
         self.is_writable = True
-        self.has_grown_tls_buffers = False
-        """They never shrink: after a transfer of 120 kB, an idle connection takes nine times the usual memory."""
+        self.tls_buffer_bytes = 0
+        """An estimate of how much the TLS buffers have grown. They never shrink."""
         self.uncounted_bytes = 0
         """Traffic in both directions that isn't in the ledger yet."""
         self._probe_paths: Final = probe_paths

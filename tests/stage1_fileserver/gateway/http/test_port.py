@@ -321,10 +321,16 @@ def test_only_some_idle_connections_keep_grown_tls_buffers_for_long(certificates
     limits = {"idle_seconds": 2 * PATIENCE, "head_seconds": 0.1}
     with serving(certificates, budget_bytes=2 * STREAM_BYTES, **limits) as port, ExitStack() as stack:
         clients = []
-        for path in ("/medium", "/medium", "/", "/medium"):
+        for path in ("/", "/", "/medium", "/medium", "/medium", "/", "/medium"):
             clients.append(stack.enter_context(port.connect(head(f"GET {path}"))))
             body_on(clients[-1])
         assert rest_of(clients.pop()) == b""
+        for client in clients:  # Neither the closed connection nor a reused one leaves a charge behind.
+            client.sendall(head("GET /"))
+            body_on(client)
+        with port.connect(head("GET /medium")) as further:
+            body_on(further)
+            assert rest_of(further) == b""
         for client in clients:
             client.sendall(head("GET /"))
             assert body_on(client) == sha256(b"")
