@@ -42,7 +42,7 @@ class Environment:
 
 def read_environment() -> Environment:
     """Return the settings, or raise a ConfigError that names the variable and never quotes the secret."""
-    entries = _items(BUCKETS)
+    entries = _items(_value(BUCKETS))
     return Environment(
         user=_user(),
         secret=_secret(),
@@ -64,7 +64,7 @@ def _user() -> str:
 
 
 def _secret() -> str:
-    text = _value(SECRET)
+    text = os.environ.get(SECRET, "").strip()
     file = _value(SECRET_FILE)
     if text and file:
         raise ConfigError("", f"both {SECRET} and {SECRET_FILE} are set: unset one of them")
@@ -77,11 +77,14 @@ def _secret() -> str:
     try:
         if file:
             text = read_secret(file) or ""
-        secret = check_secret(bare_secret(text), is_key=False)  # Every valid token is also a valid key.
+        return check_secret(bare_secret(text), is_key=False)  # Every valid token is also a valid key.
     except (ValueError, BadRequestError) as error:
         raise ConfigError(SECRET_FILE if file else SECRET, str(error)) from error
-    _reject_quotes(SECRET_FILE if file else SECRET, secret)
-    return secret
+
+
+def check_new_secret(secret: str) -> None:
+    """Raise ConfigError for a secret in quotes. A volume that already has one keeps working with it."""
+    _reject_quotes(SECRET_FILE if _value(SECRET_FILE) else SECRET, secret)
 
 
 def _bucket_name(entry: str) -> str:
@@ -100,9 +103,10 @@ def _bucket_name(entry: str) -> str:
 
 
 def _hosts() -> tuple[str, ...]:
-    hosts = parse_http_hosts(HOSTS, _items(HOSTS))
+    unquoted = re.sub("[\"']", "", os.environ.get(HOSTS, ""))
+    hosts = parse_http_hosts(HOSTS, _items(unquoted))
     for host in hosts:
-        if mistake := re.search(r"""["'`“”;|=$#{}()\\]""", host):
+        if mistake := re.search(r"[`“”;|=$#{}()\\]", host):
             why = f"{host!r} is not a host name, because it contains {mistake[0]!r}: separate plain names with commas"
             raise ConfigError(HOSTS, why)
     return hosts
@@ -117,8 +121,8 @@ def _encrypted_disks() -> bool | None:
     return _BOOLEANS[text.lower()]
 
 
-def _items(variable: str) -> list[str]:
-    items = (item.strip() for item in _value(variable).split(","))
+def _items(text: str) -> list[str]:
+    items = (item.strip() for item in text.split(","))
     return [item for item in items if item]
 
 

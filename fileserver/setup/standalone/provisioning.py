@@ -18,7 +18,7 @@ from fileserver.model.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author, U
 from fileserver.server.member import Member
 from fileserver.server.resources.own_batches import execute_batch
 from fileserver.setup.standalone.buckets import with_defaults, with_download, without_download
-from fileserver.setup.standalone.environment import BUCKETS, USER, Environment
+from fileserver.setup.standalone.environment import BUCKETS, USER, Environment, check_new_secret
 from fileserver.store.formats.batches import encode_batch
 from raftnode.eventloop.threads import run_in_thread
 
@@ -31,6 +31,8 @@ async def provision(environment: Environment, member: Member) -> None:
     await member.wait_until_recent()
     store = member.backend.store
     admin = environment.user.encode()
+    if not any(_is_current_token(user, environment.secret) for user in store.users.by_name.values()):
+        check_new_secret(environment.secret)
 
     # A name is recorded before its user is created, and forgotten after its user is removed. So wherever a start is
     # killed, the next one knows every admin to remove, even if the variable has changed again.

@@ -12,7 +12,7 @@ from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
 from fileserver.host.durable_file import write_durably
 from fileserver.setup.directory import CONFIG_NAME, UNFINISHED_NAME, SetupError, data_directory, prepared, preparing
 from fileserver.setup.founding import write_first_state
-from fileserver.setup.standalone.environment import Environment
+from fileserver.setup.standalone.environment import Environment, check_new_secret
 from fileserver.setup.standalone.provisioning import record_admins
 
 SERVER: Final = ServerConfig(
@@ -47,6 +47,7 @@ def open_volume(directory: Path, environment: Environment) -> ClusterConfig:
 
 
 def _create(directory: Path, environment: Environment) -> None:
+    check_new_secret(environment.secret)
     try:
         prepared(directory)
     except SetupError as error:

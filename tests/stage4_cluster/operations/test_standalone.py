@@ -23,6 +23,7 @@ from fileserver.client import Client
 from fileserver.config import ConfigError, load_config
 from fileserver.config.cluster import local_cluster
 from fileserver.setup.directory import SetupError
+from fileserver.setup.founding import write_first_state
 from fileserver.setup.standalone.environment import Environment, read_environment
 from fileserver.setup.standalone.volume import open_volume
 from tests.project.deploy.test_deployment import instruction
@@ -136,11 +137,7 @@ def started() -> Iterator[Container]:
         ("buckets", "one two", "commas"),
         ("hosts", "s3:8380", "without a port"),
         ("hosts", "http://s3", "host name"),
-        ("hosts", '"s3,minio"', "quotes"),
-        ("hosts", "s3,'minio'", "host name"),
         ("hosts", "s3;minio", "commas"),
-        ("admin_secret", f'"{SECRET}"', "quotes"),
-        ("admin_secret", f"'{SECRET}'\r", "quotes"),
         ("admin_secret_file", '"secret.txt"', "quotes"),
         ("buckets", '"photos:download"', "quotes"),
         ("buckets", "photos:upload", "only :download"),
@@ -327,6 +324,35 @@ def test_an_unlisted_host_is_explained(local_volume):
             assert "taken from the host name" in error
             assert "QUINTET_HOSTS" in error
     assert (local_volume / "server-1/server.log").read_text().count("storage.test") == 1
+
+
+@pytest.mark.parametrize("hosts", ['"s3,minio"', "s3, 'minio'"])
+def test_quotes_around_hosts_are_ignored(set_variables, hosts):
+    set_variables(hosts=hosts)
+    assert read_environment().hosts == ("s3", "minio")
+
+
+@pytest.mark.parametrize("secret", [f'"{SECRET}"', f"'{SECRET}'\r"], ids=["double", "single"])
+def test_a_quoted_secret_creates_no_volume(set_variables, tmp_path, secret):
+    set_variables(admin_secret=secret)
+    with pytest.raises(ConfigError, match=r"QUINTET_ADMIN_SECRET.*quotes"):
+        open_volume(tmp_path / "volume", read_environment())
+    assert not (tmp_path / "volume").exists()
+
+
+@pytest.mark.full
+def test_a_quoted_secret_works_only_if_the_volume_already_has_it(local_volume, set_variables):
+    quoted = f'"{SECRET}"'
+    set_variables(admin_secret=quoted)
+    done = run_program("fileserver", "--dir", local_volume)
+    assert done.returncode == 2
+    assert "QUINTET_ADMIN_SECRET: remove the quotes" in done.stderr
+
+    shutil.rmtree(local_volume / "server-1")
+    (local_volume / "server-1").mkdir(mode=0o700)
+    write_first_state(load_config(local_volume / "cluster.json"), "admin", quoted)
+    with served(local_volume) as server, server.s3(key=quoted) as s3:
+        s3.create_bucket(Bucket="photos")
 
 
 def test_encrypted_disks_lasts_only_while_it_is_set(local_volume, set_variables):
