@@ -81,7 +81,7 @@ class S3Api:
         self._rules: Final = RuleCache(rule_generation)
         self._config: Final = config
         self._guard: Final = guard
-        self._browsers: Final = Browsers(upstreams)
+        self._browsers: Final = Browsers(upstreams, config)
         self._authenticator: Final = Authenticator(upstreams, is_audited=config.audit_log)
 
     async def handle(self, request: Request) -> Response:

@@ -7,9 +7,11 @@ from http import HTTPStatus
 from typing import Final
 
 from fileserver.client.errors import ClientError
+from fileserver.config import ClusterConfig
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3 import cors_rules
 from fileserver.gateway.s3.api.call import Location
+from fileserver.gateway.s3.bucket_defaults import cors_document
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.upstreams import Principal, Upstreams
 from fileserver.model.queries import GetBucket
@@ -22,7 +24,8 @@ _UNAVAILABLE: Final = (HTTPStatus.INTERNAL_SERVER_ERROR, HTTPStatus.SERVICE_UNAV
 class Browsers:
     """The part of the S3 port that only pages of other sites need."""
 
-    def __init__(self, upstreams: Upstreams) -> None:
+    def __init__(self, upstreams: Upstreams, config: ClusterConfig) -> None:
+        self._config: Final = config
         self._upstreams: Final = upstreams
         self._last_seen: Final[dict[str, str]] = {}
         """CORS documents by bucket. They may be outdated, so they only serve to show that the server is unavailable."""
@@ -73,7 +76,7 @@ class Browsers:
             return ""
         with self._upstreams.open(Principal(request.address)) as upstream:
             settings = await upstream.ask(GetBucket(location.marker, is_for_gateway=True), BucketSettings)
-        return settings.documents.get(cors_rules.NAME, "")
+        return cors_document(settings, self._config)
 
 
 def _bucket_of(request: Request) -> Location:

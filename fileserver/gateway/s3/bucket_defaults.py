@@ -1,4 +1,8 @@
-"""The settings that a new bucket starts with."""
+"""The CORS rule that the buckets of ``standalone`` start with.
+
+It isn't stored, because only admins can store settings, while any writer can create a bucket, in any protocol. A bucket
+opts out with an empty CORS document.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +10,7 @@ from typing import Final
 
 from fileserver.config.cluster import STANDALONE_CLUSTER_NAME, ClusterConfig
 from fileserver.gateway.s3 import cors_rules, xml
-from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings
+from fileserver.model.s3.buckets import BucketSettings
 
 _EXPOSED_HEADERS: Final = (
     "Accept-Ranges",
@@ -24,12 +28,16 @@ _EXPOSED_HEADERS: Final = (
 _EVERY_ORIGIN: Final = cors_rules.CorsRule(
     id=None, headers=("*",), methods=cors_rules.METHODS, origins=("*",), exposed=_EXPOSED_HEADERS, max_age_seconds=None
 )
-STANDALONE_DEFAULTS: Final = BucketSettings(
-    {cors_rules.NAME: xml.document(cors_rules.ROOT, _EVERY_ORIGIN.element()).decode()}
-)
+_STANDALONE_CORS: Final = xml.document(cors_rules.ROOT, _EVERY_ORIGIN.element()).decode()
 """Allowing every origin is safe because ``standalone`` has users, so requests still need a signature."""
+WITHOUT_CORS: Final = BucketSettings({cors_rules.NAME: ""})
 
 
-def default_settings(config: ClusterConfig) -> BucketSettings:
-    """Return the settings of a new bucket in this cluster."""
-    return STANDALONE_DEFAULTS if config.cluster == STANDALONE_CLUSTER_NAME else NO_SETTINGS
+def default_cors(config: ClusterConfig) -> str:
+    """Return the CORS document of a new bucket; empty if it has no rules."""
+    return _STANDALONE_CORS if config.cluster == STANDALONE_CLUSTER_NAME else ""
+
+
+def cors_document(settings: BucketSettings, config: ClusterConfig) -> str:
+    """Return the CORS document that applies to a bucket; empty if it has no rules."""
+    return settings.documents.get(cors_rules.NAME, default_cors(config))

@@ -9,15 +9,15 @@ import attrs
 from fileserver.config import ConfigError
 from fileserver.gateway.s3.api.subresources.bucket_settings import with_document
 from fileserver.gateway.s3.api.subresources.public_access import BLOCK_ACLS, IGNORE_ACLS, POLICY, flags_in
-from fileserver.gateway.s3.bucket_defaults import STANDALONE_DEFAULTS
+from fileserver.gateway.s3.bucket_defaults import WITHOUT_CORS
 from fileserver.gateway.s3.policies import grants_of
 from fileserver.model.s3.buckets import TLS_ONLY, BucketSettings
 from fileserver.setup.standalone.environment import BUCKETS, DOWNLOAD
 
 
-def with_defaults(settings: BucketSettings) -> BucketSettings:
-    """Return the settings for a new bucket. Those that have outlasted its earlier files take precedence."""
-    return attrs.evolve(settings, documents={**STANDALONE_DEFAULTS.documents, **settings.documents})
+def without_default_cors(settings: BucketSettings) -> BucketSettings:
+    """Return settings under which only the bucket's own CORS rules apply."""
+    return attrs.evolve(settings, documents={**WITHOUT_CORS.documents, **settings.documents})
 
 
 def with_download(bucket: str, settings: BucketSettings) -> BucketSettings:

@@ -14,16 +14,19 @@ from fileserver.config import ConfigError
 from fileserver.host.durable_file import write_durably
 from fileserver.model.commands import Cas, Proposal, RemoveUser, SetBucket, SetKey, SetUser
 from fileserver.model.errors import Explained
+from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author, User
 from fileserver.server.member import Member
 from fileserver.server.resources.own_batches import execute_batch
-from fileserver.setup.standalone.buckets import with_defaults, with_download, without_download
+from fileserver.setup.standalone.buckets import with_download, without_default_cors, without_download
 from fileserver.setup.standalone.environment import BUCKETS, USER, Environment, check_new_secret
 from fileserver.store.formats.batches import encode_batch
 from raftnode.eventloop.threads import run_in_thread
 
 ADMINS_NAME: Final = "standalone-admins"
 """Lists the users that came from the variables, to tell a former admin from users that were added by hand."""
+CORS_NAME: Final = "standalone-cors"
+"""An empty file. Without it, the volume's buckets date from a release that had no default CORS rule."""
 
 
 async def provision(environment: Environment, member: Member) -> None:
@@ -44,10 +47,26 @@ async def provision(environment: Environment, member: Member) -> None:
             await _execute(member, USER, RemoveUser(name))
     await run_in_thread(record_admins, member.directory, {admin})
 
+    await _exempt_old_buckets(member)
     # A bucket that is no longer listed may still have the policy of an earlier start.
     listed = {f"{bucket}/".encode() for bucket in environment.buckets}
     for marker in sorted({*listed, *store.buckets.by_prefix}):
         await _update_bucket(member, marker, environment)
+
+
+async def _exempt_old_buckets(member: Member) -> None:
+    """Keep an upgrade from opening existing buckets to other sites."""
+    done = member.directory / CORS_NAME
+    if await run_in_thread(done.exists):
+        return
+    store = member.backend.store
+    markers = {bucket_of(name) for name in store.table.names_with(b"")}
+    for marker in sorted(markers - {b""}):
+        old = store.buckets.settings_of(marker)
+        new = without_default_cors(old)
+        if new != old:
+            await _execute(member, BUCKETS, SetBucket(marker, old.checksum, new.encoded))
+    await run_in_thread(write_durably, done, "")
 
 
 async def _update_bucket(member: Member, marker: bytes, environment: Environment) -> None:
@@ -56,11 +75,9 @@ async def _update_bucket(member: Member, marker: bytes, environment: Environment
     is_new = bucket in environment.buckets and not store.count(marker)
     old = store.buckets.settings_of(marker)
     new = with_download(bucket, old) if bucket in environment.public_buckets else without_download(bucket, old)
-    if is_new:
-        new = with_defaults(new)
     if new != old:
         await _execute(member, BUCKETS, SetBucket(marker, old.checksum, new.encoded))
-    if is_new:  # This comes last, so that the bucket still counts as new after an interrupted start.
+    if is_new:
         await _execute(member, BUCKETS, Cas(marker, b"", 0))
 
 

@@ -283,9 +283,30 @@ def test_a_web_application_needs_no_setup(local_volume, set_variables):
             key = admin.users.new_key("shop")
         with server.s3("shop", key) as writer:
             writer.create_bucket(Bucket="own")
+            assert server.allows_browsers("own")
+            assert s3.get_bucket_cors(Bucket="own")["CORSRules"][0]["AllowedOrigins"] == ["*"]
+            with pytest.raises(writer.exceptions.ClientError, match="AccessDenied"):
+                writer.delete_bucket_cors(Bucket="own")
             writer.delete_object(Bucket="uploads", Key="a")
             writer.delete_bucket(Bucket="uploads")
             writer.create_bucket(Bucket="uploads")
+
+
+@pytest.mark.full
+def test_an_upgrade_gives_only_new_buckets_the_cors_rule(local_volume, set_variables):
+    with served(local_volume) as server, server.admin() as admin:
+        admin.write("old/a", "")
+    (local_volume / "server-1/standalone-cors").unlink()
+    set_variables(buckets="old,new")
+    with served(local_volume) as server, server.s3() as s3:
+        assert server.allows_browsers("new")
+        assert not server.allows_browsers("old")
+        with pytest.raises(s3.exceptions.ClientError, match="NoSuchCORSConfiguration"):
+            s3.get_bucket_cors(Bucket="old")
+        s3.delete_object(Bucket="old", Key="a")
+        s3.delete_bucket(Bucket="old")
+        s3.create_bucket(Bucket="old")
+        assert server.allows_browsers("old")
 
 
 @pytest.mark.full

@@ -26,7 +26,7 @@ from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.api.listings import key_in_token, list_page, token_for
 from fileserver.gateway.s3.api.metadata import xml_date
 from fileserver.gateway.s3.api.subresources import acls, tagging
-from fileserver.gateway.s3.bucket_defaults import default_settings
+from fileserver.gateway.s3.bucket_defaults import WITHOUT_CORS
 from fileserver.gateway.s3.bucket_rules import BucketRules
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.answers import UploadList
@@ -154,8 +154,7 @@ async def _prepare_settings(call: S3Call, stored_tags: str) -> None:
     marker = call.target.marker
     upstream = call.sender.upstream
     ownership = acls.OWNERSHIPS.get(call.request.headers.get(OWNERSHIP_HEADER, "").lower(), "")
-    defaults = default_settings(call.config)
-    documents = {**defaults.documents, tagging.DOCUMENT: stored_tags, acls.OWNERSHIP: ownership}
+    documents = {tagging.DOCUMENT: stored_tags, acls.OWNERSHIP: ownership}
     new = BucketSettings({name: text for name, text in documents.items() if text})
     for _ in attempts():
         # The settings are read first, so the checksum protects those of a bucket that is being created meanwhile.
@@ -175,11 +174,11 @@ async def _prepare_settings(call: S3Call, stored_tags: str) -> None:
         except VersionError:
             continue
         except BadRequestError as error:
-            has_leftovers = bool(lifecycle) or old not in (NO_SETTINGS, defaults)
+            has_leftovers = bool(lifecycle) or old not in (NO_SETTINGS, WITHOUT_CORS)
             if has_leftovers and isinstance(error, DeniedError):
                 why = "Access Denied: an earlier bucket of this name has left settings. Let an admin create the bucket."
                 raise S3Error("AccessDenied", why) from None
-            if has_leftovers or stored_tags:  # A writer still gets the bucket, without the ownership and the defaults.
+            if has_leftovers or stored_tags:  # A writer still gets the bucket, without the ownership.
                 raise
         return
 
@@ -195,7 +194,7 @@ async def delete_bucket(call: S3Call) -> Response:
     name = call.target.marker
     upstream = call.sender.upstream
     marker, settings = await asyncio.gather(call.lookup(name), call.settings())
-    if settings not in (NO_SETTINGS, default_settings(call.config)):
+    if settings not in (NO_SETTINGS, WITHOUT_CORS):
         await upstream.call(GetBucket(name))  # Only admins may ask this, and only they can remove the settings.
     if rules := await call.rules(call.target):
         await _delete_with_rules(call, marker, rules)

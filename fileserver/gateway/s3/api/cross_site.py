@@ -14,8 +14,9 @@ import attrs
 from fileserver.gateway.s3 import cors_rules
 from fileserver.gateway.s3.api.call import Location, S3Call
 from fileserver.gateway.s3.api.conditions import COPY_SOURCE, parse_copy_source
+from fileserver.gateway.s3.bucket_defaults import WITHOUT_CORS, cors_document
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings
+from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import GET
 
 _REFUSAL: Final = (
@@ -34,24 +35,24 @@ async def admit(call: S3Call, *, is_download: bool = False) -> None:
     # Such a request has no certified user, so only a checked signature gives it a user.
     if not request.is_from_other_site or (call.sender.user and "origin" not in request.headers):
         return
-    settings = await call.settings() if call.target.bucket else NO_SETTINGS
-    request.cors_document = settings.documents.get(cors_rules.NAME, "")
+    settings = await call.settings() if call.target.bucket else WITHOUT_CORS
+    request.cors_document = cors_document(settings, call.config)
     if call.sender.user:
         return
-    origin = request.headers.get("origin")
-    _require_invitation(settings, request.method, origin, call.target, is_download=is_download)
+    _require_invitation(call, settings, request.method, call.target, is_download=is_download)
     if request.method == "PUT" and COPY_SOURCE in request.headers:
         # Otherwise one open bucket would let a page read all others.
         source, version_id = parse_copy_source(request)
         settings = await attrs.evolve(call, target=source).settings()
-        _require_invitation(settings, "GET", origin, source, is_download=version_id is None)
+        _require_invitation(call, settings, "GET", source, is_download=version_id is None)
 
 
 def _require_invitation(
-    settings: BucketSettings, method: str, origin: str | None, location: Location, *, is_download: bool
+    call: S3Call, settings: BucketSettings, method: str, location: Location, *, is_download: bool
 ) -> None:
     if is_download and settings.allows(GET, location.name):
         return
-    rules = cors_rules.rules_in(settings.documents.get(cors_rules.NAME, ""))
+    rules = cors_rules.rules_in(cors_document(settings, call.config))
+    origin = call.request.headers.get("origin")
     if not any(rule.allows(method, origin) for rule in rules):
         raise S3Error("AccessDenied", _REFUSAL.format(bucket=location.bucket, method=method))

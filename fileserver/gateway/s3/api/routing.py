@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.gateway.http.conditions import HEADERS as CONDITION_HEADERS
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.s3 import cors_rules, minio_extensions, tags
+from fileserver.gateway.s3 import minio_extensions, tags
 from fileserver.gateway.s3.api import (
     buckets,
     deletions,
@@ -70,7 +70,7 @@ _ROUTES: Final = {
     "PUT bucket versioning": _Route(versioning.put_versioning),
     "GET bucket cors": _Route(cors.get_cors),
     "PUT bucket cors": _Route(cors.put_cors),
-    "DELETE bucket cors": _Route(partial(delete_document, name=cors_rules.NAME)),
+    "DELETE bucket cors": _Route(cors.delete_cors),
     "GET bucket encryption": _Route(encryption.get_encryption),
     "PUT bucket encryption": _Route(encryption.put_encryption),
     "DELETE bucket encryption": _Route(partial(settings.confirm, status=204)),  # As at Amazon, the default remains.

@@ -18,13 +18,13 @@ from fileserver.model.queries import GetBucket, MayWrite
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, BucketSettings
 
 
-async def read_document(call: S3Call, name: str, missing_code: str) -> str:
+async def read_document(call: S3Call, name: str, missing_code: str, default: str = "") -> str:
     """Return a document of the target's bucket. Readers too can learn that it isn't set. Raises S3Error."""
     await call.require_readable_bucket()
-    if name in (await call.settings()).documents:
+    if (await call.settings()).documents.get(name, default):
         settings = await call.sender.upstream.ask(GetBucket(call.target.marker), BucketSettings)
-        if name in settings.documents:
-            return settings.documents[name]
+        if document := settings.documents.get(name, default):
+            return document
     raise S3Error(missing_code, f"The bucket's {name} isn't set.", BucketName=call.target.bucket)
 
 
