@@ -261,6 +261,12 @@ def test_the_deadline_stays(scene, way):
     scene.assert_ttl(scene.a, TTL)
 
 
+def test_a_held_lock_is_not_copied_onto_itself(scene):
+    scene.client.delete(scene.a)
+    with scene.client.lock(scene.a), pytest.raises(scene.s3.exceptions.ClientError, match="is a held lock"):
+        replace_metadata(scene)
+
+
 @pytest.mark.parametrize(("halves", "ttl"), [((0, 1), TTL), ((1, 0), 0), ((0,), 0)])
 def test_a_multipart_copy_onto_itself_keeps_the_deadline_unless_the_content_changes(scene, halves, ttl):
     s3, size = scene.s3, 5 << 20

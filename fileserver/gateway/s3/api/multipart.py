@@ -24,7 +24,7 @@ from fileserver.gateway.s3 import checksums, xml
 from fileserver.gateway.s3.api import metadata, versions
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.conditions import Checks, attempts, copy_source, write_conditionally
-from fileserver.gateway.s3.api.objects import digests_of
+from fileserver.gateway.s3.api.objects import digests_of, metadata_edit
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import check_size
 from fileserver.model.answers import PartList
@@ -32,10 +32,8 @@ from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.commands import (
     AbortUpload,
     BeginUpload,
-    Check,
     CompleteUpload,
     CopyPart,
-    CopyVersion,
     Proposal,
     PutPart,
 )
@@ -345,8 +343,8 @@ async def _commit_parts(call: S3Call, command: CompleteUpload, parts: Sequence[U
     if _OWN_RANGE_ATTRIBUTE in dict(parts[0].attributes):
         file = await call.lookup(name)
         if file is not None and file.deadline_us and _add_up_to(file, parts):
-            edit = CopyVersion(name, file.version, name, command.attributes, keeps_attributes=False)
-            reply = await call.commit(*checks, Check(name, file.version), edit)
+            edit = metadata_edit(name, file, command.attributes, keeps_attributes=False)
+            reply = await call.commit(*checks, *edit)
             with suppress(ClientError):  # A transaction can't contain this. If it fails, the upload expires.
                 await call.sender.upstream.change(AbortUpload(name, command.upload))
             return reply

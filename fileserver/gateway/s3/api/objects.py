@@ -26,10 +26,12 @@ from fileserver.model.files import (
     MICROSECONDS,
     Attributes,
     File,
+    Name,
     tags_checksum,
     with_flags,
     with_tags,
 )
+from fileserver.model.lock_marks import is_live_lock
 from fileserver.model.metadata import after_overwrite
 from fileserver.model.queries import MayWrite, ReadRange
 
@@ -111,8 +113,7 @@ async def copy_object(call: S3Call) -> Response:
         elif is_kept:
             commands = (CopyVersion(source.name, file.version, target.name, given, keeps_all),)
         elif source == target and file.deadline_us:  # This only edits metadata, but `Copy` would drop the deadline.
-            edit = CopyVersion(source.name, file.version, target.name, given, keeps_all)
-            commands = (Check(source.name, file.version), edit)
+            commands = metadata_edit(target.name, file, given, keeps_attributes=keeps_all)
         else:
             commands = (Check(source.name, file.version), Copy(source.name, target.name, given, keeps_all))
         if keeps_all or new_tags is not None:
@@ -126,6 +127,14 @@ async def copy_object(call: S3Call) -> Response:
 
     result, source_headers = await write_conditionally(call, copy)
     return await _copy_result(call, result, source_headers)
+
+
+def metadata_edit(name: Name, file: File, attributes: Attributes, *, keeps_attributes: bool) -> tuple[Command, ...]:
+    """Return the commands that copy a file onto itself, keeping the deadline it has at the commit. Raises S3Error."""
+    if is_live_lock(file):
+        why = "The object is a held lock, which its holder would lose if it were copied onto itself. Skip this object."
+        raise S3Error("InvalidRequest", why)
+    return Check(name, file.version), CopyVersion(name, file.version, name, attributes, keeps_attributes)
 
 
 async def _copy_result(call: S3Call, result: File, source_headers: dict[str, str]) -> Response:
