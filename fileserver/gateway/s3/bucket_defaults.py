@@ -10,6 +10,7 @@ from typing import Final
 
 from fileserver.config.cluster import STANDALONE_CLUSTER_NAME, ClusterConfig
 from fileserver.gateway.s3 import cors_rules, xml
+from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.s3.buckets import BucketSettings
 
 _EXPOSED_HEADERS: Final = (
@@ -20,11 +21,12 @@ _EXPOSED_HEADERS: Final = (
     "Date",
     "ETag",
     "Location",
+    *(f"x-amz-checksum-{algorithm}" for algorithm in sorted(ALGORITHMS)),
     "x-amz-delete-marker",
     "x-amz-request-id",
     "x-amz-version-id",
 )
-"""A page needs ETag to complete a multipart upload, and Location after a form. S3 allows no wildcard here."""
+"""A page needs ETags and checksums to complete a multipart upload, and Location after a form. S3 has no wildcard."""
 _EVERY_ORIGIN: Final = cors_rules.CorsRule(
     id=None, headers=("*",), methods=cors_rules.METHODS, origins=("*",), exposed=_EXPOSED_HEADERS, max_age_seconds=None
 )

@@ -273,6 +273,7 @@ def test_a_web_application_needs_no_setup(local_volume, set_variables):
             url = s3.generate_presigned_url("put_object", {"Bucket": bucket, "Key": "a"})
             upload = server.request("PUT", url, Origin="http://localhost:3000")
             assert upload.status == 200
+            assert "x-amz-checksum-crc32" in upload.headers["Access-Control-Expose-Headers"]
             assert "ETag" in upload.headers["Access-Control-Expose-Headers"]
             assert server.request("PUT", f"/{bucket}/a", Origin="http://localhost:3000").status == 403
             assert server.request("GET", f"/{bucket}/a").status == (200 if bucket == "assets" else 403)
