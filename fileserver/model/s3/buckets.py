@@ -16,7 +16,7 @@ import attrs
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import NAME_BYTES_MAX, Name
 from fileserver.model.schema import Since, from_json, to_json
-from fileserver.model.users import GET, PUBLIC_LEVELS, Permission, is_within, without_repetitions
+from fileserver.model.users import GET, PUBLIC_LEVELS, Permission, Rights, is_within, without_repetitions
 from fileserver.model.values import frozen
 from fileserver.model.versions import PUBLIC_FILES_SINCE, SUPPORTED_VERSION
 
@@ -97,6 +97,15 @@ class BucketSettings:
     def shown_permissions(self) -> tuple[Permission, ...]:
         """All that everybody may do, for reports."""
         return *self.public, *((_GET_FILE, name) for name in self.public_files)
+
+    def visible_with(self, rights: Rights) -> BucketSettings:
+        """Return only the public permissions that affect files which a client may read anyway.
+
+        A public file that can't be listed is protected by its name, so the other permissions would give it away.
+        """
+        public = tuple((level, prefix) for level, prefix in self.public if rights.readable(prefix))
+        files = tuple(name for name in self.public_files if is_within(name, rights.read))
+        return BucketSettings(public=public, public_files=files)
 
     def summary(self) -> BucketSettings:
         """Return only what is public, as the reply to ``rules`` has it.

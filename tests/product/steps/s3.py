@@ -165,8 +165,25 @@ def _check_policy(world, resource, opened, name, way):
     check_read(world.via(way, method, world.top + name, user="anyone"), public.get(name))
     listed = world.via("http", "list", world.top, user="anyone")
     require(listed.status or listed.output == world.listing(usual.files), "a policy for reading allows listing")
+    _check_hidden_from_neighbour(world)
     _answer(world, "delete_bucket_policy")
     check_read(world.via(way, method, world.top + name, user="anyone"), usual.files.get(name))
+
+
+def _check_hidden_from_neighbour(world):
+    """A user with another folder in the bucket learns only of the public prefixes that include that folder."""
+    if "anyone" in world.model.permissions:
+        return  # All users inherit those permissions.
+    users = world.admin(world.here).users
+    folder = f"{world.top}neighbour/"
+    token = users.add("neighbour", read=[folder])
+    login = world.here.login()._replace(user="neighbour", token=token)
+    try:
+        with login.client() as neighbour:
+            shown = [prefix.decode() for _, prefix in neighbour.users.public()]
+    finally:
+        users.remove("neighbour")
+    require(all(map(folder.startswith, shown)), f"a policy reveals the names {shown}")
 
 
 @step(weight=0.5, setting=tuple(_SETTINGS))

@@ -16,6 +16,7 @@ from fileserver.model.keeping.kept import BEGINNING, Instant, KeepRule, Partly, 
 from fileserver.model.names import path_of
 from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListVersions
 from fileserver.model.rule_set import RuleSet
+from fileserver.model.users import Rights
 from fileserver.server.service.scheduler import ITEM_COST, Account, Scheduler
 from fileserver.store.queries.listings import all_versions, readable_versions
 from fileserver.store.queries.past import Past
@@ -148,7 +149,7 @@ class KeptStreams:
             yield _NO_VERSIONS
         return last if is_date else last._replace(version=max(last.version, when))
 
-    def rules(self) -> Pages:
+    def rules(self, rights: Rights) -> Pages:
         """List the rules. What is kept under a prefix is only revealed to those who may read all of it."""
         table = self._store.kept.rules
         prefixes = self._prefixes
@@ -169,7 +170,9 @@ class KeptStreams:
             yield RulePage(RuleSet((), {bucket: own}))
         for bucket, opened in public:  # The other settings are for admins.
             self._charge(len(opened.public) + len(opened.public_files))
-            yield RulePage(RuleSet(buckets={bucket: opened.summary()}))
+            visible = opened.visible_with(rights)
+            buckets = {bucket: visible.summary()} if visible else {}
+            yield RulePage(RuleSet(buckets=buckets))  # Even an empty page lets other connections have their turns.
         return None
 
     def _may_see(self, bucket: Name) -> bool:

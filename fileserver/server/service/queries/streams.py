@@ -180,7 +180,7 @@ class Streams:
             case FindInstant():
                 return kept.instant(query)
             case ListRules():
-                return kept.rules()
+                return kept.rules(self._access.rights(caller))
             case _:
                 assert_never(query)
 

@@ -102,6 +102,24 @@ def test_single_files_are_reported_in_a_form_that_released_clients_accept(root):
     assert rules.summarized_permissions() == [(b"get-file", b"b/pub/"), (b"get-file", b"b/pub/a")]
 
 
+@pytest.mark.parametrize(
+    ("readable", "expected"),
+    [
+        (b"b/", [b"b/pub/", b"b/x7f3", b"b/own/", b"b/own/a", b"b/y9c1"]),
+        (b"b/p", [b"b/pub/"]),
+        (b"b/pub/deep/", [b"b/pub/"]),
+        (b"b/own/a", [b"b/own/a"]),
+        (b"b/other/", []),
+    ],
+)
+def test_rules_name_no_public_files_that_the_user_cannot_list(root, readable, expected):
+    prefixes = (GET, b"b/pub/"), (GET, b"b/x7f3")
+    set_bucket(root, BucketSettings(public=prefixes, public_files=(b"b/own/", b"b/own/a", b"b/y9c1")))
+    ask(root, user(b"add-user", b"anna", b"read " + readable))
+    rules = parse_rule_lines(ask(signed_in(root.server, b"anna"), b"rules").split(b"\r\n")[1])
+    assert [name for _, name in rules.summarized_permissions()] == expected
+
+
 def test_a_document_marks_a_bucket_that_requires_tls():
     assert BucketSettings.parse(BucketSettings({TLS_ONLY: ""}).encoded).requires_tls
     assert not DOWNLOAD.requires_tls
