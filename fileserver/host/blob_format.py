@@ -16,7 +16,7 @@ from itertools import accumulate
 from typing import Final
 
 from fileserver.model.blob_checksums import add_to_checksum
-from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
+from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId, as_blob_id
 
 _MAGIC: Final = b"QuintBl1"
 _HEAD: Final = struct.Struct("<8sQI")
@@ -36,9 +36,11 @@ def file_name(blob_id: BlobId) -> str:
 def id_in(name: str) -> BlobId | None:
     """Return the blob that a file is named after; None for other files."""
     match = _match_name(name)
-    if match is None or int(match[2]) > BLOB_BYTES_MAX:
+    if match is None:
         return None
-    return BlobId(int(match[1]), int(match[2]), int(match[3], 16))
+    number, size, checksum = match.groups()
+    blob_id = as_blob_id((int(number), int(size), int(checksum, 16)))
+    return blob_id if blob_id.size <= BLOB_BYTES_MAX else None
 
 
 def footer_bytes(blob_id: BlobId) -> int:

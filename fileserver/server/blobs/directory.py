@@ -12,6 +12,7 @@ from typing import Final
 
 from fileserver.host.blob_format import BlobDamaged, check_blocks, encode_footer, file_name, footer_bytes, id_in
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
+from fileserver.store.content.blob_counts import BlobCounts
 from raftnode.storage.errors import TEMPORARY_ERRORS, DiskFailed, DiskHealth
 from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
 
@@ -38,9 +39,9 @@ class BlobDirectory:
         """Return whether the server has ever had a blob. Raises DiskFailed."""
         return DIRECTORY_NAME in self._list(self.path.parent)
 
-    def ids(self) -> set[BlobId]:
+    def ids(self) -> BlobCounts:
         """Return the blobs that have a file. Raises DiskFailed."""
-        return {*filter(None, map(id_in, self._list(self.path)))}
+        return BlobCounts(filter(None, map(id_in, self._list(self.path))))
 
     def _list(self, path: Path) -> list[str]:
         try:
@@ -129,7 +130,7 @@ class BlobDirectory:
         """Remove files if they exist. Raises DiskFailed."""
         self._unlink(map(self.path_of, ids))
 
-    def recover(self) -> set[BlobId]:
+    def recover(self) -> BlobCounts:
         """Clean up after the server's last run, and return the blobs that have a durable file. Raises DiskFailed."""
         self._unlink([self.path / _TEMPORARY_NAME])
         if ids := self.ids():

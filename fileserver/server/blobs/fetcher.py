@@ -9,7 +9,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.blobs import Blob, BlobId
+from fileserver.model.blobs import PACKED_ID, Blob, BlobId, as_blob_id
 from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.exchange import BlobExchange
 from fileserver.server.blobs.fetch_queue import FETCHERS, Fetch, FetchQueue, FirstPeer
@@ -23,7 +23,7 @@ from raftnode.runtime import Runtime, Say
 
 _QUEUED_AT_ONCE: Final = 1000
 _ATTEMPTS_AT_ONCE: Final = 50
-_COUNTED_AT_ONCE: Final = 10_000
+_COUNTED_AT_ONCE: Final = 2000
 _LOG_EVERY_US: Final = 10_000_000
 
 
@@ -66,17 +66,18 @@ class BlobFetcher:
         A blob that even the leader can't read counts as damage. Waiting for it would keep this server from helping
         with all other files, and from voting to delete that one.
         """
-        missing: list[BlobId] = []
+        missing = bytearray()
         progress = FetchProgress()
         for count, blob in enumerate(blobs, 1):
             progress.total_bytes += blob.id.size
             if not self._states.has(blob.id):
-                missing.append(blob.id)
+                missing += PACKED_ID.pack(*blob.id)
                 progress.missing_files += 1
                 progress.missing_bytes += blob.id.size
             if count % _COUNTED_AT_ONCE == 0:
                 await self._runtime.sleep(0)
-        return not missing or await self._fetch_missing(missing, progress)
+        ids = map(as_blob_id, PACKED_ID.iter_unpack(missing))
+        return not missing or await self._fetch_missing(ids, progress)
 
     async def _fetch_missing(self, missing: Iterable[BlobId], progress: FetchProgress) -> bool:
         waiting: set[BlobId] = set()

@@ -7,7 +7,6 @@ restart continues the pass, since a server that restarts every day would otherwi
 
 from __future__ import annotations
 
-from itertools import filterfalse
 from typing import Final
 
 import attrs
@@ -27,6 +26,9 @@ from raftnode.storage.filesystem import OpenMode
 FILE_BYTES_MIN: Final = 64 << 10
 """A smaller file counts as this much, since opening it costs more than reading it."""
 _REPORTED_AT_ONCE: Final = 100
+_SKIPPED_AT_ONCE: Final = 500
+_REPAIRS_MAX: Final = 50_000
+"""Each pending repair takes memory, and a lost directory needs one for every blob."""
 
 
 @attrs.define(eq=False)
@@ -74,17 +76,25 @@ class Scrubber:
 
     async def _check_presence(self) -> None:
         """Report the missing files of all slices, which needs no disk."""
-        for number in range(SLICES):
-            ids = self._store.sealer.table.ids_in(number)
-            if missing := [*filterfalse(self._states.has, ids)]:
+        table = self._store.sealer.table
+        for number in filter(table.has_any_in, range(SLICES)):
+            await self._wait_for_repairs()
+            without_file = table.ids_in(number, without=[self._states.saved])
+            if missing := [blob_id for blob_id in without_file if blob_id not in self._states.unsaved]:
                 await self._catch_up()  # The last wait may have begun long before a snapshot brought these blobs.
             for count, blob_id in enumerate(missing, 1):
                 if not self._states.has(blob_id):
                     await self._check(blob_id)
                 if count % _REPORTED_AT_ONCE == 0:
                     await self._runtime.sleep(0)
-            if ids:
-                await self._runtime.sleep(0)
+            await self._runtime.sleep(0)
+
+    async def _wait_for_repairs(self) -> None:
+        """Wait while too many repairs are pending, unless they make no progress."""
+        while (pending := len(self._states.damaged)) > _REPAIRS_MAX:
+            await self._runtime.sleep(self._options.repair_pause_us)
+            if len(self._states.damaged) >= pending:
+                return
 
     async def _check_slices(self, first: int) -> int:
         """Read the files of one round, and return the number of the slice that follows them."""
@@ -92,12 +102,14 @@ class Scrubber:
         for number in range(first, SLICES):
             if read_bytes >= self._options.scrubbed_at_once_bytes:
                 return number
-            for blob_id in self._store.sealer.table.ids_in(number):
+            for count, blob_id in enumerate(self._store.sealer.table.ids_in(number), 1):
                 if blob_id in self._states.saved:
                     await self._check(blob_id)
                     size_bytes = max(blob_id.size, FILE_BYTES_MIN)
                     read_bytes += size_bytes
                     await self._runtime.sleep(size_bytes * 1_000_000 // self._options.scrubbed_bytes_per_second)
+                elif count % _SKIPPED_AT_ONCE == 0:
+                    await self._runtime.sleep(0)
         return SLICES
 
     async def _check(self, blob_id: BlobId) -> None:

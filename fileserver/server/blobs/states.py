@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from enum import IntEnum, auto
 from typing import Final
 
 from fileserver.model.blobs import BlobId
+from fileserver.store.content.blob_counts import BlobCounts
 
 
 class BlobState(IntEnum):
@@ -52,18 +52,17 @@ TRANSITIONS: Final = {
 
 
 class BlobStates:
-    """The state of every blob, which costs one entry of a dictionary. Only `apply` changes a state."""
+    """The state of every blob. Nearly all are saved, so those are stored compactly. Only `apply` changes a state."""
 
-    def __init__(self, saved: Iterable[BlobId]) -> None:
+    def __init__(self, saved: BlobCounts) -> None:
+        self.saved: Final = saved
         self._ids: Final[dict[BlobState, dict[BlobId, None]]] = {
-            state: {} for state in BlobState if state is not BlobState.ABSENT
+            state: {} for state in BlobState if state not in (BlobState.ABSENT, BlobState.SAVED)
         }
-        self._ids[BlobState.SAVED] = dict.fromkeys(saved)
-        self.size_bytes: Final = {state: sum(blob_id.size for blob_id in ids) for state, ids in self._ids.items()}
+        self.size_bytes: Final = dict.fromkeys(self._ids, 0) | {BlobState.SAVED: saved.size_bytes}
         # Live, read-only views, oldest first.
         self.expected: Final = self._ids[BlobState.EXPECTED].keys()
         self.unsaved: Final = self._ids[BlobState.UNSAVED].keys()
-        self.saved: Final = self._ids[BlobState.SAVED].keys()
         self.damaged: Final = self._ids[BlobState.DAMAGED].keys()
         self.gone: Final = self._ids[BlobState.GONE].keys()
 
@@ -72,7 +71,7 @@ class BlobStates:
         for state, ids in self._ids.items():
             if blob_id in ids:
                 return state
-        return BlobState.ABSENT
+        return BlobState.SAVED if blob_id in self.saved else BlobState.ABSENT
 
     def has(self, blob_id: BlobId) -> bool:
         """Return whether a blob is saved, or about to be."""
@@ -85,9 +84,21 @@ class BlobStates:
         if old not in ended:
             return None
         if old is not BlobState.ABSENT:
-            del self._ids[old][blob_id]
-            self.size_bytes[old] -= blob_id.size
+            self._leave(old, blob_id)
         if new is not BlobState.ABSENT:
-            self._ids[new][blob_id] = None
-            self.size_bytes[new] += blob_id.size
+            self._enter(new, blob_id)
         return old
+
+    def _leave(self, state: BlobState, blob_id: BlobId) -> None:
+        self.size_bytes[state] -= blob_id.size
+        if state is BlobState.SAVED:
+            self.saved.remove(blob_id)
+        else:
+            del self._ids[state][blob_id]
+
+    def _enter(self, state: BlobState, blob_id: BlobId) -> None:
+        self.size_bytes[state] += blob_id.size
+        if state is BlobState.SAVED:
+            self.saved.add(blob_id)
+        else:
+            self._ids[state][blob_id] = None

@@ -6,6 +6,7 @@ the leader which of its blobs are gone. It answers no read until it has applied 
 
 from __future__ import annotations
 
+from itertools import chain, islice
 from typing import Final
 
 import attrs
@@ -47,10 +48,10 @@ class Sweeper:
     async def _sweep(self) -> None:
         raft = self._node.raft
         # The unsaved ones go first, or they would take the space that becomes free.
-        ids = [*self._states.unsaved, *self._states.saved]
-        for start in range(0, len(ids), PROBED_AT_ONCE):
+        ids = chain([*self._states.unsaved], self._states.saved)
+        while batch := [*islice(ids, PROBED_AT_ONCE)]:
             leader = None if raft.is_leader else raft.leader_id
-            answers = {} if leader is None else await self._exchange.probe(leader, ids[start : start + PROBED_AT_ONCE])
+            answers = {} if leader is None else await self._exchange.probe(leader, batch)
             if not any(answers.values()):
                 return
             for blob_id, answer in answers.items():

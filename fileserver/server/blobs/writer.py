@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from heapq import heappop, heappush
 from itertools import chain, islice
 from typing import Final, TypeAlias
 
@@ -21,6 +20,7 @@ import attrs
 
 from fileserver.host.blob_format import BlobDamaged
 from fileserver.model.blobs import Blob, BlobId
+from fileserver.server.blobs.blob_heap import BlobHeap
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.directory import BlobDirectory
@@ -65,8 +65,8 @@ class BlobWriter:
     repair_count: int = attrs.field(default=0, init=False)
     timer: DiskTimer = attrs.field(init=False)
     _table: BlobTable = attrs.field(init=False)
-    _unused: list[BlobId] = attrs.field(init=False)
-    """A heap of blobs that nothing referred to when they were added."""
+    _unused: BlobHeap = attrs.field(init=False)
+    """The blobs that nothing referred to when they were added."""
     _garbage: OrderedDict[BlobId, int] = attrs.field(factory=OrderedDict, init=False)
     """Blobs that won't be needed again, each with the index up to which the log has to be saved first."""
     _swept: list[BlobId] = attrs.field(factory=list, init=False)
@@ -79,7 +79,7 @@ class BlobWriter:
     def __attrs_post_init__(self) -> None:
         self.timer = DiskTimer(self._runtime)
         self._table = self._store.sealer.table
-        self._unused = sorted(blob_id for blob_id in self._states.saved if not self._table.knows(blob_id))
+        self._unused = BlobHeap(self._table.unknown_among(self._states.saved))
         self._work = Condition(self._runtime)
         self._progress = Condition(self._runtime)
 
@@ -136,7 +136,7 @@ class BlobWriter:
         self._cache.forget(blob_id)
         self.apply(Trigger.FREED, blob_id)
         self._garbage.pop(blob_id, None)  # It has been used since, so an earlier index is not enough.
-        heappush(self._unused, blob_id)
+        self._unused.push(blob_id)
         self._work.notify_all()
 
     def notice_freed(self) -> None:
@@ -271,13 +271,13 @@ class BlobWriter:
 
     @property
     def _has_unused(self) -> bool:
-        return bool(self._unused) and self._unused[0].number < self._store.sealer.next_number
+        return bool(self._unused) and self._unused.lowest().number < self._store.sealer.next_number
 
     def _find_garbage(self) -> None:
         for _ in range(_FREED_AT_ONCE):
             if not self._has_unused:
                 break
-            blob_id = heappop(self._unused)
+            blob_id = self._unused.pop()
             if not self._table.knows(blob_id):  # Otherwise it is in use again, and `release` will bring it back.
                 self._garbage.setdefault(blob_id, self._node.raft.commit_index)
                 self._work.notify_all()

@@ -12,6 +12,7 @@ from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import Content, extents_of
 from fileserver.model.names import path_of
 from fileserver.server.blobs.directory import BlobDirectory
+from fileserver.store.content.blob_counts import BlobCounts
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.row import KEPT
 
@@ -36,16 +37,19 @@ def find_damage(directory: BlobDirectory, store: Store, in_log: Container[BlobId
     Those that only the history has are left out: a server with a shorter history has rightly removed them.
     """
     existing = directory.ids()
-    found: dict[BlobId, Damage | None] = {}
+    checked = BlobCounts()
+    found: dict[BlobId, Damage] = {}
     for name, suffix, content in _contents(store):
         for extent in extents_of(content):
             blob = extent.blob
-            if blob.id not in found:
-                needs_no_file = blob.id in in_log and blob.id not in existing
-                found[blob.id] = None if needs_no_file else _check(directory, blob, is_in_log=blob.id in in_log)
-            if (damage := found[blob.id]) is not None:
+            needs_file = blob.id not in in_log or blob.id in existing
+            if needs_file and blob.id not in checked:
+                checked.add(blob.id)
+                if damage := _check(directory, blob, is_in_log=blob.id in in_log):
+                    found[blob.id] = damage
+            if damage := found.get(blob.id):
                 damage.paths[path_of(name).decode(errors="replace") + suffix] = None
-    return [*filter(None, found.values())]
+    return [*found.values()]
 
 
 def _contents(store: Store) -> Iterator[tuple[bytes, str, Content]]:

@@ -8,6 +8,7 @@ files in a thread. That takes a while on a large server, so it happens only when
 from __future__ import annotations
 
 import os
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from operator import itemgetter
@@ -18,10 +19,11 @@ import attrs
 import trio
 
 from fileserver.host.blob_format import id_in
+from fileserver.model.blobs import BlobId
 from fileserver.model.contents import Content, extents_of
 from fileserver.model.files import File
 from fileserver.platforms.block_devices import is_on_dm_crypt
-from fileserver.store.content.blob_counts import SLICES
+from fileserver.store.content.blob_counts import BlobCounts
 from fileserver.store.store import Store
 from fileserver.store.tables.sharded_dict import SHARDS
 from raftnode.eventloop.threads import run_in_thread
@@ -69,7 +71,7 @@ class DirectorySurvey:
 
 async def survey(store: Store, directory: Path) -> dict[str, int] | None:
     """Return the bytes on disk for each of the `PARTS`; None if a snapshot is replacing the store."""
-    owners = _BlobOwners(store.sealer.next_number)
+    owners = _BlobOwners(store.sealer.next_number, store.table.files.pins.counts)
     for part, contents in _contents(store):
         for _ in owners.claim(part, contents):
             await trio.lowlevel.checkpoint()
@@ -81,7 +83,7 @@ async def survey(store: Store, directory: Path) -> dict[str, int] | None:
 
 
 def _contents(store: Store) -> Iterator[tuple[str, Sequence[Content]]]:
-    """Yield all content outside the history, in groups that later changes don't affect."""
+    """Yield all content outside the history and the packed files, in groups that later changes don't affect."""
     for number in range(SHARDS):  # An iterator would keep all shards alive.
         yield "files", [*map(_content_in, store.table.files.shards[number].values())]
     for leaf in store.kept.index.copy().leaves_with(b""):
@@ -96,26 +98,31 @@ class _BlobOwners:
     """The part that each blob counts for."""
 
     _next_number: int
-    _slices: list[dict[int, str]] = attrs.field(factory=lambda: [{} for _ in range(SLICES)], init=False)
-    """Enlarging a single dictionary would stall the server."""
+    _in_packed_files: BlobCounts
+    """The store's live pins. A copy would take memory for every blob, and a lookup is safe in any thread."""
+    _claimed: dict[str, BlobCounts] = attrs.field(factory=lambda: defaultdict(BlobCounts), init=False)
     _pieces: int = attrs.field(default=0, init=False)
 
     def claim(self, part: str, contents: Sequence[Content]) -> Iterator[None]:
-        """Give a part the blobs that no other has yet. Yield when it is time for a pause."""
+        """Note the blobs that a part uses. Yield when it is time for a pause."""
         for content in contents or (b"",):  # An upload without parts takes time too.
             self._pieces += 1
             if not isinstance(content, bytes):
                 for extent in extents_of(content):
-                    number = extent.blob.id.number
-                    self._slices[number % SLICES].setdefault(number, part)
+                    self._claimed[part].add(extent.blob.id)
                     self._pieces += 1
             if self._pieces >= _PIECES_PER_STEP:
                 self._pieces = 0
                 yield
 
-    def part_of(self, number: int) -> str:
+    def part_of(self, blob_id: BlobId) -> str:
         """Return the part of a blob. One that nothing has claimed is either still arriving, or on its way out."""
-        return self._slices[number % SLICES].get(number, "uploads" if number >= self._next_number else "history")
+        if blob_id in self._in_packed_files:
+            return "files"
+        for part, ids in self._claimed.items():
+            if blob_id in ids:
+                return part
+        return "uploads" if blob_id.number >= self._next_number else "history"
 
 
 def _measure(directory: Path, owners: _BlobOwners) -> dict[str, int]:
@@ -136,7 +143,7 @@ def _measure(directory: Path, owners: _BlobOwners) -> dict[str, int]:
 
 def _part_of(name: str, owners: _BlobOwners) -> str:
     if (blob_id := id_in(name)) is not None:
-        return owners.part_of(blob_id.number)
+        return owners.part_of(blob_id)
     if name.startswith("log-"):
         return "log"
     if name.startswith("snapshot-"):

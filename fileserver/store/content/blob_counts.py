@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from struct import Struct
 from typing import Final
@@ -16,6 +16,7 @@ _COUNT: Final = Struct("<I")
 _ONCE: Final = _COUNT.pack(1)
 _ITEM: Final = Struct(f"{PACKED_ID.format}{_COUNT.size}x")
 """An id, followed by its count."""
+_RAW_ITEM: Final = Struct(f"{PACKED_ID.size}s{_COUNT.size}x")
 
 
 class BlobCounts:
@@ -23,6 +24,8 @@ class BlobCounts:
 
     def __init__(self, ids: Iterable[BlobId] = ()) -> None:
         self._slices: Final[list[dict[int, bytearray]]] = [{} for _ in range(SLICES)]
+        self.size_bytes = 0
+        """The total size of the distinct blobs."""
         self._distinct = 0
         for blob_id in ids:
             self.add(blob_id)
@@ -46,20 +49,35 @@ class BlobCounts:
         for bucket in [*self._slices[number].values()]:
             yield from map(as_blob_id, _ITEM.iter_unpack(bytes(bucket)))
 
-    def add(self, blob_id: BlobId) -> None:
-        """Count an id once more."""
-        buckets = self._slices[blob_id.number % SLICES]
-        key = blob_id.number // _NUMBERS_PER_BUCKET
+    def has_any_in(self, number: int) -> bool:
+        """Return whether one of the `SLICES` has an id."""
+        return bool(self._slices[number])
+
+    def difference_in(self, number: int, others: Sequence[BlobCounts]) -> Iterator[BlobId]:
+        """Yield the ids of a slice that none of the others has. This is far cheaper than looking up each."""
+        for key, bucket in [*self._slices[number].items()]:
+            items = {*_RAW_ITEM.iter_unpack(bucket)}
+            for other in others:
+                items.difference_update(_RAW_ITEM.iter_unpack(other._slices[number].get(key, b"")))
+            for (packed,) in sorted(items):
+                yield as_blob_id(PACKED_ID.unpack(packed))
+
+    def add(self, blob_id: BlobId, *, only_once: bool = False) -> None:
+        """Count an id once more, unless it is there and should count ``only_once``."""
+        number, size, checksum = blob_id
+        buckets = self._slices[number % SLICES]
+        key = number // _NUMBERS_PER_BUCKET
         bucket = buckets.get(key)
         if bucket is None:
             bucket = buckets[key] = bytearray()
-        packed = PACKED_ID.pack(*blob_id)
+        packed = PACKED_ID.pack(number, size, checksum)
         offset = _find(bucket, packed)
-        if offset >= 0:
-            _add_to_count(bucket, offset, 1)
-        else:
+        if offset < 0:
             bucket += packed + _ONCE
             self._distinct += 1
+            self.size_bytes += size
+        elif not only_once:
+            _add_to_count(bucket, offset, 1)
 
     def remove(self, blob_id: BlobId) -> None:
         """Count an id once less. It must be there."""
@@ -71,6 +89,7 @@ class BlobCounts:
         if _add_to_count(bucket, offset, -1) == 0:
             del bucket[offset : offset + _ITEM.size]
             self._distinct -= 1
+            self.size_bytes -= blob_id.size
         if not bucket:
             del buckets[key]
 
@@ -80,6 +99,7 @@ class BlobCounts:
         _, bucket = buckets.popitem()
         ids = [*map(as_blob_id, _ITEM.iter_unpack(bucket))]
         self._distinct -= len(ids)
+        self.size_bytes -= sum(blob_id.size for blob_id in ids)
         return ids
 
     def count(self, blob_id: BlobId) -> int:

@@ -89,10 +89,29 @@ class BlobTable:
         """Return the ids of all blobs in order, and possibly of some that have just been freed."""
         return sorted(chain.from_iterable(map(self.ids_in, range(SLICES))))
 
-    def ids_in(self, number: int) -> list[BlobId]:
-        """Return those in one of the `SLICES`."""
-        pinned = [pins.counts.in_slice(number) for pins in self._pins]
-        return [*dict.fromkeys(chain(self._slices[number], *pinned))]
+    def ids_in(self, number: int, without: Sequence[BlobCounts] = ()) -> Iterator[BlobId]:
+        """Yield those in one of the `SLICES`, except for some. The table may change meanwhile."""
+        objects = dict.fromkeys(self._slices[number])
+        for blob_id in objects:
+            if not any(blob_id in excluded for excluded in without):
+                yield blob_id
+        pinned = [pins.counts for pins in self._pins]
+        for place, counts in enumerate(pinned):
+            for blob_id in counts.difference_in(number, [*without, *pinned[:place]]):
+                if blob_id not in objects:
+                    yield blob_id
+
+    def has_any_in(self, number: int) -> bool:
+        """Return whether one of the `SLICES` has a blob."""
+        return bool(self._slices[number]) or any(pins.counts.has_any_in(number) for pins in self._pins)
+
+    def unknown_among(self, ids: BlobCounts) -> Iterator[BlobId]:
+        """Yield the ids that the table doesn't know."""
+        pinned = [pins.counts for pins in self._pins]
+        for number, objects in enumerate(self._slices):
+            for blob_id in ids.difference_in(number, pinned):
+                if blob_id not in objects:
+                    yield blob_id
 
     def open(self, blob_id: BlobId) -> Blob:
         """Return a blob, and add it without any blocks if it doesn't exist."""

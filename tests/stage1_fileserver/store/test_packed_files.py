@@ -15,7 +15,7 @@ from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.names import name_of
 from fileserver.model.users import BY_SERVER, Author
 from fileserver.model.versions import PACKED_FILES_SINCE, SUPPORTED_VERSION
-from fileserver.store.content.blob_counts import BlobCounts
+from fileserver.store.content.blob_counts import SLICES, BlobCounts
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import PAGE_TOTALS, PAGES, BadSnapshot
 from fileserver.store.formats.survey import SnapshotSurvey
@@ -278,6 +278,25 @@ class TestBlobs:
         assert self.freed_in(started) == []
         assert table.objects == 0
         assert table.count == 1
+
+    @pytest.mark.parametrize("is_open", [False, True])
+    def test_the_table_is_compared_with_the_files_on_disk(self, store, is_open):
+        started = load(store_with(NEVER), store.snapshot())
+        table = started.sealer.table
+        (pinned,) = table.ids()
+        loose = table.open(pinned._replace(checksum=1))
+        stray = pinned._replace(checksum=2)
+        _in_use = table.get(pinned) if is_open else None
+        number = pinned.number % SLICES
+        on_disk = BlobCounts([loose.id, stray])
+        assert [*filter(table.has_any_in, range(SLICES))] == [number]
+        assert [*table.ids_in(number, without=[on_disk])] == [pinned]
+        for _ in range(2):
+            on_disk.add(pinned, only_once=True)
+        assert on_disk.count(pinned) == 1
+        assert on_disk.size_bytes == 3 * pinned.size
+        assert [*table.ids_in(number, without=[on_disk])] == []
+        assert [*table.unknown_among(on_disk)] == [stray]
 
     def test_a_survey_protects_the_blobs_of_an_unloaded_store(self, store):
         (blob_id,) = store.sealer.table.ids()

@@ -56,9 +56,9 @@ def test_what_a_crash_has_left_of_a_write_can_be_removed() -> None:
 def test_other_files_are_ignored(directory: BlobDirectory) -> None:
     for name in "notes.txt", "0000000000000001-9999999-00000000.blob":
         (directory.path / name).touch()
-    assert directory.ids() == {ID}
+    assert set(directory.ids()) == {ID}
     directory.remove([ID, ID])
-    assert directory.ids() == set()
+    assert set(directory.ids()) == set()
 
 
 def test_a_change_to_any_byte_of_a_block_or_the_footer_is_noticed(directory: BlobDirectory) -> None:
@@ -118,7 +118,7 @@ def test_removing_the_directory_during_a_write_is_no_failure_of_the_disk(tmp_pat
         BlobDirectory(Disturbed(), tmp_path, health).write(ID, BLOCKS)
     directory = BlobDirectory(OsFileSystem(), tmp_path, health)
     directory.write(ID, BLOCKS)
-    assert directory.ids() == {ID}
+    assert set(directory.ids()) == {ID}
 
 
 def test_a_full_disk_leaves_nothing_behind() -> None:

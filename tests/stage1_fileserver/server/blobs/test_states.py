@@ -8,12 +8,13 @@ import pytest
 
 from fileserver.model.blobs import BlobId
 from fileserver.server.blobs.states import BlobState, BlobStates, Trigger
+from fileserver.store.content.blob_counts import BlobCounts
 
 ID = BlobId(1, 10, 0)
 
 
 def after(*events: Trigger) -> BlobStates:
-    states = BlobStates([])
+    states = BlobStates(BlobCounts())
     for event in events:
         states.apply(event, ID)
     return states

@@ -54,11 +54,11 @@ async def test_a_file_from_before_a_restart_waits_for_the_entry_that_frees_it(
     table.forget_freed()
     raft.persisted_index = 1
     await trio.sleep(1)
-    assert directory.ids() == {ID}
+    assert set(directory.ids()) == {ID}
 
     raft.persisted_index = 2
     await trio.sleep(1)
-    assert directory.ids() == set()
+    assert set(directory.ids()) == set()
 
 
 @pytest.mark.parametrize(("memory_mib", "waiting_mib"), [(0, 16), (24, 48), (1024, 128)])

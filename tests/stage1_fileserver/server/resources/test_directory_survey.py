@@ -6,9 +6,11 @@ from pathlib import Path
 
 import trio
 
+from fileserver.host.blob_format import file_name
 from fileserver.model.commands import BeginUpload
 from fileserver.server.resources.directory_survey import survey
-from tests.stage1_fileserver.store.store_commands import new_store, propose, run, write
+from tests.stage1_fileserver.store.store_commands import copy, new_store, propose, run, write
+from tests.stage1_fileserver.store.test_packed_files import EAGER, sealing, store_with
 
 
 class Steps(trio.abc.Instrument):
@@ -50,3 +52,15 @@ async def test_a_survey_lets_go_of_files_that_a_snapshot_replaces(tmp_path: Path
         list(store.unload())
         assert len(freed) == shards
     assert results == [None]
+
+
+async def test_the_blobs_of_packed_files_count_as_files(tmp_path: Path) -> None:
+    store = store_with(EAGER)
+    content = b"medium" * 900
+    run(store, write(b"a", content), sealing(b"a"), *(copy(b"a", name) for name in (b"b", b"c", b"d")))
+    assert store.table.files.packed.files == 4
+    (blob_id,) = store.sealer.table.ids()
+    (tmp_path / file_name(blob_id)).write_bytes(content)
+    sizes = await survey(store, tmp_path)
+    assert sizes["files"] > 0
+    assert sizes["history"] == 0
