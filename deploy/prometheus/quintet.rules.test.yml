@@ -50,6 +50,7 @@ tests:
       - {eval_time: 16m, alertname: QuintetManyElections}
       - {eval_time: 16m, alertname: QuintetSlowFlushes}
       - {eval_time: 16m, alertname: QuintetDiskNearlyFull}
+      - {eval_time: 16m, alertname: QuintetFewInodes}
       - {eval_time: 16m, alertname: QuintetMemoryNearlyFull}
       - {eval_time: 16m, alertname: QuintetRequestsFail}
       - {eval_time: 16m, alertname: QuintetSlowRequests}
@@ -144,6 +145,8 @@ tests:
       - {series: 'quintet_memory_reserve_bytes{job="quintet", instance="a"}', values: 1073741824x60}
       - {series: 'quintet_disk_free_bytes{job="quintet", instance="b"}', values: 5368709120x60}
       - {series: 'quintet_disk_size_bytes{job="quintet", instance="b"}', values: 107374182400x60}
+      - {series: 'quintet_disk_free_inodes{job="quintet", instance="b"}', values: 80x60}
+      - {series: 'quintet_disk_inodes{job="quintet", instance="b"}', values: 2000x60}
     alert_rule_test:
       - {eval_time: 4m, alertname: QuintetRefusesChanges}
       - eval_time: 10m
@@ -164,6 +167,12 @@ tests:
           - exp_labels: {severity: warning, job: quintet, instance: b}
             exp_annotations:
               summary: The disk of b has only 5GiB left.
+      - eval_time: 10m
+        alertname: QuintetFewInodes
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quintet, instance: b}
+            exp_annotations:
+              summary: The disk of b has only 80 inodes left.
 
   - name: server 2 answers but doesn't keep up, and server 3 is down
     interval: 15s

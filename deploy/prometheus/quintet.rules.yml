@@ -93,6 +93,13 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B left."
 
+      - alert: QuintetFewInodes
+        expr: quintet_disk_free_inodes < 0.1 * quintet_disk_inodes
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has only {{ $value }} inodes left."
+
       - alert: QuintetContentDamaged
         # Damage is normally repaired within seconds.
         expr: quintet_content_damaged_files and on (job, instance) quintet_problem{kind="content_damaged"} > 0

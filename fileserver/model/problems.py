@@ -55,6 +55,12 @@ _UNITS: Final = ((_DAY_SECONDS, "day"), (3600, "hour"), (60, "minute"))
 _MIB: Final = 1 << 20
 _LITTLE_ROOM_BYTES: Final = 10 << 30
 _LITTLE_ROOM_SHARE: Final = 1 / 10
+_FEW_INODES: Final = 1_000_000
+_NO_ROOM_BYTES: Final = 64 * _MIB
+_FREE_INODES: Final = (
+    "Each file or kept version above 4 KiB takes an inode. Delete or purge some, or move the server to a file system "
+    "with more inodes, such as XFS. `du --inodes -x` on that machine shows what uses them."
+)
 _MAKE_ROOM: Final = "Delete files, purge kept versions or enlarge the disk. `bin/fs status --disk` shows what fills it."
 _CLEAR_DISK: Final = (
     "Most of the disk holds other data, not the cluster's files. Find it with `du -x` on that machine and free some "
@@ -188,9 +194,13 @@ def _room(status: ServerStatus, server: str) -> _Found:
     if status.disk_full:
         kept_bytes = status.space.kept_bytes
         message = f"the disk of {server} is full"
-        if kept_bytes > max(status.bytes, _MIB):
+        if _lacks_inodes(status):
+            message += f": {_describe_inodes(status)}"
+        elif kept_bytes > max(status.bytes, _MIB):
             message += f", and kept versions take more than the files ({math.ceil(kept_bytes / _MIB):,} MiB)"
         yield "disk_full", message, _how_to_free_space(status)
+    elif _lacks_inodes(status):
+        yield "disk_nearly_full", f"the disk of {server} is nearly full: {_describe_inodes(status)}", _FREE_INODES
     elif size_bytes and free_bytes < min(_LITTLE_ROOM_BYTES, _LITTLE_ROOM_SHARE * size_bytes):
         left = f"{free_bytes // _MIB:,} of {size_bytes // _MIB:,} MiB are free"
         yield "disk_nearly_full", f"the disk of {server} is nearly full: {left}", _how_to_free_space(status)
@@ -199,8 +209,22 @@ def _room(status: ServerStatus, server: str) -> _Found:
         yield "memory_full", message, "Delete small files or purge kept versions, or give the server more memory."
 
 
+def _lacks_inodes(status: ServerStatus) -> bool:
+    """Return whether inodes are running out. XFS and ZFS also report few when it is really space that is missing."""
+    disk = status.disk
+    has_space = (disk.free_bytes or 0) >= min(_NO_ROOM_BYTES, _LITTLE_ROOM_SHARE * (disk.size_bytes or 0))
+    wanted_inodes = min(_FEW_INODES, _LITTLE_ROOM_SHARE * (disk.inodes or 0))
+    return has_space and (disk.free_inodes or 0) < wanted_inodes
+
+
+def _describe_inodes(status: ServerStatus) -> str:
+    return f"{status.disk.free_inodes or 0:,} of {status.disk.inodes:,} inodes are free"
+
+
 def _how_to_free_space(status: ServerStatus) -> str:
     """Advise deleting the cluster's files only if they can account for the used space."""
+    if _lacks_inodes(status):
+        return _FREE_INODES
     space = status.space
     stored_bytes = status.bytes + space.kept_bytes + space.history_bytes + space.upload_bytes + space.log_bytes
     own_bytes = max(stored_bytes, status.content.disk_bytes)

@@ -78,6 +78,8 @@ class Room(_JsonObject):
     free_bytes: int | None = None
     size_bytes: int | None = None
     reserve_bytes: int | None = None
+    free_inodes: int | None = None
+    inodes: int | None = None
 
 
 class Overhead(_JsonObject):

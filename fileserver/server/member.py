@@ -157,7 +157,7 @@ async def open_member(
     admit, admitting = _admissions(config, node, store, runtime, protections)
     chores: Tasks = (
         partial(backend.memory.watch, store, blobs),
-        partial(backend.disk.watch, directory),
+        partial(backend.disk.watch, directory, blobs.states.saved),
         partial(backend.date_exchange.run, _log_event),
         partial(backend.survey.run, store, directory),
         encryption.follow_files,

@@ -99,7 +99,9 @@ def status_of(
             "count": times.changes.count + times.big_changes.count,
             "seconds": round(times.changes.sum_seconds + times.big_changes.sum_seconds, 6),
         },
-        disk=Room(free_bytes=disk.free_bytes, size_bytes=disk.size_bytes),
+        disk=Room(
+            free_bytes=disk.free_bytes, size_bytes=disk.size_bytes, free_inodes=disk.free_inodes, inodes=disk.inodes
+        ),
         memory=Room(free_bytes=memory.free_bytes, reserve_bytes=memory.reserve_bytes),
         space=Overhead(
             history_bytes=store.history.size_bytes,

@@ -174,16 +174,18 @@ class Metrics(Collector):
         snapshot = self._storage.snapshots.latest
         memory = self._backend.memory
         disk = self._backend.disk
-        for name, what, size_bytes in (
+        for name, what, amount in (
             ("quintet_log_bytes", "The size of the log on disk.", self._storage.log_bytes),
             ("quintet_snapshot_bytes", "The size of the newest snapshot.", snapshot.size_bytes if snapshot else 0),
             ("quintet_memory_free_bytes", "Memory that this server can still use.", memory.free_bytes),
             ("quintet_memory_reserve_bytes", "With less free memory, changes are refused.", memory.reserve_bytes),
             ("quintet_disk_free_bytes", "Free space on the disk of this server's data.", disk.free_bytes),
             ("quintet_disk_size_bytes", "The size of that disk.", disk.size_bytes),
+            ("quintet_disk_free_inodes", "How many more files fit on that disk.", disk.free_inodes),
+            ("quintet_disk_inodes", "How many files fit on that disk in total.", disk.inodes),
         ):
-            if size_bytes is not None:
-                yield _gauge(name, what, size_bytes)
+            if amount is not None:
+                yield _gauge(name, what, amount)
 
     def _directory_metric(self) -> Metric:
         meaning = "What takes the space in this server's directory. It is measured after a scrape, for the next ones."

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+from collections.abc import Sized
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -21,11 +23,24 @@ class DiskUsage:
 
     size_bytes: int | None = attrs.field(default=None, init=False)
     free_bytes: int | None = attrs.field(default=None, init=False)
+    inodes: int | None = attrs.field(default=None, init=False)
+    """Stays None on a file system without a limit, such as btrfs."""
+    _inodes_for_blobs: int = attrs.field(default=0, init=False)
+    """How many were free or used by blobs at the last look."""
+    _blobs: Sized = attrs.field(default=(), init=False)
     _directory: Path | None = attrs.field(default=None, init=False)
 
-    async def watch(self, directory: Path) -> None:
+    @property
+    def free_inodes(self) -> int | None:
+        """How many more files fit. A burst of small blobs can use thousands between two looks, so those count too."""
+        if self.inodes is None:
+            return None
+        return max(self._inodes_for_blobs - len(self._blobs), 0)
+
+    async def watch(self, directory: Path, blobs: Sized = ()) -> None:
         """Look regularly until cancelled, in a thread: a disk that hangs mustn't stop the server's event loop."""
         self._directory = directory
+        self._blobs = blobs
         while True:
             await run_in_thread(self._look, abandon_on_cancel=True)
             await sleep_roughly(CHECK_SECONDS)
@@ -40,3 +55,6 @@ class DiskUsage:
         assert self._directory is not None, "the disk is being watched"
         with suppress(OSError):
             self.size_bytes, _, self.free_bytes = shutil.disk_usage(self._directory)
+            found = os.statvfs(self._directory)
+            self._inodes_for_blobs = found.f_favail + len(self._blobs)
+            self.inodes = found.f_files if found.f_files > 0 else None

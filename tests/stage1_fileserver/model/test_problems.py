@@ -28,8 +28,8 @@ def backup(date: str | None, age_max_seconds: int = DAY) -> dict[str, Any]:
     return {"date": "2030-01-03T12:00:00.000000Z", "last_backup": date, "backup_age_max_seconds": age_max_seconds}
 
 
-def disk(free_mib: int, size_mib: int) -> dict[str, Any]:
-    return {"disk": {"free_bytes": free_mib << 20, "size_bytes": size_mib << 20}}
+def disk(free_mib: int, size_mib: int, **inodes: int) -> dict[str, Any]:
+    return {"disk": {"free_bytes": free_mib << 20, "size_bytes": size_mib << 20, **inodes}}
 
 
 CASES = [
@@ -48,6 +48,9 @@ CASES = [
     ({"disk_full": True, "bytes": 1 << 20, "space": {"kept_bytes": 5 << 20}}, "disk_full", "than the files (5 MiB)"),
     ({"disk_full": True, **disk(0, 300)}, "disk_full", "the disk of server 2 is full"),
     (disk(8, 300), "disk_nearly_full", "the disk of server 2 is nearly full: 8 of 300 MiB are free"),
+    (disk(200, 300, free_inodes=80, inodes=2000), "disk_nearly_full", "80 of 2,000 inodes are free"),
+    (disk(8, 300, free_inodes=80, inodes=2000), "disk_nearly_full", "8 of 300 MiB are free"),
+    ({"disk_full": True, **disk(200, 300, free_inodes=0, inodes=2000)}, "disk_full", "with more inodes"),
     (disk(10_000, 1_000_000), "disk_nearly_full", "10,000 of 1,000,000 MiB"),
     ({"memory_full": True}, "memory_full", "refuses changes"),
     ({"content": {"damaged_files": 3}}, "content_damaged", "(files: 3)"),
