@@ -138,6 +138,7 @@ async def open_member(
     stack.callback(storage.close)
     # A server that has lost its disk may know only the members of long ago.
     transport.is_quorum = lambda ids: not node.raft.may_have_forgotten and node.raft.configuration.is_quorum(ids)
+    node.count_changes_with(lambda: store.version)
     options = _blob_options(config)
     blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
     blobs = BlobStore(blob_directory, store, node, options, runtime, _log_event)

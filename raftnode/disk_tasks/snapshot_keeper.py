@@ -4,6 +4,8 @@
 snapshot, so that the cost of snapshots stays proportional to the changes (thesis 5.1.2). There is a minimum, and a
 maximum, since a starting server has to apply the log that follows its snapshot. It also creates that log's attachments
 again, which may be far larger than their compressed entries, so the same amount of them leads to a snapshot too.
+For a very large state, the maximum rises to half of the snapshot, or each write would cost more as the state grows.
+Replay takes time for each entry and each change, however small, so their numbers are limited as well.
 
 **What is kept.** On disk, the log reaches back to the previous snapshot, so that a server can start even if its newest
 snapshot is damaged. Followers that are a little behind get entries that the snapshot covers, and those further behind
@@ -54,7 +56,16 @@ from statemachine.raft import Raft
 
 LOG_GROWTH = 3
 LOG_GROWTH_MAX = 6
-"""At most this many times the configured log size leads to a snapshot, however big the state is."""
+"""At most this many times the configured log size leads to a snapshot, unless that exceeds `AMPLIFICATION_MAX`."""
+AMPLIFICATION_MAX = 2
+"""Snapshots write at most this many bytes for each byte of log."""
+TINY_LOG_BYTES = 128 << 10
+"""A smaller configured log size asks for frequent snapshots at any cost, so only `LOG_GROWTH_MAX` applies."""
+ENTRY_BYTES = 1024
+CHANGE_BYTES = 64
+"""What even the smallest entry, and the smallest change in an entry, count towards the next snapshot."""
+COUNTED_BYTES_MIN = 1 << 20
+"""Entries or changes that count less than this are replayed in an instant."""
 FOLLOWERS_LOG = 3
 """For slow followers, the log may become larger than usual by this many times the size of the last snapshot."""
 KEPT_FRACTION = 4
@@ -95,6 +106,8 @@ class SnapshotKeeper:
     _runtime: Runtime
     installing: bool = attrs.field(default=False, init=False)
     attachments: Attachments | None = attrs.field(default=None, init=False)
+    _count_changes: Callable[[], int] = attrs.field(default=lambda: 0, init=False)
+    _covered_changes: int = attrs.field(default=0, init=False)
     _due_log_bytes: int = attrs.field(init=False)
     _applied_bytes: int = attrs.field(default=0, init=False)
     """The size of all entries applied since the start."""
@@ -126,6 +139,8 @@ class SnapshotKeeper:
     def _set_due(self, snapshot_bytes: int) -> None:
         """Determine how much log leads to the next snapshot."""
         wanted_bytes = min(LOG_GROWTH * snapshot_bytes, LOG_GROWTH_MAX * self._log_bytes_max)
+        if self._log_bytes_max >= TINY_LOG_BYTES:
+            wanted_bytes = max(wanted_bytes, snapshot_bytes // AMPLIFICATION_MAX)
         self._due_log_bytes = max(self._log_bytes_max, wanted_bytes)
         self._lead_bytes_max = max(self._memory_bytes_max, snapshot_bytes // LEAD_FRACTION)
 
@@ -133,9 +148,22 @@ class SnapshotKeeper:
     def _is_due(self) -> bool:
         attachments = self.attachments
         due_bytes = self._due_log_bytes
-        return self._applied_bytes - self._covered_bytes >= due_bytes or (
-            attachments is not None and attachments.created_bytes - self._covered_attachment_bytes >= due_bytes
-        )
+        if self._applied_bytes - self._covered_bytes >= due_bytes:
+            return True
+        if attachments is not None and attachments.created_bytes - self._covered_attachment_bytes >= due_bytes:
+            return True
+        if self._log_bytes_max < TINY_LOG_BYTES:
+            return False
+        latest = self._raft.snapshot
+        entries = self._replica.applied_index - (0 if latest is None else latest.last_included_index)
+        changes = self._count_changes() - self._covered_changes
+        counted_bytes = entries * ENTRY_BYTES + changes * CHANGE_BYTES
+        return counted_bytes >= due_bytes and counted_bytes >= COUNTED_BYTES_MIN
+
+    def count_changes_with(self, count_changes: Callable[[], int]) -> None:
+        """Limit the changes between snapshots by the application's counter. Call this before applying the log."""
+        self._count_changes = count_changes
+        self._covered_changes = count_changes()
 
     @property
     def is_outpaced(self) -> bool:
@@ -243,6 +271,7 @@ class SnapshotKeeper:
     async def _make(self) -> None:
         """Make a snapshot, and then shorten the log. Raises DiskFull, DiskFailed."""
         covered_bytes = self._applied_bytes
+        changes = self._count_changes()
         attachment_bytes = 0 if self.attachments is None else self.attachments.created_bytes
         self._storage.snapshots.needed = frozenset(
             (snapshot.last_included_index, snapshot.last_included_term)
@@ -258,6 +287,7 @@ class SnapshotKeeper:
         first_index_kept = self._first_index_kept(meta.index, previous_index)
         self._step(SnapshotTaken(meta.index, meta.term, meta.size_bytes, first_index_kept))
         self._covered_bytes = covered_bytes
+        self._covered_changes = changes
         self._covered_attachment_bytes = attachment_bytes
         if previous_index < meta.index:  # Otherwise the new snapshot has replaced a damaged one.
             await self._runtime.run_blocking(self._storage.compact, min(previous_index + 1, first_index_kept))
@@ -361,6 +391,7 @@ class SnapshotKeeper:
         self._set_due(meta.size_bytes)
         self._step(SnapshotInstalled(meta.index, meta.term, meta.size_bytes, self._replica.members))
         self._covered_bytes = self._applied_bytes
+        self._covered_changes = self._count_changes()
         self._restored()
         self._say("snapshot installed", index=meta.index, bytes=meta.size_bytes)
 

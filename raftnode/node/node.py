@@ -250,6 +250,10 @@ class Node:
             return self._transport.send_in_background(to, data)
         return self._transport.send(to, data)
 
+    def count_changes_with(self, count_changes: Callable[[], int]) -> None:
+        """Make snapshots after many changes too, since a short entry can contain thousands."""
+        self._snapshots.count_changes_with(count_changes)
+
     def request_snapshot(self) -> None:
         """Take a snapshot soon, whether or not one is due."""
         self._snapshots.request()

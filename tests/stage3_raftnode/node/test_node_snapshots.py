@@ -10,6 +10,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from raftnode.disk_tasks import snapshot_keeper
 from raftnode.disk_tasks.snapshot_keeper import LOG_GROWTH_MAX, NO_ROOM_PAUSE_US
 from raftnode.sessions.replica import Replica
 from raftnode.storage.simulated_disk import Call
@@ -564,6 +565,25 @@ async def test_snapshots_of_a_large_state_are_less_frequent_up_to_a_limit(
         for size, grown in zip(sizes, log_bytes, strict=True):
             assert grown >= min(size, LOG_GROWTH_MAX * 0.8 * LOG_BYTES) * 0.8
             assert grown < LOG_GROWTH_MAX * 1.2 * LOG_BYTES + 5 * item_bytes
+
+
+async def test_the_cost_of_snapshots_per_write_does_not_grow_with_the_state(autojump_clock, monkeypatch) -> None:
+    monkeypatch.setattr(snapshot_keeper, "TINY_LOG_BYTES", 0)
+    async with open_cluster(1, snapshot_log_bytes=100) as cluster:
+        server = await cluster.wait_leader()
+        await append_one_by_one(server, 100, bytes(500))
+        sizes = [details["bytes"] for event, details in server.said if event == "snapshot made"]
+        assert 0 < sum(sizes) < 4 * 100 * 500
+
+
+@pytest.mark.parametrize(("entries", "changes_per_entry"), [(1100, 0), (20, 1000)])
+async def test_many_small_entries_or_changes_lead_to_a_snapshot(autojump_clock, entries, changes_per_entry) -> None:
+    async with open_cluster(1, snapshot_log_bytes=1 << 20) as cluster:
+        server = await cluster.wait_leader()
+        server.node.count_changes_with(lambda: changes_per_entry * server.node.replica.applied_index)
+        await append_one_by_one(server, entries, b"x")
+        await cluster.settle()
+        assert [event for event, _ in server.said].count("snapshot made") == 1
 
 
 async def test_a_snapshot_waits_until_an_entry_is_applied_completely(
