@@ -47,7 +47,7 @@ class Attachments(Protocol):
     async def flush(self) -> None:
         """Wait until all that exist now are durable. Raises DiskFull, DiskFailed."""
 
-    def begin_survey(self) -> Survey:
+    def begin_survey(self, cluster_version: int) -> Survey:
         """Begin to look through a received snapshot."""
 
     async def fetch(self, survey: Any) -> bool:

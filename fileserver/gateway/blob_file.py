@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from fileserver.gateway.http.budget import refuse_spare
-from fileserver.host.blob_format import BlobDamaged, check_blocks, file_name, footer_bytes
+from fileserver.host.blob_format import BlobDamaged, check_blocks, footer_bytes, places_of
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
 
 _ONLY_IF_CACHED: Final[int] = getattr(os, "RWF_NOWAIT", 0)
@@ -24,7 +24,7 @@ class BlobFile:
     """A blob's file, which is opened by the first read. Close it at the end."""
 
     def __init__(self, directory: Path, blob_id: BlobId) -> None:
-        self._path: Final = directory / file_name(blob_id)
+        self._directory: Final = directory
         self._id: Final = blob_id
         self._opened: tuple[FileIO, bytes] | None = None
 
@@ -53,9 +53,16 @@ class BlobFile:
         del data[: start - offset]
         return data
 
+    def _find(self) -> FileIO:
+        *in_folders, at_top = places_of(self._id)
+        for place in in_folders:
+            with suppress(FileNotFoundError):
+                return FileIO(self._directory / place)
+        return FileIO(self._directory / at_top)
+
     def _open(self) -> tuple[FileIO, bytes]:
         with ExitStack() as on_failure:
-            file = on_failure.enter_context(FileIO(self._path))
+            file = on_failure.enter_context(self._find())
             refuse_spare(file.fileno())
             footer = os.pread(file.fileno(), footer_bytes(self._id), self._id.size)
             on_failure.pop_all()

@@ -5,6 +5,10 @@ The name is ``<number>-<size>-<checksum>.blob``. The file has the blob's bytes, 
     footer   8s magic, u64 number, u32 size, and for each block the CRC-32C of all bytes up to its end
 
 Numbers are little-endian. Any block can be checked by itself, and the last checksum is the one in the blob's id.
+
+A file system limits the names in one directory, so blobs are spread over `FOLDERS`. A *run* of consecutive numbers
+shares a folder, so that a batch of new files needs only one flush. The first run stays at the top, and so do files from
+before cluster version 8.
 """
 
 from __future__ import annotations
@@ -18,6 +22,8 @@ from typing import Final
 from fileserver.model.blob_checksums import add_to_checksum
 from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId, as_blob_id
 
+FOLDERS: Final = tuple(f"{number:02x}" for number in range(256))
+RUN_BLOBS: Final = 8192
 _MAGIC: Final = b"QuintBl1"
 _HEAD: Final = struct.Struct("<8sQI")
 _CHECKSUM: Final = struct.Struct("<I")
@@ -31,6 +37,14 @@ class BlobDamaged(ValueError):
 def file_name(blob_id: BlobId) -> str:
     """Return the name of a blob's file."""
     return f"{blob_id.number:016d}-{blob_id.size}-{blob_id.checksum:08x}.blob"
+
+
+def places_of(blob_id: BlobId, run_blobs: int = RUN_BLOBS) -> list[str]:
+    """Return the relative paths that a blob's file may have. The last one is at the top."""
+    name = file_name(blob_id)
+    run = blob_id.number // run_blobs
+    folder = FOLDERS[run % len(FOLDERS)]
+    return [f"{folder}/{name}", name] if run else [name]
 
 
 def id_in(name: str) -> BlobId | None:

@@ -139,5 +139,7 @@ RENAMES_FOLLOWED_SINCE: Final = 8
 """An expiry, and the limit of versions, also affect the names that a file had before it was renamed."""
 PUBLIC_FILES_SINCE: Final = 8
 """A bucket's settings can make single files public, besides prefixes."""
+BLOB_FOLDERS_SINCE: Final = 8
+"""Servers spread new blob files over subdirectories, where earlier releases wouldn't find them."""
 PACKED_FILES_SINCE: Final = 8
 """Large stores pack their files into pages, which snapshots contain unchanged."""

@@ -401,11 +401,11 @@ class SnapshotKeeper:
         Return None, without changing the replica, if the snapshot is damaged, there is no room, or its attachments
         are unavailable. Raises DiskFailed.
         """
-        # The survey keeps the attachments alive while neither the old state nor the new one refers to them.
-        survey = None if self.attachments is None else self.attachments.begin_survey()
         try:
             chunks = receiver.read()
-            self._replica.begin_restore().feed(next(chunks, b""))  # The head says whether this release can read it.
+            version = self._read_head(next(chunks, b""))
+            # The survey keeps the attachments alive while neither the old state nor the new one refers to them.
+            survey = None if self.attachments is None else self.attachments.begin_survey(version)
             await self._in_slices(chunks if survey is None else map(survey.feed, chunks))
             if not await self._fetch_attachments(survey) or index <= self._replica.applied_index:
                 return None
@@ -416,6 +416,12 @@ class SnapshotKeeper:
             return None
         await self._replace_state(meta)
         return meta
+
+    def _read_head(self, chunk: bytes) -> int:
+        """Check that this release can read a snapshot, and return its cluster version."""
+        restore = self._replica.begin_restore()
+        restore.feed(chunk)
+        return restore.cluster_version
 
     async def _replace_state(self, meta: SnapshotMeta) -> None:
         """Free the replica's state, and load a snapshot that has been checked. Raises DiskFailed."""

@@ -390,6 +390,8 @@ class ReplicaRestore:
         self._replica = replica
         self._machine_restore = replica.machine.begin_restore()
         self._head: _Head | None = None
+        self.cluster_version = 0
+        """That of the snapshot, once its first chunk has been fed."""
 
     def feed(self, chunk: bytes) -> None:
         """Take the next chunk.
@@ -411,6 +413,7 @@ class ReplicaRestore:
         version = ClusterVersion(*parts[_HEAD_PARTS : _HEAD_PARTS + 2]) if parts[_HEAD_PARTS:] else FIRST_VERSION
         _require_numbers(version.number)
         require_supported(version, self._replica.supported_version)
+        self.cluster_version = version.number
         later_parts = parts[_HEAD_PARTS + 2 :]
         # Earlier versions didn't write the last one, two or three.
         parts = [*parts[:_HEAD_PARTS], *[0] * min(3, _HEAD_PARTS - len(parts))]

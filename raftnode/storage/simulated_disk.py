@@ -229,6 +229,10 @@ class SimulatedDisk:
         """Return the visible names in a directory. This isn't counted as a call."""
         return list(self._directory(directory).visible)
 
+    def subdirectories(self, directory: Path) -> list[Path]:
+        """Return the directories in a directory, which listings leave out. This isn't counted as a call."""
+        return [path for path in self._directories if path.parent == directory]
+
     def content(self, path: Path) -> bytearray:
         """Return the visible contents of a file. Changing them damages the file."""
         return self._file(path).visible

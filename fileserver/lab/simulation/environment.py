@@ -14,6 +14,7 @@ from random import Random
 import attrs
 
 from fileserver.config import Address, ClusterConfig, ServerConfig
+from fileserver.host.blob_format import RUN_BLOBS
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.blobs import BlobChecker
 from fileserver.lab.simulation.checks.consistency import ConsistencyChecker
@@ -117,6 +118,8 @@ class Environment:
         """Whether nothing keeps a server from fetching a blob."""
         self.free_bytes = _FREE_BYTES[seed % len(_FREE_BYTES)] if load.corner_cases and seed >= _FIRST_SEED else None
         """The servers' free memory, which sets their budget for unread replies. If it is known, clients read slowly."""
+        self.run_blobs = 1 + seed % 7 if seed >= _FIRST_SEED else RUN_BLOBS
+        """How many consecutive blobs share a folder."""
         self.harmed_blobs: set[BlobId] = set()
         """The blobs that some server may rightly report as damaged."""
         self.next_fault_us = 0

@@ -49,12 +49,14 @@ class BlobStore:
         """Set when large files from before an upgrade get blobs."""
         self._next_number = store.sealer.next_number
         self._has_promised = False
+        self._directory: Final = directory
         self._store: Final = store
         self._table: Final = store.sealer.table
         self._node: Final = node
         self._options: Final = options
         self._runtime: Final = runtime
         self._say: Final = say
+        directory.upgrade(store.cluster_version)
         states = BlobStates(directory.recover())
         fetches = FetchQueue(runtime)
         self.states: Final = states
@@ -109,6 +111,7 @@ class BlobStore:
             self.writer.notice_freed()
         if self._store.sealer.next_number != self._next_number:
             self._next_number = self._store.sealer.next_number
+            self._directory.upgrade(self._store.cluster_version)
             self.writer.look_again()
         may_lack_blobs = self.states.expected or self.states.damaged or self.states.unsaved
         if may_lack_blobs or self._node.disk_space.is_incomplete:
@@ -194,8 +197,9 @@ class BlobStore:
         """Wait until the blobs that exist now are durable. Raises DiskFull, DiskFailed."""
         await self.writer.flush()
 
-    def begin_survey(self) -> SnapshotSurvey:
+    def begin_survey(self, cluster_version: int) -> SnapshotSurvey:
         """Begin to find the blobs of a received snapshot."""
+        self._directory.upgrade(cluster_version)  # An empty server fetches all blobs before its store has a version.
         return SnapshotSurvey(self._table)
 
     async def fetch(self, survey: SnapshotSurvey) -> bool:

@@ -1,6 +1,7 @@
 """The directory with a server's blobs. All methods block, and reads may run in other threads than the rest.
 
 A blob is written under a temporary name, flushed and renamed. So a file with a blob's name was complete once.
+Files are never moved, so reads and removals try each of a blob's places (:mod:`fileserver.host.blob_format`).
 """
 
 from __future__ import annotations
@@ -10,8 +11,18 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from fileserver.host.blob_format import BlobDamaged, check_blocks, encode_footer, file_name, footer_bytes, id_in
+from fileserver.host.blob_format import (
+    FOLDERS,
+    RUN_BLOBS,
+    BlobDamaged,
+    check_blocks,
+    encode_footer,
+    footer_bytes,
+    id_in,
+    places_of,
+)
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
+from fileserver.model.versions import BLOB_FOLDERS_SINCE
 from fileserver.store.content.blob_counts import BlobCounts
 from raftnode.storage.errors import TEMPORARY_ERRORS, DiskFailed, DiskHealth
 from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
@@ -25,15 +36,37 @@ _SCRUB_POSITION_NAME: Final = "scrub"
 class BlobDirectory:
     """The files of blobs. The directory is created with the first of them."""
 
-    def __init__(self, filesystem: FileSystem, server_directory: Path, health: DiskHealth) -> None:
+    def __init__(
+        self, filesystem: FileSystem, server_directory: Path, health: DiskHealth, run_blobs: int = RUN_BLOBS
+    ) -> None:
         self.path: Final = server_directory / DIRECTORY_NAME
         self._filesystem: Final = filesystem
         self._health: Final = health
-        self._is_own_name_durable = False
+        self._are_directories_durable = False
+        self._run_blobs: Final = run_blobs
+        self._uses_folders = False
+        self._unflushed: Final[set[Path]] = set()
+
+    def upgrade(self, cluster_version: int) -> None:
+        """Note a version that the cluster has reached, which decides where new files go. This doesn't block."""
+        if cluster_version >= BLOB_FOLDERS_SINCE:
+            self._uses_folders = True
 
     def path_of(self, blob_id: BlobId) -> Path:
-        """Return where a blob's file is."""
-        return self.path / file_name(blob_id)
+        """Return where a blob's file is written. This doesn't block."""
+        return self._paths_of(blob_id)[0]
+
+    def _paths_of(self, blob_id: BlobId) -> list[Path]:
+        """Return where a blob's file may be, the likelier place first."""
+        paths = [self.path / place for place in places_of(blob_id, self._run_blobs)]
+        return paths if self._uses_folders else paths[::-1]
+
+    def find(self, blob_id: BlobId) -> Path:
+        """Return where a blob's file is, or else where it belongs."""
+        for path in self._paths_of(blob_id):
+            with suppress(OSError), opened(self._filesystem, path):
+                return path
+        return self.path_of(blob_id)
 
     def exists(self) -> bool:
         """Return whether the server has ever had a blob. Raises DiskFailed."""
@@ -41,7 +74,18 @@ class BlobDirectory:
 
     def ids(self) -> BlobCounts:
         """Return the blobs that have a file. Raises DiskFailed."""
-        return BlobCounts(filter(None, map(id_in, self._list(self.path))))
+        ids, _ = self._scan()
+        return ids
+
+    def _scan(self) -> tuple[BlobCounts, list[Path]]:
+        """Return the blobs that have a file, and the folders."""
+        names = self._list(self.path)
+        ids = BlobCounts(filter(None, map(id_in, names)))
+        folders = [self.path / name for name in sorted({*FOLDERS}.intersection(names))]
+        for folder in folders:
+            for blob_id in filter(None, map(id_in, self._list(folder))):
+                ids.add(blob_id, only_once=True)
+        return ids, folders
 
     def _list(self, path: Path) -> list[str]:
         try:
@@ -51,22 +95,33 @@ class BlobDirectory:
         except OSError as error:
             raise self._health.failed("listing", path, error) from error
 
-    def read(self, blob_id: BlobId, numbers: Iterable[int], mode: OpenMode = OpenMode.READ) -> dict[int, bytes]:
+    def read(self, blob_id: BlobId, numbers: Sequence[int], mode: OpenMode = OpenMode.READ) -> dict[int, bytes]:
         """Read and check blocks, and return them by number.
 
         Raises:
             BlobDamaged: the file is missing, damaged or unreadable.
             OSError: the process lacks resources, which says nothing about the file.
         """
+        why = "it is missing"
+        for path in self._paths_of(blob_id):
+            try:
+                return self._read_at(path, blob_id, numbers, mode)
+            except FileNotFoundError:
+                continue
+            except BlobDamaged as damage:  # An operator may have put a good copy into the other place.
+                why = str(damage)
+        raise BlobDamaged(why)
+
+    def _read_at(self, path: Path, blob_id: BlobId, numbers: Sequence[int], mode: OpenMode) -> dict[int, bytes]:
         filesystem = self._filesystem
         try:
-            with opened(filesystem, self.path_of(blob_id), mode) as handle:
+            with opened(filesystem, path, mode) as handle:
                 blocks = {n: filesystem.read(handle, blob_id.block_bytes(n), n * BLOCK_BYTES) for n in numbers}
                 footer = filesystem.read(handle, footer_bytes(blob_id), blob_id.size)
         except OSError as error:
-            if error.errno in TEMPORARY_ERRORS:
+            if isinstance(error, FileNotFoundError) or error.errno in TEMPORARY_ERRORS:
                 raise
-            raise BlobDamaged("it is missing" if isinstance(error, FileNotFoundError) else error.strerror) from error
+            raise BlobDamaged(error.strerror) from error
         check_blocks(blob_id, footer, blocks)
         return blocks
 
@@ -80,7 +135,8 @@ class BlobDirectory:
         """
         self._health.require()
         filesystem = self._filesystem
-        temporary = self.path / _TEMPORARY_NAME
+        path = self.path_of(blob_id)
+        temporary = path.with_name(_TEMPORARY_NAME)
         footer = encode_footer(blob_id, blocks)
         handle = None
         try:
@@ -89,7 +145,8 @@ class BlobDirectory:
                 filesystem.append(handle, [*blocks, footer], 0)
             finally:
                 filesystem.close(handle)
-            filesystem.rename(temporary, self.path_of(blob_id))
+            filesystem.rename(temporary, path)
+            self._unflushed.add(path.parent)
         except OSError as error:
             with suppress(OSError):
                 filesystem.unlink(temporary)
@@ -104,23 +161,29 @@ class BlobDirectory:
         except FileExistsError:  # A crash has left it behind.
             self._filesystem.unlink(path)
         except FileNotFoundError:
-            self._is_own_name_durable = False
+            self._are_directories_durable = False
             self._filesystem.make_directory(self.path)
+            if path.parent != self.path:
+                self._filesystem.make_directory(path.parent)
         return self._filesystem.open(path, OpenMode.CREATE)
 
     def flush(self) -> None:
-        """Make the names of all files durable, and that of the directory.
+        """Make the names of all files durable, and those of their directories.
 
         Raises:
             OSError: the process lacks resources. Try again later.
             DiskFailed: nothing more can be written.
         """
+        if not self._are_directories_durable:
+            self._unflushed.add(self.path)
         try:
-            with suppress(FileNotFoundError):
-                self._filesystem.flush_directory(self.path)
-            if not self._is_own_name_durable:  # Even a flush without changes waits for the disk.
+            for directory in sorted(self._unflushed):
+                with suppress(FileNotFoundError):
+                    self._filesystem.flush_directory(directory)
+            self._unflushed.clear()
+            if not self._are_directories_durable:  # Even a flush without changes waits for the disk.
                 self._filesystem.flush_directory(self.path.parent)
-                self._is_own_name_durable = True
+                self._are_directories_durable = True
         except OSError as error:
             if error.errno in TEMPORARY_ERRORS:
                 raise
@@ -128,12 +191,18 @@ class BlobDirectory:
 
     def remove(self, ids: Iterable[BlobId]) -> None:
         """Remove files if they exist. Raises DiskFailed."""
-        self._unlink(map(self.path_of, ids))
+        for blob_id in ids:
+            self._unlink(self._paths_of(blob_id))
 
     def recover(self) -> BlobCounts:
         """Clean up after the server's last run, and return the blobs that have a durable file. Raises DiskFailed."""
         self._unlink([self.path / _TEMPORARY_NAME])
-        if ids := self.ids():
+        ids, folders = self._scan()
+        self._unlink(folder / _TEMPORARY_NAME for folder in folders)
+        self._unflushed.update(folders)
+        if folders:  # The snapshot may be older than the upgrade.
+            self._uses_folders = True
+        if ids:
             self.flush()  # The last run may have ended between a rename and its flush.
         return ids
 

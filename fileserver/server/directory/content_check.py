@@ -36,6 +36,7 @@ def find_damage(directory: BlobDirectory, store: Store, in_log: Container[BlobId
 
     Those that only the history has are left out: a server with a shorter history has rightly removed them.
     """
+    directory.upgrade(store.cluster_version)
     existing = directory.ids()
     checked = BlobCounts()
     found: dict[BlobId, Damage] = {}
@@ -70,5 +71,5 @@ def _check(directory: BlobDirectory, blob: Blob, *, is_in_log: bool) -> Damage |
     try:
         directory.read(blob.id, blob.id.block_numbers)
     except BlobDamaged as error:
-        return Damage(directory.path_of(blob.id), str(error), is_in_log)
+        return Damage(directory.find(blob.id), str(error), is_in_log)
     return None

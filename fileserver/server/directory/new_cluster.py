@@ -71,7 +71,7 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
         old_cluster_id = replica.cluster_id
         replica.begin_new_cluster(index, members, int.from_bytes(filesystem.random_bytes(8), "little") & _ID_MAX | 1)
         store.skip_versions(date_us)
-        _save_blobs(storage, recovered, {*filter(store.sealer.table.get, in_log)})
+        _save_blobs(storage, recovered, {*filter(store.sealer.table.get, in_log)}, store.cluster_version)
         replace_log(storage, replica, term)
         last_term = recovered.stretches[-1].term if recovered.stretches else snapshot_term
         storage.save_clock(max(saved_time_us(recovered, last_term), replica.clock_us), term)
@@ -89,9 +89,10 @@ def replace_log(storage: Storage, replica: Replica, term: int) -> None:
     storage.reset_to(replica.applied_index, term)
 
 
-def _save_blobs(storage: Storage, recovered: Recovered, needed: Collection[BlobId]) -> None:
+def _save_blobs(storage: Storage, recovered: Recovered, needed: Collection[BlobId], cluster_version: int) -> None:
     """Replay the log again, to write the blobs that it creates and that are still needed at its end."""
     directory = BlobDirectory(storage.filesystem, storage.directory, storage.health)
+    directory.upgrade(cluster_version)
 
     def save(blob: Blob) -> None:
         if blob.id in needed:

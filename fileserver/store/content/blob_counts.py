@@ -55,12 +55,15 @@ class BlobCounts:
 
     def difference_in(self, number: int, others: Sequence[BlobCounts]) -> Iterator[BlobId]:
         """Yield the ids of a slice that none of the others has. This is far cheaper than looking up each."""
-        for key, bucket in [*self._slices[number].items()]:
-            items = {*_RAW_ITEM.iter_unpack(bucket)}
+        for key in [*self._slices[number]]:
+            items = {*self._packed_ids(number, key)}
             for other in others:
-                items.difference_update(_RAW_ITEM.iter_unpack(other._slices[number].get(key, b"")))
+                items.difference_update(other._packed_ids(number, key))  # noqa: SLF001 - the same class
             for (packed,) in sorted(items):
                 yield as_blob_id(PACKED_ID.unpack(packed))
+
+    def _packed_ids(self, number: int, key: int) -> Iterator[tuple[bytes]]:
+        return _RAW_ITEM.iter_unpack(self._slices[number].get(key, b""))
 
     def add(self, blob_id: BlobId, *, only_once: bool = False) -> None:
         """Count an id once more, unless it is there and should count ``only_once``."""

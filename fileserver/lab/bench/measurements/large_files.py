@@ -192,7 +192,7 @@ class _Run:
         """Change a byte on a server's disk, `check` it while another server is down, and wait for the repair."""
         cluster = self._cluster
         self.kill(victim)  # Otherwise it could have the content in memory.
-        blobs = sorted((cluster.directory_of(victim) / DIRECTORY_NAME).glob("*.blob"))
+        blobs = sorted((cluster.directory_of(victim) / DIRECTORY_NAME).rglob("*.blob"))
         blob = blobs[len(blobs) // 3]
         intact = blob.read_bytes()
         blob.write_bytes(bytes([intact[0] ^ 1]) + intact[1:])

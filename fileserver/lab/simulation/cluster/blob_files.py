@@ -9,7 +9,7 @@ from pathlib import Path
 from random import Random
 from typing import Protocol
 
-from fileserver.host.blob_format import encode_footer, file_name, footer_bytes, id_in
+from fileserver.host.blob_format import encode_footer, file_name, footer_bytes, id_in, places_of
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
@@ -72,8 +72,10 @@ class BlobFiles:
 
     def names(self) -> list[str]:
         """Return the names of all files."""
+        disk = self._server.disk
+        directories = [self._path, *disk.subdirectories(self._path)]
         try:
-            return sorted(self._server.disk.names(self._path))
+            return sorted({name for directory in directories for name in disk.names(directory)})
         except FileNotFoundError:
             return []
 
@@ -81,8 +83,15 @@ class BlobFiles:
         """Return whether a blob's file has all the right bytes."""
         if blob_id not in self._known:  # It was promised, and its upload has ended at that.
             return False
+        return any(
+            self._is_intact_at(path, blob_id, after_power_cut=after_power_cut) for path in self._paths_of(blob_id)
+        )
+
+    def _paths_of(self, blob_id: BlobId) -> list[Path]:
+        return [self._path / place for place in places_of(blob_id, self._server.environment.run_blobs)]
+
+    def _is_intact_at(self, path: Path, blob_id: BlobId, *, after_power_cut: bool = False) -> bool:
         disk = self._server.disk
-        path = self._path / file_name(blob_id)
         data = self._known[blob_id]
         try:
             found = disk.durable_content(path) if after_power_cut else disk.content(path)
@@ -103,7 +112,7 @@ class BlobFiles:
             return None
         disk = self._server.disk
         blob_id = rng.choice(ids)
-        path = self._path / file_name(blob_id)
+        path = next(path for path in self._paths_of(blob_id) if self._is_intact_at(path, blob_id))
         self.note_harm(blob_id)
         match how := rng.choice(("rots", "rots", "loses its footer", "is removed", "is unreadable")):
             case "rots":
@@ -128,7 +137,9 @@ class BlobFiles:
         directory.flush()
 
     def _directory(self) -> BlobDirectory:
-        return BlobDirectory(self._server.disk, self._server.directory, DiskHealth())
+        return BlobDirectory(
+            self._server.disk, self._server.directory, DiskHealth(), self._server.environment.run_blobs
+        )
 
     # Checks
 
@@ -223,9 +234,16 @@ class WatchedDirectory(BlobDirectory):
 
     def __init__(self, server: Owner) -> None:
         """Use the disk of a server that is starting."""
-        super().__init__(server.disk, server.directory, server.storage.health)
+        super().__init__(server.disk, server.directory, server.storage.health, server.environment.run_blobs)
+        self._disk = server.disk
         self._files = server.blob_files
         self._files.names_at_start = {*self._files.names()}
+
+    def _list(self, path: Path) -> list[str]:
+        names = super()._list(path)
+        if path == self.path:
+            names += [folder.name for folder in self._disk.subdirectories(path)]
+        return names
 
     def remove(self, ids: Iterable[BlobId]) -> None:
         """See BlobDirectory."""

@@ -39,7 +39,7 @@ async def content_rot(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:
         # A write that was repeated leaves several files.
         while not (paths := _files_with(directory, content)):  # noqa: ASYNC110
             await trio.sleep(_PAUSE_SECONDS)
-        others = sorted({*directory.glob("*.blob")} - {*paths}) if server == run.servers.ids[0] else []
+        others = sorted({*directory.rglob("*.blob")} - {*paths}) if server == run.servers.ids[0] else []
         for path in [*paths, *random.sample(others, min(len(others), _BYSTANDERS))]:
             _damage(path, random, removes=removes)
         step = f"repair {paths[-1].name}"
@@ -55,7 +55,7 @@ async def content_rot(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:
 
 def _files_with(directory: Path, content: bytes) -> list[Path]:
     found = []
-    for path in sorted(directory.glob(f"*-{len(content)}-*.blob")):
+    for path in sorted(directory.rglob(f"*-{len(content)}-*.blob")):
         with suppress(FileNotFoundError):
             if path.read_bytes().startswith(content):
                 found.append(path)
