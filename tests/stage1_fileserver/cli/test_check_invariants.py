@@ -15,8 +15,8 @@ def test_a_wrong_total_is_reported(tmp_path, monkeypatch):
     assert CliRunner().invoke(check, arguments).exit_code == 0
     put = FileTable.put
 
-    def miscounting(table, name, file):
-        put(table, name, file)
+    def miscounting(table, *arguments):
+        put(table, *arguments)
         table.content_bytes += 1
 
     monkeypatch.setattr(FileTable, "put", miscounting)

@@ -18,15 +18,21 @@ from itertools import chain, islice
 from typing import Final
 from zlib import crc32
 
-from fileserver.model.files import NO_FILE, Name, StoredFile, size_in
+from fileserver.model.files import NO_FILE, File, Name, StoredFile, as_file, size_in
 from fileserver.model.names import end_of_prefix, path_of
 from fileserver.store.content.blob_table import BlobTable, Pins
+from fileserver.store.tables.files.attributes import shared_attribute
 from fileserver.store.tables.files.packed.entries import Entry, blob_ids_in, decode_entry, encode_entry
 from fileserver.store.tables.files.packed.page_list import PageList
 from fileserver.store.tables.files.packed.pages import OpenPage
 from fileserver.store.tables.files.packing_limits import PackingLimits
 from fileserver.store.tables.files.unpacked_files import UnpackedFiles
 from fileserver.store.tables.sharded_dict import SHARDS
+
+
+def path_of_item(item: tuple[Name, File]) -> bytes:
+    """Return the key by which listings are sorted."""
+    return path_of(item[0])
 
 
 class FileMap(Mapping[Name, StoredFile]):
@@ -76,16 +82,19 @@ class FileMap(Mapping[Name, StoredFile]):
         cached = self._cache_shard(name)
         if name in cached:
             return cached[name]
-        file = self._find(name)
-        if file is not None:
-            if 2 * SHARDS * len(cached) >= self.limits.unpacked_max:
-                cached.clear()  # Tracking the use of each file would cost more than decoding the busy ones again.
-            cached[name] = file
+        entry = self.packed.get(name)
+        if entry is None:
+            return None
+        if 2 * SHARDS * len(cached) >= self.limits.unpacked_max:
+            cached.clear()  # Tracking the use of each file would cost more than decoding the busy ones again.
+        file = cached[name] = self.decode(entry)
         return file
 
     def decode(self, entry: Entry) -> StoredFile:
-        """Return the file of an entry."""
-        return decode_entry(entry, self._blobs)
+        """Return the file of an entry, in a form that takes as little memory as one that was never packed."""
+        version, deadline_us, size, content, attributes, modified_us, origin = decode_entry(entry, self._blobs)
+        shared = tuple(map(shared_attribute, attributes))
+        return version, deadline_us, size, content, shared, modified_us, origin
 
     def _find(self, name: Name) -> StoredFile | None:
         file = self.shards[hash(name) % SHARDS].get(name)
@@ -108,10 +117,19 @@ class FileMap(Mapping[Name, StoredFile]):
 
     def names_by_path(self, start: bytes, end: bytes) -> Iterator[Name]:
         """Iterate over the names in a range of paths, in order of path."""
-        unpacked = self.unpacked.names_by_path(start, end)
+        unpacked = self.unpacked.by_path.between(start, end)
         if not self.packed.files:
             return unpacked
         return merge(unpacked, self.packed.names(start, end, path_of), key=path_of)
+
+    def items_by_path(self, start: bytes, end: bytes) -> Iterator[tuple[Name, File]]:
+        """Iterate over the names of `names_by_path` with their files, which is faster than looking each one up."""
+        unpacked = self.unpacked.items_by_path(start, end)
+        if not self.packed.files:
+            return unpacked
+        entries = self.packed.entries_by_path(start, end)
+        packed = ((entry.name, as_file(decode_entry(entry, self._blobs))) for entry in entries)
+        return merge(unpacked, packed, key=path_of_item)
 
     def sizes_between(self, start: Name, end: Name) -> Iterator[int]:
         """Iterate over the sizes of the files in a range of names, in no particular order."""

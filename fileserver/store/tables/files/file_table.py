@@ -151,10 +151,10 @@ class FileTable:
 
     # Changes
 
-    def put(self, name: Name, file: StoredFile) -> None:
-        """Create or replace a file."""
+    def put(self, name: Name, file: StoredFile, old: StoredFile | None = None) -> None:
+        """Create or replace a file. A caller that has just unpacked it can pass ``old``, which saves a search."""
         files = self.files.shards[hash(name) % SHARDS]
-        old = files.get(name) or self._unpack(name)
+        old = old or files.get(name) or self._unpack(name)
         if self.views:
             for view in self.views:
                 view.save(name, old)
@@ -308,7 +308,7 @@ class FileTable:
             else:
                 deadline_us = deadlines[place] if deadlines else 0
                 own = attributes[place] if attributes else ()
-                self.put(name, (version, deadline_us, size, content, own, modified_us, ()))
+                self.put(name, (version, deadline_us, size, content, own, modified_us, ()), old)
                 all_old_attributes[place] = old_attributes
                 self.digest -= version - old_version  # All versions are added below.
         sum_of_new_versions = count * (2 * version - count + 1) // 2

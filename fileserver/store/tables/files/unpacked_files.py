@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import tee
 
 import attrs
 
-from fileserver.model.files import Name, StoredFile
+from fileserver.model.files import NO_FILE, File, Name, StoredFile, as_file
 from fileserver.store.tables.files.path_index import PathIndex
 from fileserver.store.tables.files.sorted_names import SortedNames
 from fileserver.store.tables.sharded_dict import SHARDS, ShardedDict
@@ -35,9 +36,10 @@ class UnpackedFiles:
         """Iterate over the names from ``start`` to before ``end``. The files must not change meanwhile."""
         return iter(self.names.irange(start, end, inclusive=(True, False)))
 
-    def names_by_path(self, start: bytes, end: bytes) -> Iterator[Name]:
-        """Do what `names_between` does, for a range of paths and in order of path."""
-        return self.by_path.between(start, end)
+    def items_by_path(self, start: bytes, end: bytes) -> Iterator[tuple[Name, File]]:
+        """Iterate over the names and files in a range of paths, without a line of Python for each."""
+        names, keys = tee(self.by_path.between(start, end))
+        return zip(names, map(as_file, self.by_name.get_all(keys, NO_FILE)), strict=True)
 
     def add(self, name: Name, file: StoredFile) -> None:
         """Add a file with a new name."""

@@ -22,8 +22,8 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, MutableMapping
 from heapq import merge
-from itertools import accumulate, chain, islice, tee
-from operator import methodcaller
+from itertools import accumulate, chain, compress, islice, tee
+from operator import itemgetter, methodcaller
 from typing import Final
 
 import attrs
@@ -32,7 +32,7 @@ from sortedcontainers import SortedKeyList, SortedList
 from fileserver.model.contents import pieces_of
 from fileserver.model.files import FOLDER, NO_FILE, File, StoredFile, as_file, size_in
 from fileserver.model.names import AFTER_ALL_PATHS, end_of_prefix, path_of, path_ranges
-from fileserver.store.tables.files.file_map import FileMap
+from fileserver.store.tables.files.file_map import FileMap, path_of_item
 from fileserver.store.tables.files.unpacked_files import UnpackedFiles
 from fileserver.store.tables.sharded_dict import ShardedDict
 
@@ -259,10 +259,10 @@ class PathView(StoreView):
 
     def _unchanged(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, File]]:
         ranges = [self._range(prefix, start, end) for prefix in self._prefixes]
-        names, keys = tee(ranges[0] if len(ranges) == 1 else merge(*ranges, key=path_of))
-        return zip(names, map(as_file, self._records.get_all(keys, NO_FILE)), strict=True)
+        return ranges[0] if len(ranges) == 1 else merge(*ranges, key=path_of_item)
 
-    def _range(self, prefix: bytes, start: bytes, end: bytes) -> Iterator[bytes]:
-        names_by_path = self._records.names_by_path
-        ranges = (names_by_path(max(low, start), min(high, end)) for low, high in path_ranges(prefix))
-        return filter(methodcaller("startswith", prefix), chain.from_iterable(ranges))
+    def _range(self, prefix: bytes, start: bytes, end: bytes) -> Iterator[tuple[bytes, File]]:
+        ranges = (self._records.items_by_path(max(low, start), min(high, end)) for low, high in path_ranges(prefix))
+        items, again = tee(chain.from_iterable(ranges))
+        names = map(itemgetter(0), again)
+        return compress(items, map(methodcaller("startswith", prefix), names))

@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator
 from itertools import chain
 from typing import Any, Final, NamedTuple
+from zlib import crc32
 
 import cbor2
 
@@ -22,9 +23,10 @@ from fileserver.model.metadata_table import Origin
 from fileserver.model.names import path_of
 from fileserver.model.schema import from_json, to_json
 from fileserver.store.content.blob_table import BlobTable
-from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES, shared_attribute
+from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES
 
 NAME_SEPARATOR: Final = b"\n"
+HASH_BYTES: Final = 2
 _HIGH_ESCAPE: Final = re.compile(rb"%(?:7F|C2|E[123])")
 
 
@@ -32,6 +34,7 @@ class Entry(NamedTuple):
     """A packed file. What a start needs to know is outside the record, so that it needn't decode that."""
 
     name: Name
+    name_hash: bytes
     size: int
     is_indexed: bool
     """Whether the file has a deadline or an origin, which the table indexes."""
@@ -59,7 +62,7 @@ def encode_entry(name: Name, file: StoredFile) -> Entry | None:
     record = cbor2.dumps([version, deadline_us, modified_us, encoded_origin, encoded_content, *chain(*attributes)])
     if len(record) >= SHARED_BYTES_MIN:
         return None
-    return Entry(name, size, bool(deadline_us or origin), blob_ids, record)
+    return Entry(name, hash_of(name), size, bool(deadline_us or origin), blob_ids, record)
 
 
 def decode_entry(entry: Entry, blobs: BlobTable) -> StoredFile:
@@ -67,10 +70,14 @@ def decode_entry(entry: Entry, blobs: BlobTable) -> StoredFile:
     version, deadline_us, modified_us, encoded_origin, content, *texts = cbor2.loads(entry.record)
     if entry.blob_ids:
         content = _decode_rope(content, blob_ids_in(entry.blob_ids), blobs)
-    pairs = zip(texts[::2], texts[1::2], strict=True)
-    attributes = tuple(map(shared_attribute, pairs))
+    attributes = tuple(zip(texts[::2], texts[1::2], strict=True))
     origin = from_json(Origin, encoded_origin).packed if encoded_origin else ()
     return version, deadline_us, entry.size, content, attributes, modified_us, origin
+
+
+def hash_of(name: Name) -> bytes:
+    """Return the low bytes of a name's CRC-32."""
+    return (crc32(name) & 0xFFFF).to_bytes(HASH_BYTES, "little")
 
 
 def blob_ids_in(packed: bytes) -> Iterator[BlobId]:

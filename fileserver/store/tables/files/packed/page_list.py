@@ -23,7 +23,7 @@ import attrs
 from fileserver.model.files import Name
 from fileserver.model.names import path_of
 from fileserver.store.tables.files.packed.entries import Entry
-from fileserver.store.tables.files.packed.pages import OpenPage, encode_page, open_page, verify_page
+from fileserver.store.tables.files.packed.pages import OpenPage, encode_page, may_contain, open_page, verify_page
 
 PAGE_BYTES: Final = 16 << 10
 """Pages with larger entries get fewer, because a lookup decompresses the whole page."""
@@ -96,6 +96,8 @@ class PageList:
         if number < 0:
             return None
         data, removed = self.pages[number]
+        if not may_contain(data, name):
+            return None
         page = open_page(data)
         place = bisect_right(page.names, name) - 1
         if page.names[place] != name or removed >> place & 1:
@@ -106,6 +108,11 @@ class PageList:
         """Iterate over the names from ``start`` to before ``end``. The list must not change meanwhile."""
         ranges = self._ranges(start, end, order)
         return chain.from_iterable(listed.remaining(page.names, places) for listed, page, places in ranges)
+
+    def entries_by_path(self, start: bytes, end: bytes) -> Iterator[Entry]:
+        """Iterate over the entries in a range of paths."""
+        for listed, page, places in self._ranges(start, end, path_of):
+            yield from map(page.entry, listed.remaining(range(len(page.names)), places))
 
     def sizes(self, start: Name, end: Name) -> Iterator[int]:
         """Iterate over the sizes of the files that `names` returns."""
