@@ -397,13 +397,28 @@ class Client:
         """
         return run(self._core.log(prefix, since=since, until=until))
 
-    def keep(self, prefix: AnyName, *, days: float | timedelta | None = None, versions: int | None = None) -> None:
+    def keep(
+        self, prefix: AnyName, *, days: float | timedelta | None = None, versions: int | None = None, lock: bool = False
+    ) -> None:
         """Make or replace the rule that keeps earlier versions of the files with a prefix. Only its admins may.
 
         A version stays until it was replaced ``days`` ago, or until its file has ``versions`` newer kept ones. Without
         limits it stays for ever.
+
+        With ``lock``, not even an admin can remove a version before its ``days`` are over. From then on the rule can
+        only be lengthened, until the operator calls `unlock`.
         """
-        run(self._core.keep(prefix, days=days, versions=versions))
+        run(self._core.keep(prefix, days=days, versions=versions, lock=lock))
+
+    def preview_keep(
+        self, prefix: AnyName, *, days: float | timedelta | None = None, versions: int | None = None
+    ) -> int:
+        """Return how many kept versions `keep` would remove with these limits, and change nothing."""
+        return run(self._core.preview_keep(prefix, days=days, versions=versions))
+
+    def unlock(self, prefix: AnyName) -> None:
+        """Lift all protection under a prefix, as the operator. Raises NoSuchFileError if there is none."""
+        run(self._core.unlock(prefix))
 
     def leave_out(self, prefix: AnyName) -> None:
         """Keep no new versions of the files with a prefix, although a rule covers them. `stop_keeping` undoes this.

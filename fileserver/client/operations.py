@@ -52,6 +52,7 @@ from fileserver.client.history.past import (
     list_known,
     version_at,
 )
+from fileserver.client.history.rules import list_rules
 from fileserver.client.results import (
     File,
     FileInfo,
@@ -69,7 +70,7 @@ from fileserver.client.streaming.local_file import Readable, Writable
 from fileserver.client.streaming.transfers import download, upload
 from fileserver.model import files
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
-from fileserver.model.answers import Contents, Details, Excerpt, Metadata, Status
+from fileserver.model.answers import Contents, Details, Excerpt, Metadata, Removals, Status
 from fileserver.model.commands import (
     ANY_VERSION,
     Append,
@@ -78,18 +79,30 @@ from fileserver.model.commands import (
     Command,
     Copy,
     DeleteAll,
+    LockRule,
     Patch,
     Proposal,
     Purge,
     Rename,
     RenameAll,
     SetRule,
+    Unlock,
     Write,
 )
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, VERSION_MAX
 from fileserver.model.keeping.kept import At, RuleState
-from fileserver.model.queries import GetStatus, Info, ListFiles, ListRules, ListVersions, Read, ReadRange, Stat
+from fileserver.model.queries import (
+    GetStatus,
+    Info,
+    ListFiles,
+    ListRules,
+    ListVersions,
+    PreviewRule,
+    Read,
+    ReadRange,
+    Stat,
+)
 from fileserver.model.values import replace
 from fileserver.protocol.reply_parser import Counted
 
@@ -345,10 +358,30 @@ class Operations:
         return changes
 
     async def keep(
-        self, prefix: AnyName, *, days: float | timedelta | None = None, versions: int | None = None
+        self, prefix: AnyName, *, days: float | timedelta | None = None, versions: int | None = None, lock: bool = False
     ) -> None:
         """Make or replace the rule that keeps earlier versions of the files with a prefix."""
-        await self.session.call(Proposal((keep_command(prefix, days, versions),)))
+        rule = keep_command(prefix, days, versions)
+        if lock and (days is None or versions is not None):
+            raise ValueError("lock needs days, and can't be combined with versions")
+        command = LockRule(rule.name, rule.age_us) if lock else rule
+        await self.session.call(Proposal((command,)))
+
+    async def preview_keep(
+        self, prefix: AnyName, *, days: float | timedelta | None = None, versions: int | None = None
+    ) -> int:
+        """Return how many kept versions `keep` would remove with these limits, and change nothing."""
+        rule = keep_command(prefix, days, versions)
+        query = PreviewRule(rule.name, rule.state, rule.age_us, rule.versions)
+        return expect(Removals, await self.session.call(query)).versions
+
+    async def unlock(self, prefix: AnyName) -> None:
+        """Lift all protection under a prefix, as the operator. Raises NoSuchFileError if there is none."""
+        try:
+            await self.session.call(Proposal((Unlock(encode_prefix(prefix)),)))
+        except NoSuchFileError as error:
+            error.args = (f"nothing is locked under the prefix {error.name!r}",)
+            raise
 
     async def leave_out(self, prefix: AnyName) -> None:
         """Keep no new versions of the files with a prefix, although a rule covers them. Raises NoSuchFileError."""
@@ -366,7 +399,8 @@ class Operations:
 
     async def rules(self, prefix: AnyName = b"") -> tuple[Rule, ...]:
         """Return the rules that apply to any name with a prefix, including ended ones that still have versions."""
-        return tuple(map(ruled, rule_set_in(await self.session.call(ListRules(encode_prefix(prefix)))).rules))
+        rule_set = await list_rules(self.session, encode_prefix(prefix))
+        return tuple(map(ruled, rule_set.rules))
 
     async def versions(self, name: AnyName, *, limit: int | None = None) -> tuple[FileVersion, ...]:
         """Return the versions of a file that can be read, and its deletions, newest first. Raises NoSuchFileError."""

@@ -145,6 +145,12 @@ class Rule:
     kept_versions: int
     """With `kept_bytes`, all that is kept under the prefix; 0 unless the user may read all of it."""
     kept_bytes: int
+    locked: bool = False
+    """Whether every version is protected for `days` after it was replaced."""
+    object_lock: bool = False
+    """Whether the prefix is a bucket with S3 Object Lock."""
+    unlocked: tuple[bytes, ...] = ()
+    """The longer prefixes that the operator has exempted from a locked rule."""
 
 
 @frozen
@@ -226,7 +232,17 @@ def ruled(rule: KeepRule) -> Rule:
     """Return the result for a rule in a reply."""
     days = rule.days
     state = rule.state.name.lower()
-    return Rule(rule.prefix, state, days, rule.versions or None, rule.kept_versions, rule.kept_bytes)
+    return Rule(
+        rule.prefix,
+        state,
+        days,
+        rule.versions or None,
+        rule.kept_versions,
+        rule.kept_bytes,
+        locked=rule.lock.is_locked,
+        object_lock=rule.lock.has_object_lock,
+        unlocked=rule.lock.unlocked,
+    )
 
 
 def local_date(date: datetime) -> str:

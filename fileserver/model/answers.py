@@ -285,7 +285,25 @@ class FoundInstant:
     unknown: Unknown | None = None
 
 
+@value
+class Removals:
+    """The kept versions that a change of a rule would remove at once."""
+
+    versions: int
+    size_bytes: int
+
+
 StreamItem: TypeAlias = (
-    FilePage | DumpHead | Fingerprints | LostFile | EventPage | VersionPage | RulePage | FoundInstant | Users | Status
+    FilePage
+    | DumpHead
+    | Fingerprints
+    | LostFile
+    | EventPage
+    | VersionPage
+    | RulePage
+    | FoundInstant
+    | Removals
+    | Users
+    | Status
 )
 """The answer to a stream is a sequence of these."""

@@ -57,7 +57,7 @@ class Declaration(NamedTuple):
     needs_disk: bool
     """Whether it is refused while disks are full. What takes access away never is: that user may be filling them."""
     event: str
-    """Its event in the audit log if it changes rights; otherwise empty."""
+    """Its event in the audit log if it changes rights or protection, or purges; otherwise empty."""
 
 
 DECLARATIONS: Final[dict[type, Declaration]] = {}
@@ -385,7 +385,7 @@ class MarkDeleted:
     name: Name
 
 
-@command(47, "purge", since=3, needs_memory=False, needs_disk=False)
+@command(47, "purge", since=3, needs_memory=False, needs_disk=False, event="versions purged")
 class Purge:
     """Remove kept versions and tombstones. The result is their number; if it is `PURGED_AT_ONCE`, more may be left."""
 
@@ -400,6 +400,71 @@ class DeleteVersion:
 
     name: Name
     id: int
+
+
+# Locked retention (:mod:`fileserver.model.keeping.locking`)
+
+
+@command(110, "lock-rule", since=8, needs_memory=False, needs_disk=False, event="rule locked")
+class LockRule:
+    """Add or replace the rule for a prefix, and lock it. Only an admin of the prefix may."""
+
+    name: Name
+    age_us: int
+
+
+@command(111, "object-lock", since=8, needs_memory=False, needs_disk=False, event="object lock set")
+class SetObjectLock:
+    """Enable Object Lock for a bucket that has its own rule, and replace the default retention of later versions."""
+
+    name: Name
+    mode: int = 0
+    """A `Mode`."""
+    days: int = 0
+    is_in_years: bool = False
+
+
+@command(112, "protect", since=8, needs_memory=False)
+class ProtectNew:
+    """Protect the version of a file that the transaction writes, before or after this command."""
+
+    name: Name
+    mode: int
+    """A `Mode`. Without one, the bucket's default applies."""
+    until_us: int
+    is_held: bool
+
+
+@command(113, "retain", since=8, needs_memory=False, needs_disk=False, event="governance bypassed")
+class SetRetention:
+    """Replace the retention of a version. A writer can extend it, and an admin can bypass governance."""
+
+    name: Name
+    id: int
+    mode: int
+    until_us: int
+    bypasses: bool = False
+
+
+@command(114, "legal-hold", since=8, needs_memory=False, needs_disk=False, event="legal hold released")
+class SetLegalHold:
+    """Place a legal hold on a version, which a writer may, or release it, which needs an admin."""
+
+    name: Name
+    id: int
+    is_held: bool
+
+
+@command(115, "delete-version", since=8, needs_memory=False, needs_disk=False, event="governance bypassed")
+class DeleteGovernedVersion(DeleteVersion):
+    """Remove a version even if it has a retention in governance mode."""
+
+
+@command(116, "unlock", since=8, needs_memory=False, needs_disk=False, event="unlocked")
+class Unlock:
+    """Lift all protection under a prefix. Only the operator may."""
+
+    name: Name
 
 
 # What S3 adds to folders and files
@@ -889,6 +954,7 @@ TransactionCommand: TypeAlias = (
     | Revert
     | CopyVersion
     | MarkDeleted
+    | ProtectNew
     | BeginUpload
     | PutPart
     | CompleteUpload
@@ -906,6 +972,12 @@ Command: TypeAlias = (
     | RevertAll
     | Purge
     | DeleteVersion
+    | DeleteGovernedVersion
+    | LockRule
+    | SetObjectLock
+    | SetRetention
+    | SetLegalHold
+    | Unlock
     | CopyPart
     | AbortUpload
     | Extend

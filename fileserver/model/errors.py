@@ -85,6 +85,27 @@ class Reason(Enum):
     NO_USER = "there is no user with this name"
     NO_ADMIN = "nobody would have admin permission for all files; give it to a user first"
 
+    # Locked retention
+    PROTECTED = (
+        "version {} of {} is protected by a locked rule, a retention or a legal hold: "
+        "wait until that ends, or ask the operator to lift it with bin/fs keep --unlock"
+    )
+    RULE_LOCKED = (
+        "the rule for {} is locked, so it can only be lengthened, and no rule within it can keep less: "
+        "the operator can lift that with bin/fs keep --unlock"
+    )
+    LOCK_NEEDS_RULE = (
+        "Object Lock and locked rules need every version to be kept, "
+        "so the rule for {} must be enabled, without a limit of versions"
+    )
+    LOCK_NEEDS_DAYS = "a locked rule needs a period: say for how many days it protects each version"
+    RETENTION_LOCKED = "a retention can only be extended in the same mode, unless an admin bypasses governance mode"
+    NO_OBJECT_LOCK = "the file's bucket doesn't have Object Lock: enable that first"
+    BAD_RETENTION = "a retention needs both a mode and a period, and a default can last up to 100 years"
+    NOTHING_TO_PROTECT = "protect needs a transaction that also writes the file, which can't be a lock"
+    OPERATOR_ONLY = "only the operator can lift protection: run bin/fs --user operator on a server's machine"
+    BACKUP_LACKS_LOCKS = "this program's backups would lose the cluster's locked retention: use release {} or later"
+
     # A link can't be made
     LINK_EXPIRY = "a link lasts from 1 second to 7 days, which is the limit of S3's signatures"
     BAD_ENDPOINT = "the endpoint must be a URL without a path, such as https://s3.example.com"

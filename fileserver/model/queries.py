@@ -261,6 +261,18 @@ class ListRules:
     """Ask for `RulePage` items with the rules that apply to any name with a prefix that the client may read."""
 
     prefix: Name = b""
+    with_locks: bool = False
+    """Whether the rules have their locks, which the clients of release 0.8.0 can't parse."""
+
+
+@value
+class PreviewRule:
+    """Ask for the `Removals` that a `SetRule` with these fields would cause. Only an admin of the prefix may."""
+
+    name: Name
+    state: int
+    age_us: int
+    versions: int
 
 
 @value
@@ -323,7 +335,9 @@ class GetProgress:
 
 
 UserQuery: TypeAlias = ListUsers | ListSecrets
-StreamQuery: TypeAlias = ListFiles | Dump | Log | ListVersions | ListAllVersions | FindInstant | ListRules | UserQuery
+StreamQuery: TypeAlias = (
+    ListFiles | Dump | Log | ListVersions | ListAllVersions | FindInstant | ListRules | PreviewRule | UserQuery
+)
 SimpleQuery: TypeAlias = (
     Read
     | ReadRange

@@ -143,3 +143,5 @@ BLOB_FOLDERS_SINCE: Final = 8
 """Servers spread new blob files over subdirectories, where earlier releases wouldn't find them."""
 PACKED_FILES_SINCE: Final = 8
 """Large stores pack their files into pages, which snapshots contain unchanged."""
+PROTECTION_SINCE: Final = 8
+"""Locked rules and Object Lock protect versions."""

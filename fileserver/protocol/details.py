@@ -21,6 +21,7 @@ from fileserver.model.files import (
     attributes_bytes,
 )
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Version, VersionKind, exptime_for
+from fileserver.model.keeping.locking import NO_LOCK, Mode, VersionLock
 from fileserver.model.metadata_table import FIELDS, HIDDEN_ATTRIBUTES, SERVER_SET_ATTRIBUTES, Origin
 from fileserver.model.names import path_of
 from fileserver.model.schema import encode_json, schema_of
@@ -188,6 +189,11 @@ def encode_version(version: Version, clock_us: int) -> bytes:
     more |= {key: value for key, value in optional.items() if value}
     if version.ttl_seconds != UNRECORDED:
         more["ttl"] = exptime_for(version.ttl_seconds)
+    if version.lock.mode:
+        more["retention"] = version.lock.mode.name.lower()
+        more["retain_until"] = format_date(version.lock.until_us)
+    if version.lock.is_held:
+        more["legal_hold"] = True
     if version.clock_us:
         more["age"] = max(clock_us - version.clock_us, 0) // MICROSECONDS
     return b"%b, %b" % (entry[:-1], _in_one_line(_encode_json(more)).encode()[1:])
@@ -210,6 +216,11 @@ def parse_version(line: bytes) -> Version:
         ttl_seconds = UNRECORDED
         if "ttl" in values:
             ttl_seconds = int(values["ttl"]) or FOREVER
+        lock = NO_LOCK
+        if "retention" in values:
+            lock = VersionLock(Mode[values["retention"].upper()], _microseconds(values["retain_until"]))
+        if "legal_hold" in values:
+            lock = lock._replace(is_held=True)
         return Version(
             name,
             kind,
@@ -222,6 +233,7 @@ def parse_version(line: bytes) -> Version:
             clock_us=clock_us,
             since_us=_microseconds(values["since"]) if "since" in values else 0,
             ttl_seconds=ttl_seconds,
+            lock=lock,
         )
     except _MALFORMED as error:
         raise ValueError(f"not the description of a version: {error}") from error

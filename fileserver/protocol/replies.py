@@ -264,6 +264,9 @@ def encode_stream(
                     yield (encode_error(error),)
                     return
                 yield ()
+            case answers.Removals():
+                yield (b"REMOVALS %d %d\r\n" % (item.versions, item.size_bytes),)
+                return
             case answers.FoundInstant():
                 yield _encode_instant(item)
                 return
@@ -306,9 +309,9 @@ def _lines_of(page: _Page, *, with_details: bool) -> bytes:
         case answers.Status(values):
             return json.dumps(values)[1:-1].encode()  # The members of one object, which the pages share.
         case _:
-            from fileserver.store.formats.released.rule_lines import rule_lines  # noqa: PLC0415 - fs list doesn't need it
+            from fileserver.store.formats.listed_rules import listed_lines  # noqa: PLC0415 - fs list doesn't need it
 
-            return b"".join(rule_lines(page.rule_set))
+            return b"".join(listed_lines(page.rule_set))
 
 
 def encode_dump_head(head: answers.DumpHead) -> Sequence[bytes]:

@@ -359,9 +359,9 @@ def _dumped_origin(word: bytes) -> PackedOrigin:
 
 
 def _rule_page(lines: bytes) -> answers.RulePage:
-    from fileserver.store.formats.released.rule_lines import parse_rule_lines  # noqa: PLC0415 - few programs need it
+    from fileserver.store.formats.listed_rules import parse_listed_lines  # noqa: PLC0415 - few programs need it
 
-    return answers.RulePage(parse_rule_lines(lines))
+    return answers.RulePage(parse_listed_lines(lines))
 
 
 def _file_page(lines: bytes) -> FilePage:
@@ -487,6 +487,7 @@ _FORMS: Final = {
     b"INFO": _Form(b"INFO <size>", lambda _size, line: answers.Details(*parse_entry(line), 0)),
     b"VERSION": _Form(b"VERSION <size>", lambda _size, line: answers.FoundVersion(parse_version(line), 0)),
     b"INSTANT": _Form(b"INSTANT <n> @<n>", lambda *numbers: answers.FoundInstant(Instant(*map(int, numbers)))),
+    b"REMOVALS": _Form(b"REMOVALS <n> <n>", lambda *numbers: answers.Removals(*map(int, numbers))),
     b"PARTLY": _Form(b"PARTLY <n> @<n> <size>", _partly_known),
     b"ENTRY": _Form(b"ENTRY <n> <kind> <size> <word>", _entry, is_file=True),
     b"WATCH": _Form(b"WATCH <n>", lambda after: answers.Watching(int(after))),

@@ -9,12 +9,13 @@ from typing import Final
 import attrs
 
 from fileserver.model.commands import Command, Proposal
-from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error
+from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error, Invalid, Reason
 from fileserver.model.files import Name
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
 from fileserver.store.content.blob_table import Sealer
 from fileserver.store.meter import Meter, Work, finish
+from fileserver.store.refused import Refused
 from fileserver.store.tables.admissions import Admissions
 from fileserver.store.tables.amendments import Amendments
 from fileserver.store.tables.bucket_table import BucketTable
@@ -26,6 +27,9 @@ from fileserver.store.tables.files.file_table import FileTable
 from fileserver.store.tables.files.packing_limits import PackingLimits
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.imports import Import
+from fileserver.store.tables.kept.locks import is_unkept_lock
+from fileserver.store.tables.kept.protection import GuardedTime, may_destroy
+from fileserver.store.tables.kept.row import Row
 from fileserver.store.tables.kept.version_table import VersionTable
 from fileserver.store.tables.lock_table import LockTable
 from fileserver.store.tables.multipart_table import MultipartTable, UploadChange, growth_of, unused_growth_of
@@ -101,6 +105,22 @@ class State:
         if self.purges.pending and self.purges.covers(name, version):
             return (file := self.table.get(name)) is None or file.version != version
         return version in self.history.purged
+
+    def guarded_time(self) -> GuardedTime:
+        """Return the time by which protection ends."""
+        return GuardedTime(self.clock_us, max(self.dates.passed_us(self.clock_us), 0))
+
+    def row_with_id(self, name: Name, row_id: int) -> Row | None:
+        """Return the row with an id or a version. A file that is older than its rule gets the one that it lacks."""
+        file = self.table.get(name)
+        if file is not None and file.version == row_id and not is_unkept_lock(self.kept.index, name, file):
+            return self.kept.index.row_of(name, file)
+        return self.kept.find(name, row_id)
+
+    def refuse_if_protected(self, row: Row | None) -> None:
+        """Raise Refused unless a version may be removed or altered."""
+        if row is not None and not may_destroy(self.kept.rules, row, self.guarded_time()):
+            raise Refused(Invalid(Reason.PROTECTED, (row.version, row.name.decode(errors="replace"))))
 
     def rule_set(self) -> RuleSet:
         """Return all rules and the settings of all buckets, in an order that is the same on all servers."""

@@ -103,7 +103,7 @@ BROAD_BUGS = {
     "rules-keep-nothing": BroadBug("large-file", "past",
         "store/tables/kept/version_table.py", "record", "return"),
     "rules-ignore-their-limits": BroadBug("administration", "bounds",
-        "store/tables/kept/version_table.py", "set_rule", "age_us = versions = 0"),
+        "store/tables/kept/version_table.py", "set_rule", "rule = rule._replace(age_us=0, versions=0)"),
     "reverts-delete-nothing": BroadBug("ordinary-file", "past",
         "model/lock_marks.py", "after_revert", "if then is None: return now"),
     "purges-spare-the-history": BroadBug("ordinary-file", "past",

@@ -2,6 +2,8 @@
 
 A rule of the target is never shortened or ended, because that would repeat the one mistake that can't be undone. A new
 rule for a longer prefix takes over the versions of its files, so it mustn't keep less either.
+
+Locks aren't copied. The target can have its own.
 """
 
 from __future__ import annotations
@@ -18,6 +20,8 @@ from fileserver.model.errors import Reason
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.queries import ListRules
+
+_TOLERATED: Final = (Reason.TOO_MANY_RULES, Reason.SETTINGS_FULL, Reason.RULE_LOCKED, Reason.LOCK_NEEDS_RULE)
 
 
 class RuleCopier:
@@ -58,7 +62,7 @@ class RuleCopier:
                 self._warn(f"the rule for {shown!r} isn't copied: make QUINTET_TO_USER an admin of that prefix")
             except BadRequestError as error:
                 # Ended rules stay in the target, so the admin of one folder could otherwise hold up all files.
-                if error.reason not in (Reason.TOO_MANY_RULES, Reason.SETTINGS_FULL):
+                if error.reason not in _TOLERATED:
                     raise
                 self._warn(f"the rule for {shown!r} isn't copied: {error}")
         self._copied = ours

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from enum import IntEnum
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from fileserver.model.files import MAX_EXPTIME_SECONDS, MICROSECONDS, Exptime, File, Name
-from fileserver.model.schema import Derived
+from fileserver.model.keeping.locking import NO_LOCK, UNLOCKED, RuleLock, VersionLock
+from fileserver.model.schema import Derived, Since
 from fileserver.model.values import value
+from fileserver.model.versions import PROTECTION_SINCE
 
 DAY_US: Final = 86_400 * MICROSECONDS
 AGE_US_MAX: Final = MAX_EXPTIME_SECONDS * MICROSECONDS
@@ -103,6 +105,12 @@ class KeepRule(NamedTuple):
     kept_versions: Derived[int] = 0
     """With `kept_bytes`, what is kept under the prefix. Only answers to `ListRules` have these."""
     kept_bytes: Derived[int] = 0
+    lock: Annotated[RuleLock, Since(PROTECTION_SINCE)] = UNLOCKED
+
+    @property
+    def keeps_every_version(self) -> bool:
+        """Whether no write can make the rule drop a version."""
+        return self.state is RuleState.KEEPING and not self.versions
 
     @property
     def days(self) -> float | None:
@@ -165,6 +173,7 @@ class Version(NamedTuple):
     """When the name first had this version, if that was after the content was written."""
     ttl_seconds: int = UNRECORDED
     """What a kept version has recorded about its deadline (:mod:`fileserver.model.keeping.ttls`)."""
+    lock: VersionLock = NO_LOCK
 
     @property
     def dated_file(self) -> File:

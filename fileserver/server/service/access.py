@@ -18,8 +18,10 @@ from fileserver.model.contents import bytes_of, is_loose
 from fileserver.model.errors import DENIED, Busy, Denied, Reason
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.keeping.kept import RuleState
+from fileserver.model.keeping.locking import Mode
 from fileserver.model.queries import SignIn
 from fileserver.model.users import ANYONE, BY_SERVER, NO_RIGHTS, OPERATOR, WITHOUT_USERS, Author, Rights, Settings
+from fileserver.protocol.details import format_date
 from fileserver.server.service.accounting.user_counts import UserCounts
 from fileserver.server.service.caller import Caller, Recipient, guarded
 from fileserver.store.formats.settings import one_line_per_setting
@@ -79,7 +81,29 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
             details["limits"] = b"%d %d" % (command.age_us, command.versions)
         case commands.SetLifecycle() | commands.SetBucket():
             details["settings"] = content
+        case _:
+            details |= _protection_details(command)
     return _fields(proposal.author, proposal.address, details)
+
+
+def _protection_details(command: Command) -> dict[str, bytes]:
+    match command:
+        case commands.LockRule():
+            return {"limits": b"%d 0" % command.age_us}
+        case commands.SetObjectLock():
+            return {"mode": Mode(command.mode).name.lower().encode(), "days": b"%d" % command.days}
+        case commands.SetRetention():
+            mode = Mode(command.mode).name.lower()
+            until = format_date(command.until_us) or ""
+            return {"version": b"%d" % command.id, "mode": mode.encode(), "until": until.encode()}
+        case commands.SetLegalHold() | commands.DeleteVersion():
+            return {"version": b"%d" % command.id}
+        case commands.Purge(version=commands.ANY_VERSION):
+            return {"version": b"*", "scope": b"prefix" if command.is_prefix else b"file"}
+        case commands.Purge():
+            return {"version": b"%d" % command.version, "scope": b"file"}
+        case _:
+            return {}
 
 
 def _without_secrets(settings: bytes) -> bytes:

@@ -23,6 +23,7 @@ from fileserver.model.commands import (
     CopyPart,
     DeleteAll,
     Extend,
+    LockRule,
     Patch,
     Prepend,
     Proposal,
@@ -37,8 +38,10 @@ from fileserver.model.commands import (
     SetLease,
     SetLifecycle,
     SetLocks,
+    SetObjectLock,
     SetRule,
     Truncate,
+    Unlock,
     Write,
     content_in,
     name_in,
@@ -76,7 +79,8 @@ from fileserver.server.service.uploads.staging_memory import STAGING_MEMORY_BYTE
 _T = TypeVar("_T")
 _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
 _BY_PREFIX: Final = (RenameAll, DeleteAll)
-_SLOW: Final = (*_BY_PREFIX, CopyPart, CompleteUpload, RevertAll, Purge, SetRule, SetLifecycle, SetBucket)
+_SETTINGS: Final = (SetRule, LockRule, SetObjectLock, Unlock, SetLifecycle, SetBucket)
+_SLOW: Final = (*_BY_PREFIX, *_SETTINGS, CopyPart, CompleteUpload, RevertAll, Purge)
 """How many files or pieces these commands touch is only known when they are applied."""
 _WITH_LEASE: Final = (SetLease, ResumeLease, SetLocks)
 _BUILD_ON_FILE: Final = (Append, Extend, Prepend, Patch, Truncate, CopyPart, Copy, Rename, SetAttributes)

@@ -45,6 +45,7 @@ from fileserver.model.files import (
 )
 from fileserver.model.keeping import tombstones
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED, RuleState
+from fileserver.model.keeping.locking import VersionLock
 from fileserver.model.keeping.ttls import Chosen, was_permanent
 from fileserver.model.lock_marks import after_revert, as_data, is_live_lock, was_lock
 from fileserver.model.metadata import after_overwrite
@@ -133,10 +134,16 @@ class Changes:
         *,
         is_staging_lost: bool,
         keeps_access: bool = False,
+        credential: int = 0,
     ) -> None:
         self.session = session
         self.rights = rights
         self.client = client
+        self.credential = credential
+        self.is_routine = False
+        """Set by a handler if its command hasn't done what its audit event says, such as bypassing a retention."""
+        self.new_locks: dict[Name, VersionLock] = {}
+        """For the versions that the transaction writes."""
         self.meter = state.meter
         self.effects: list[Effect] = []
         self.upload_change: UploadChange | None = None
@@ -414,11 +421,16 @@ class Changes:
             file = self.read_version(name, file.version) or file
         return slice_of(file.content, start, end)
 
-    def update_version(self, name: Name, version: int, attributes: Attributes) -> None:
-        """Change the attributes of a current or kept version, which must exist. This has no place in a transaction."""
+    def update_version(self, name: Name, version: int, attributes: Attributes) -> int:
+        """Change the attributes of a current or kept version, which must exist, and return its number.
+
+        Under a locked rule, a current file gets a new version instead. This has no place in a transaction.
+        """
         file = self.open(name)
         kept = self._state.kept
         if file is not None and file.version == version:
+            if kept.rules.is_locked(name) and self._state.row_with_id(name, version):
+                return self.set_attributes(name, file, attributes).version
             self.update(name, file.deadline_us, attributes)
         else:
             if (
@@ -427,7 +439,10 @@ class Changes:
                 self._authorize(name, self.rights.admin)
             row = kept.find(name, version)
             assert row is not None, "the handler has checked this"
+            if kept.rules.is_locked(name):  # Object Lock leaves tags editable, as at Amazon.
+                self._state.refuse_if_protected(row)
             kept.put(row._replace(attributes=attributes))
+        return version
 
     def differences(self, prefix: Name, at: int) -> Work[list[tuple[Name, File | None]]]:
         """Return the files with a prefix that were different at a version, as they were then.

@@ -170,7 +170,7 @@ class Commit:
                     renames[version] = source
                     moves[source.file.version] = effect
                 elif old and new and old.identity == new.identity:  # Even an equal copy is a new file.
-                    change.only_times = without_times(old.attributes) == without_times(new.attributes)
+                    change.only_times = self._may_share_row(effect.name, old, new)
                     change.is_append = True
             if old and effect.edited:
                 earlier = changes.pop(old.version, None)
@@ -188,6 +188,13 @@ class Commit:
         if renames:
             return (yield from self._with_renames(changes, renames))
         return [*changes.values()]
+
+    def _may_share_row(self, name: Name, old: File, new: File) -> bool:
+        """Return whether only a file's times change, and its version may be altered to record that."""
+        rules = self._state.kept.rules
+        if rules.locked and rules.protecting(name):
+            return False
+        return without_times(old.attributes) == without_times(new.attributes)
 
     def _note_rename(self, change: FileChange, moves: dict[int, Effect]) -> None:
         write = None if change.old is None else moves.get(change.old.version)

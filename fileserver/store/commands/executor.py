@@ -58,6 +58,7 @@ from fileserver.store.commands.changes import Changes
 from fileserver.store.commands.commit import Commit
 from fileserver.store.commands.handlers import handle
 from fileserver.store.commands.lock_handlers import note_transaction
+from fileserver.store.commands.protection_handlers import check_new_locks, set_new_locks
 from fileserver.store.commands.shortcut import client_key, write_all
 from fileserver.store.formats.writes import Writes
 from fileserver.store.meter import Meter, Work
@@ -146,7 +147,13 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:
     # Where there are users, a name without a credential could be anybody's.
     recorded_name = author.name if author.credential or not state.users.by_name else b""
     changes = Changes(
-        state, session, rights, recorded_name, is_staging_lost=is_staging_lost, keeps_access=proposal.keeps_access
+        state,
+        session,
+        rights,
+        recorded_name,
+        is_staging_lost=is_staging_lost,
+        keeps_access=proposal.keeps_access,
+        credential=author.credential,
     )
     result: Result
     try:
@@ -159,8 +166,11 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:
                 result = outcome
             else:
                 result = yield from outcome
+            if changes.new_locks:
+                check_new_locks(changes)
             yield from Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
-            if DECLARATIONS[type(command)].event and state.cluster_version >= AUDITED_SETTINGS_SINCE:
+            is_event = DECLARATIONS[type(command)].event and not changes.is_routine
+            if is_event and state.cluster_version >= AUDITED_SETTINGS_SINCE:
                 state.on_rights_changed(session, proposal, command)
     except Refused as refused:
         result = refused.error
@@ -224,9 +234,13 @@ def _run_transaction(state: State, commands: Sequence[Command], changes: Changes
     if aborted is not None:
         return aborted
     try:
+        if changes.new_locks:
+            check_new_locks(changes)
         yield from Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
     except Refused as refused:
         return Aborted(refused.error, len(commands) - 1)
+    if changes.new_locks:
+        yield from set_new_locks(state, changes)
     if commands and type(commands[0]) is CheckLease:
         note_transaction(state, commands[0].lease, commands)
     return state.version

@@ -240,5 +240,4 @@ def set_tags(command: commands.SetTags, changes: Changes) -> int:
         raise Refused(Invalid(Reason.BAD_TAGS, (ATTRIBUTES_BYTES_MAX,))) from error
     if attributes_bytes(attributes) > ATTRIBUTES_BYTES_MAX:
         raise Refused(Invalid(Reason.BAD_TAGS, (ATTRIBUTES_BYTES_MAX,)))
-    changes.update_version(command.name, file.version, attributes)
-    return file.version
+    return changes.update_version(command.name, file.version, attributes)

@@ -8,7 +8,14 @@ from fileserver.model import commands
 from fileserver.model.commands import ANY_VERSION
 from fileserver.model.errors import WrongVersion
 from fileserver.model.files import File
-from fileserver.store.commands import admin_handlers, file_handlers, kept_handlers, memcached_handlers, upload_handlers
+from fileserver.store.commands import (
+    admin_handlers,
+    file_handlers,
+    kept_handlers,
+    memcached_handlers,
+    protection_handlers,
+    upload_handlers,
+)
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.compaction import compact
 from fileserver.store.commands.file_handlers import require_version, require_version_or_absence
@@ -167,6 +174,18 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
             return kept_handlers.purge(command, changes)
         case commands.DeleteVersion():
             kept_handlers.delete_version(command, changes)
+        case commands.LockRule():
+            protection_handlers.lock_rule(command, changes)
+        case commands.SetObjectLock():
+            protection_handlers.set_object_lock(command, changes)
+        case commands.ProtectNew():
+            protection_handlers.protect_new(command, changes)
+        case commands.SetRetention():
+            protection_handlers.set_retention(command, changes)
+        case commands.SetLegalHold():
+            protection_handlers.set_legal_hold(command, changes)
+        case commands.Unlock():
+            return protection_handlers.unlock(command, changes)
         case commands.RemoveDue():
             kept_handlers.remove_due(command, changes)
         case commands.RemoveDueVersions():

@@ -10,16 +10,14 @@ from fileserver.model import commands
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import (
-    AGE_US_MAX,
     PURGED_AT_ONCE,
     RULES_MAX,
     UNRECORDED,
     Instant,
-    KeepRule,
-    RuleState,
     exptime_for,
 )
 from fileserver.model.keeping.lifecycle import parse_lifecycle, text_bytes
+from fileserver.model.keeping.locking import Mode, VersionLock
 from fileserver.model.keeping.tombstones import recorded_ttl
 from fileserver.model.lock_marks import as_data, is_live_lock
 from fileserver.model.metadata_table import Origin
@@ -42,11 +40,14 @@ from fileserver.store.content.undo import needed_bytes
 from fileserver.store.formats import dumped_rows
 from fileserver.store.meter import Work, finish
 from fileserver.store.queries.due import Due
+from fileserver.store.queries.protected import first_protected
+from fileserver.store.queries.rule_changes import rule_after
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.tables.history import erasing
 from fileserver.store.tables.history.history import ALL_VERSIONS
 from fileserver.store.tables.kept.dump_view import is_charged_elsewhere, is_complete
+from fileserver.store.tables.kept.protection import UNKNOWN_TIME, may_destroy
 from fileserver.store.tables.kept.row import CURRENT, EDITED, HAS_CONTENT, KEPT, NULL, PAST, TOMBSTONE, Row
 from fileserver.store.tables.purges import Purged
 
@@ -54,7 +55,6 @@ _STEPS_PER_ROW: Final = 500
 _STEPS_PER_SEARCH: Final = 1000
 _STEPS_PER_WHOLE_SEARCH: Final = 10_000
 """For searching the history, near a known change or all of it. A charge can't depend on a server's history or index."""
-_STATES: Final = frozenset(map(int, RuleState))
 _TRANSACTION_VERSIONS_MAX: Final = 2 * (commands.BY_PREFIX_FILES_MAX + commands.TRANSACTION_COMMANDS_MAX)
 """A rename takes two versions."""
 
@@ -98,11 +98,6 @@ def _is_held_lock(name: Name, changes: Changes) -> bool:
 # Rules
 
 
-def _has_white_space(prefix: Name) -> bool:
-    """Return whether a prefix would break the lines in which rules are saved. No name has white space anyway."""
-    return b"".join(prefix.split()) != prefix
-
-
 def _require_share(counts: Mapping[Name, int], name: Name, state: State, changes: Changes) -> None:
     """Limit folder admins to a tenth of all rules per top-level folder. The last tenth is reserved for full admins."""
     if state.cluster_version >= RULE_SHARES_SINCE and changes.has_limited_settings:
@@ -120,15 +115,7 @@ def set_rule(command: commands.SetRule, changes: Changes) -> None:
     role = Role.OPERATOR if changes.rights.has_all else Role.ADMIN
     state = changes.state_as(role, command.name)
     rules = state.kept.rules.by_prefix
-    limits = (command.age_us, command.versions)
-    is_in_range = command.state in _STATES and all(commands.SAME_LIMIT <= limit <= AGE_US_MAX for limit in limits)
-    if not is_in_range or _has_white_space(command.name):
-        raise Refused(Invalid(Reason.BAD_RULE))
-    old = rules.get(command.name) or KeepRule(command.name, RuleState.ENDED)
-    if old.state is RuleState.ENDED:
-        if command.state == RuleState.ENDED:
-            raise Refused(NOT_FOUND)
-        old = KeepRule(command.name, old.state)  # Nobody expects the limits of an ended rule to come back.
+    rule = rule_after(command, state)
     if command.name not in rules:
         if len(rules) >= RULES_MAX:
             raise Refused(Invalid(Reason.TOO_MANY_RULES, (RULES_MAX,)))
@@ -136,10 +123,8 @@ def set_rule(command: commands.SetRule, changes: Changes) -> None:
             if sum(map(len, rules)) > RULE_TEXT_BYTES_MAX:
                 raise Refused(Invalid(Reason.SETTINGS_FULL, ("rules",)))
             _require_share(dict.fromkeys((*rules, command.name), 1), command.name, state, changes)
-    age_us = old.age_us if command.age_us == commands.SAME_LIMIT else command.age_us
-    versions = old.versions if command.versions == commands.SAME_LIMIT else command.versions
     state.dated_clock_us = state.clock_us
-    state.kept.set_rule(command.name, RuleState(command.state), age_us, versions, Instant(state.version, state.date_us))
+    state.kept.set_rule(rule, Instant(state.version, state.date_us))
     state.on_rules_changed()
 
 
@@ -176,7 +161,7 @@ def set_lifecycle(command: commands.SetLifecycle, changes: Changes) -> None:
 def _remove_for_good(row: Row, state: State) -> None:
     """Remove a row, and keep the history from offering the same version."""
     state.meter.charge(_STEPS_PER_ROW)
-    state.kept.remove(row)
+    state.kept.remove(row, state.guarded_time())
     # `until` is where a transaction begins, and the history may still have the later change that replaced the row.
     replaced_by = row.until + _TRANSACTION_VERSIONS_MAX if row.until else state.version
     for version in dict.fromkeys((row.id, row.version)):
@@ -218,6 +203,8 @@ def purge(command: commands.Purge, changes: Changes) -> Work[int]:
     name = command.name
     index = state.kept.index
     if command.version == commands.ANY_VERSION:
+        protected = yield from first_protected(state, name, is_prefix=command.is_prefix)
+        state.refuse_if_protected(protected)
         found = index.rows_with(name, PAST) if command.is_prefix else index.rows_of(name, mask=PAST)
         rows = [*islice(found, PURGED_AT_ONCE)]
         purged = Purged(name, state.version, is_prefix=command.is_prefix)
@@ -231,6 +218,7 @@ def purge(command: commands.Purge, changes: Changes) -> Work[int]:
         may_be_in_history = state.cluster_version >= PURGES_ERASE_SINCE and 0 < command.version < state.version
         if row is None and not may_be_in_history:
             raise Refused(NOT_FOUND)
+        state.refuse_if_protected(row)
         rows = [] if row is None else [row]
         purged = _one_version(name, command.version, row, row.until if row else 0, state)
     # Oldest first, so that no row takes over content. Its charge may change all the same.
@@ -246,11 +234,34 @@ def purge(command: commands.Purge, changes: Changes) -> Work[int]:
 def delete_version(command: commands.DeleteVersion, changes: Changes) -> None:
     """Remove a version by its id, and have its content erased together with that of others."""
     state = changes.state_as(Role.ADMIN, command.name)
+    changes.is_routine = True
+    if state.kept.rules.locked:
+        _clear_for_deletion(command, state, changes)
     row = state.kept.find(command.name, command.id)
     _remove_by_id(command, changes)
     state.purges.defer(state.clock_us)
     until = row.until if row is not None and row.until else state.version
     _erase(_one_version(command.name, command.id, row, until, state), state)
+
+
+def _clear_for_deletion(command: commands.DeleteVersion, state: State, changes: Changes) -> None:
+    """Refuse to delete a protected version, or lift its retention if the command bypasses that."""
+    kept = state.kept
+    row = state.row_with_id(command.name, command.id)
+    if kept.rules.is_locked(command.name) and (row is None or not row.until):
+        # A version that becomes current again keeps only its id. If it has another number, that and its past are lost.
+        uncovered = kept.index.last_of(command.name, command.id - 1)
+        file = state.table.get(command.name)
+        exists = row is not None or (file is not None and file.version == command.id)
+        if exists and uncovered is not None and uncovered.id != uncovered.version:
+            state.refuse_if_protected(uncovered)
+    if row is None or may_destroy(kept.rules, row, state.guarded_time()):
+        return
+    if isinstance(command, commands.DeleteGovernedVersion) and row.lock.mode is Mode.GOVERNANCE:
+        row = row._replace(lock=VersionLock(is_held=row.lock.is_held))
+    state.refuse_if_protected(row)
+    kept.put(row)
+    changes.is_routine = False
 
 
 def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
@@ -285,7 +296,7 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
         # The row goes on holding its content, which older versions may need.
         flags = previous.flags & (NULL | HAS_CONTENT) | CURRENT
         row = Row(previous.name, flags, previous.id, version, *previous.began, client=previous.client)
-        kept.put(row._replace(size=previous.size, content=previous.content))
+        kept.put(row._replace(size=previous.size, content=previous.content, lock=previous.lock))
         kept.charge_old_name(previous.file())  # The file has a new identity.
     else:
         if is_current:
@@ -371,9 +382,10 @@ def _remove_if_due(name: Name, version: int, state: State, due: Due) -> None:
         is_first = row.flags & TOMBSTONE != 0 and index.last_before(place, name) is None
         if version in (row.id, row.version) and due.removes(row, is_first=is_first):
             rule = due.exceeded_limit(row) if state.kept.former_names.renamed.versions else None
+            now = due.guarded_time() if state.kept.rules.locked else UNKNOWN_TIME
             if rule is not None:
-                place = state.kept.remove_temporary_versions(place, rule)
-            state.kept.remove_at(place)
+                place = state.kept.remove_temporary_versions(place, rule, now)
+            state.kept.remove_at(place, now)
 
 
 # Backups

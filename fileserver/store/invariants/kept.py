@@ -39,6 +39,8 @@ def _check_leaves(index: RowIndex) -> None:
         rebuilt = leaf.part(0, len(leaf.names))
         require_equal("the kept versions of a leaf", leaf.kept, rebuilt.kept)
         require_equal("the charged bytes of a leaf", leaf.charged_bytes, rebuilt.charged_bytes)
+        if leaf.cached_outline is not None:
+            require_equal("the outline of a leaf", leaf.cached_outline, rebuilt.outline())
         require(leaf.newest >= rebuilt.newest, "the row index overlooks a change")
         require(rebuilt.is_plain or not leaf.is_plain, "the row index overlooks an escape")
 
@@ -89,6 +91,10 @@ def _check_rules(rules: RuleTable) -> None:
     prefixes = sorted(rules.by_prefix)
     require_same_order("the rules' prefixes", rules._prefixes, prefixes)
     require(set(map(len, prefixes)) <= set(rules._lengths), "the length of a rule's prefix isn't indexed")
+    locks = {prefix: rule.lock for prefix, rule in rules.by_prefix.items()}
+    locked = {prefix for prefix, lock in locks.items() if lock.is_locked or lock.has_object_lock}
+    require_equal("the locked rules", rules.locked, locked)
+    require_equal("the default retentions", rules.with_defaults, {it for it in locked if locks[it].default_days})
     roots: list[Name] = []
     for prefix in prefixes:
         if not roots or not prefix.startswith(roots[-1]):

@@ -6,6 +6,8 @@ rule that has been changed in between removes nothing.
 
 A search also learns how long each rule or bucket can rest. What is written meanwhile can't be due before its rule's age
 or the next midnight. The few changes that can make something due at once raise the ``revision`` of the rules.
+
+A search passes over runs of protected versions without looking at them, and rests until the first protection ends.
 """
 
 from __future__ import annotations
@@ -25,7 +27,10 @@ from fileserver.model.multipart import MultipartUpload
 from fileserver.model.names import name_of, path_ranges, stem_of
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.versions import BULK_PRUNING_SINCE, LIFECYCLES_SPARE_LOCKS_SINCE
+from fileserver.store.queries.protected import has_removable_tombstone, least_protected, shared_protection_us
 from fileserver.store.state import State
+from fileserver.store.tables.kept.leaf import Leaf
+from fileserver.store.tables.kept.protection import GuardedTime, may_destroy, protection_left_us
 from fileserver.store.tables.kept.row import KEPT, PAST, TOMBSTONE, Row
 
 _FILES_AT_ONCE: Final = 50
@@ -77,6 +82,11 @@ class Due:
     _seen: _Seen | None = attrs.field(default=None, init=False)
     """None before the first search."""
 
+    def guarded_time(self) -> GuardedTime:
+        """Return the time by which protection ends."""
+        date_us = min(self.date_us, self._state.dates.passed_us(self.clock_us))
+        return GuardedTime(self.clock_us, max(date_us, 0))
+
     def has_expired(self, name: Name, file: File) -> bool:
         """Return whether a lifecycle rule deletes a current file. A rename or a restore starts its days anew."""
         if is_live_lock(file) and self._state.cluster_version >= LIFECYCLES_SPARE_LOCKS_SINCE:
@@ -93,9 +103,12 @@ class Due:
 
     def removes(self, row: Row, *, is_first: bool) -> bool:
         """Return whether a row is due. ``is_first`` says that its name has no older row, and matters for tombstones."""
+        rules = self._state.kept.rules
+        if rules.locked and not may_destroy(rules, row, self.guarded_time()):
+            return False
         if self.exceeds_limits(row, is_first=is_first):
             return True
-        return bucket_of(row.name) in self._state.kept.rules.lifecycles and self.ends_lifecycle(row, is_first=is_first)
+        return bucket_of(row.name) in rules.lifecycles and self.ends_lifecycle(row, is_first=is_first)
 
     def exceeds_limits(self, row: Row, *, is_first: bool) -> bool:
         """Return whether the limits of its rule remove a row. A tombstone stays as long as an older row does."""
@@ -154,6 +167,13 @@ class Due:
     def _expect(self, prefix: Name, replaced_us: int, age_us: int) -> None:
         if age_us:
             self._rests_us[prefix] = min(self._rests_us.get(prefix, 0), replaced_us + age_us + age_us // _DELAY_SHARE)
+
+    def _waits(self, prefix: Name, row: Row, left_us: int) -> bool:
+        """Return whether a version has any protection left. If so, search again when that ends."""
+        if left_us:
+            replaced_us = min(row.until_clock_us, self.clock_us)
+            self._expect(prefix, replaced_us, self.clock_us + left_us - replaced_us)
+        return left_us > 0
 
     def _newer(self, row: Row) -> int:
         index = self._state.kept.index
@@ -220,7 +240,7 @@ class Due:
             yield from self._files(prefix)
         for_rows = (it for it in rules if it.days or it.noncurrent_days or it.expires_markers)
         for prefix, own in _by_outermost(bucket, for_rows).items():
-            yield from self._rows(prefix, is_ordered=all(it.size_above < 0 and not it.size_below for it in own))
+            yield from self._rows(prefix, bucket, is_ordered=all(it.size_above < 0 and not it.size_below for it in own))
             yield None
         for prefix in _by_outermost(bucket, (it for it in rules if it.abort_days)):
             name = after = b""
@@ -245,13 +265,35 @@ class Due:
             last_name, _ = files[-1]
             start = last_name + b"\0"
 
-    def _rows(self, prefix: Name, *, is_ordered: bool) -> Iterator[RemoveDue | None]:
-        """``is_ordered`` says that the older rows of a name are due first, so that the others needn't be looked at."""
+    def _rows(self, prefix: Name, bucket: Name = b"", *, is_ordered: bool) -> Iterator[RemoveDue | None]:
+        """Search the rows for a retention rule, or for the lifecycle rules of a bucket.
+
+        ``is_ordered`` says that the older rows of a name are due first, so that the others needn't be looked at.
+        """
         kept = self._state.kept
         staying = None  # The last name with a row that stays.
         finished: list[Name] = []
+        rules = kept.rules
+        has_locks = bool(rules.protecting(prefix) or rules.protecting_within(prefix))
+
+        def can_pass(leaves: Sequence[Leaf]) -> bool:
+            nonlocal staying
+            if has_removable_tombstone(leaves, staying, counts_ended=bool(bucket)):
+                return False
+            weakest = least_protected(leaves)
+            if not self._waits(bucket or prefix, weakest, shared_protection_us(rules, weakest, self.guarded_time())):
+                return False
+            staying = leaves[-1].names[-1]
+            return True
+
         for low, high in path_ranges(prefix):
-            for row in kept.index.scan(low, high, PAST, finished):
+            for row in kept.index.scan(low, high, PAST, finished, can_pass if has_locks else None):
+                if has_locks and row is not None:
+                    left_us = protection_left_us(rules.protecting(row.name), row, self.guarded_time())
+                    if self._waits(bucket or prefix, row, left_us):
+                        staying = row.name  # Its newer versions may be due all the same.
+                        yield None
+                        continue
                 if row is not None and self.removes(row, is_first=row.name != staying):
                     yield RemoveDue(row.name, row.version)
                     continue

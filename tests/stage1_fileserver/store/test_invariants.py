@@ -11,7 +11,7 @@ from fileserver.model.blobs import Blob
 from fileserver.model.commands import Patch, Seal
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.file_locks import Mode, Span
-from fileserver.model.keeping.kept import BEGINNING, RuleState
+from fileserver.model.keeping.kept import BEGINNING, KeepRule, RuleState
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.users import ALL_RIGHTS
 from fileserver.model.versions import SUPPORTED_VERSION
@@ -61,7 +61,7 @@ def busy_store():
     store = Store()
     store.upgrade(SUPPORTED_VERSION)
     for prefix in (b"d/", b"d/e/"):
-        store.kept.set_rule(prefix, RuleState.KEEPING, 0, 10, BEGINNING)
+        store.kept.set_rule(KeepRule(prefix, RuleState.KEEPING, 0, 10), BEGINNING)
     run(store, quota(b"d/", files=100), write(b"d/a", b"one"), write(b"d/a", b"three"), write(b"d/%20", b"escaped"))
     run(store, write(b"timed", b"x", 10), touch(b"timed", 20), once(b"job", 1, append(b"log", b"line")))
     run(store, write(b"d/large", LARGE), write(b"gone", LARGE), delete(b"gone"), rename(b"d/a", b"d/b"))

@@ -181,4 +181,4 @@ class TemporaryFilesLeaveGaps(TemporaryFilesStay):
     def patched(self) -> AbstractContextManager[object]:
         """Add a gap for every version that is removed."""
         remove_at = VersionTable.remove_at
-        return patch.object(VersionTable, "remove_at", lambda table, place, **_options: remove_at(table, place))
+        return patch.object(VersionTable, "remove_at", lambda *arguments, **_options: remove_at(*arguments))

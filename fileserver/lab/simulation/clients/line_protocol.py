@@ -27,6 +27,7 @@ from fileserver.model.commands import (
     DeleteAll,
     MarkDeleted,
     Patch,
+    ProtectNew,
     PutPart,
     Rename,
     RenameAll,
@@ -129,6 +130,8 @@ def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one 
             return b"check-tags %b %d %d" % (what.name, what.version, what.checksum)
         case CheckIdentity():
             return b"check-identity %b %d" % (what.name, what.identity)
+        case ProtectNew():
+            return b"protect %b %d %d %d" % (what.name, what.mode, what.until_us, what.is_held)
         case CheckUnlocked():
             return b"check-unlocked %b" % what.name
         case SetAttributes():

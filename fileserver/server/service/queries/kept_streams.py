@@ -9,17 +9,21 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from fileserver.model.answers import FilePage, FoundInstant, RulePage, StreamItem, VersionPage
+from fileserver.model.answers import FilePage, FoundInstant, Removals, RulePage, StreamItem, VersionPage
+from fileserver.model.commands import SetRule
 from fileserver.model.errors import NOT_FOUND, Error, Gone
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import BEGINNING, Instant, KeepRule, Partly, Version, VersionKind
+from fileserver.model.keeping.locking import UNLOCKED
 from fileserver.model.names import path_of
-from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListVersions
+from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListRules, ListVersions, PreviewRule
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.users import Rights
 from fileserver.server.service.scheduler import ITEM_COST, Account, Scheduler
 from fileserver.store.queries.listings import all_versions, readable_versions
 from fileserver.store.queries.past import Past
+from fileserver.store.queries.rule_changes import removed_by, rule_after
+from fileserver.store.refused import Refused
 from fileserver.store.store import Store
 
 Pages: TypeAlias = Generator[StreamItem | None, None, StreamItem | Error | None]
@@ -149,7 +153,23 @@ class KeptStreams:
             yield _NO_VERSIONS
         return last if is_date else last._replace(version=max(last.version, when))
 
-    def rules(self, rights: Rights) -> Pages:
+    def preview(self, query: PreviewRule) -> Pages:
+        """Count what a change of a rule would remove."""
+        try:
+            rule = rule_after(SetRule(query.name, query.state, query.age_us, query.versions), self._store)
+        except Refused as refused:
+            return refused.error
+        steps = removed_by(rule, self._store, self._clock_us)
+        versions = size_bytes = 0
+        while some := self._scheduler.take(steps, _STEPS):
+            for row in filter(None, some):
+                versions += 1
+                size_bytes += row.charged_bytes
+            self._charge(len(some))
+            yield _NO_VERSIONS
+        return Removals(versions, size_bytes)
+
+    def rules(self, query: ListRules, rights: Rights) -> Pages:
         """List the rules. What is kept under a prefix is only revealed to those who may read all of it."""
         table = self._store.kept.rules
         prefixes = self._prefixes
@@ -164,6 +184,8 @@ class KeptStreams:
         )
         while some := self._scheduler.take(rules, _STEPS):
             self._charge(2 * len(some))
+            if not query.with_locks:
+                some = [rule._replace(lock=UNLOCKED) for rule in some]
             yield RulePage(RuleSet(some))
         for bucket, own in lifecycles:
             self._charge(len(own))

@@ -23,7 +23,7 @@ from fileserver.model.answers import Contents, DumpHead, EventPage, FilePage, Fi
 from fileserver.model.blobs import Extent
 from fileserver.model.contents import extents_of
 from fileserver.model.dump_formats import agreed_format, has_named_fields
-from fileserver.model.errors import IMPORTING, Busy, Error, Gone, NotApplied, Reason
+from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Invalid, NotApplied, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
 from fileserver.model.queries import (
@@ -34,12 +34,13 @@ from fileserver.model.queries import (
     ListRules,
     ListVersions,
     Log,
+    PreviewRule,
     StreamQuery,
     UserQuery,
 )
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import LIST, Rights, is_within
-from fileserver.model.versions import FIRST_RELEASES
+from fileserver.model.versions import FIRST_RELEASES, PROTECTION_SINCE
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller
@@ -84,11 +85,12 @@ _TITLES: Final = {
     ListAllVersions: "versions",
     FindInstant: "instant",
     ListRules: "rules",
+    PreviewRule: "keep",
 }
 
 _T = TypeVar("_T")
 Stream: TypeAlias = Generator[StreamItem | Error | None, None, None]
-_Collected: TypeAlias = ListFiles | Log | ListVersions | ListAllVersions | FindInstant | ListRules
+_Collected: TypeAlias = ListFiles | Log | ListVersions | ListAllVersions | FindInstant | ListRules | PreviewRule
 
 
 def _dumped_prefixes(rights: Rights, query: Dump) -> tuple[Name, ...]:
@@ -149,10 +151,12 @@ class Streams:
             yield from self._reader.list_users(caller, query) if self._store.unfinished_import is None else [IMPORTING]
             return
         rights = self._access.rights(caller)
-        subject = query.name if isinstance(query, ListVersions | FindInstant) else query.prefix
+        subject = query.name if isinstance(query, ListVersions | FindInstant | PreviewRule) else query.prefix
         prefixes = _dumped_prefixes(rights, query) if isinstance(query, Dump) else rights.readable(subject)
         if isinstance(query, ListFiles) and query.at is None and self._access.may_use_public(caller, LIST, subject):
             prefixes = (subject,)
+        if isinstance(query, PreviewRule) and not subject.startswith(rights.admin):
+            prefixes = ()
         is_file = isinstance(query, ListVersions) or (isinstance(query, FindInstant) and not query.is_prefix)
         is_file |= isinstance(query, Dump) and query.version > 0
         if self._store.unfinished_import is not None:
@@ -180,7 +184,9 @@ class Streams:
             case FindInstant():
                 return kept.instant(query)
             case ListRules():
-                return kept.rules(self._access.rights(caller))
+                return kept.rules(query, self._access.rights(caller))
+            case PreviewRule():
+                return kept.preview(query)
             case _:
                 assert_never(query)
 
@@ -275,6 +281,9 @@ class Streams:
         store = self._store
         clock_us = self._backend.clock_us()
         dump_format = agreed_format(query.dump_format, store.cluster_version)
+        if query.with_kept and store.kept.rules.locked and dump_format < PROTECTION_SINCE:
+            yield Invalid(Reason.BACKUP_LACKS_LOCKS, (FIRST_RELEASES[PROTECTION_SINCE],))
+            return
         settings = self._settings_for(query, clock_us)
         if query.with_settings:  # The client gets everything, and may never say that its backup is complete.
             self._access.record(caller, "backup with keys begun" if query.with_keys else "backup begun")

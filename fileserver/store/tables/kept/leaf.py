@@ -11,6 +11,7 @@ from array import array
 from collections.abc import Iterable, Iterator
 from functools import cache
 from itertools import compress
+from os.path import commonprefix
 from struct import Struct
 from typing import Any, Final
 
@@ -19,8 +20,10 @@ import attrs
 from fileserver.model.contents import Content
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Instant
+from fileserver.model.schema import INT64_MAX
 from fileserver.store.tables.kept.file_change import FileChange
-from fileserver.store.tables.kept.row import CURRENT, KEPT, NUMBERS, OTHERS, Row, as_row
+from fileserver.store.tables.kept.outline import Ends, Outline
+from fileserver.store.tables.kept.row import CURRENT, KEPT, NUMBERS, OTHERS, TOMBSTONE, Row, as_row
 
 _COLUMNS: Final = Row._fields[NUMBERS]
 WIDTH: Final = len(_COLUMNS)
@@ -41,6 +44,7 @@ OTHERS_WIDTH: Final = len(_OTHER_COLUMNS)
 CONTENT: Final = _OTHER_COLUMNS.index("content")
 ATTRIBUTES: Final = _OTHER_COLUMNS.index("attributes")
 ORIGIN: Final = _OTHER_COLUMNS.index("origin")
+LOCK: Final = _OTHER_COLUMNS.index("lock")
 PERCENT: Final = ord("%")
 
 _NUMBER_BYTES: Final = 8
@@ -66,7 +70,7 @@ class Leaf:
     flags: bytearray = attrs.Factory(bytearray)
     numbers: array[int] = attrs.Factory(lambda: array("q"))
     others: list[Any] = attrs.Factory(list)
-    """The content, attributes, client and origin of one row after the other."""
+    """The content, attributes, client, origin and lock of one row after the other."""
     kept: int = 0
     """How many of the rows are kept versions."""
     charged_bytes: int = 0
@@ -75,6 +79,7 @@ class Leaf:
     is_plain: bool = True
     """If so, no name has an escape. Then the names are their own paths, and searching them is faster."""
     owner: object = None
+    cached_outline: Outline | None = None
 
     @classmethod
     def of(cls, names: list[Name], flags: bytearray, numbers: array[int], others: list[Any]) -> Leaf:
@@ -126,6 +131,24 @@ class Leaf:
     def positions_with(self, mask: int) -> Iterator[int]:
         """Yield the positions of the rows that have any of these flags."""
         return compress(range(len(self.names)), self.flags.translate(selector(mask)))
+
+    def outline(self) -> Outline:
+        """Return the extremes of the rows."""
+        if self.cached_outline is None:
+            names = self.names
+            are_kept = self.flags.translate(selector(KEPT))
+            retained = [INT64_MAX if lock.is_held else lock.until_us for lock in self.others[LOCK::OTHERS_WIDTH]]
+            columns = self.column("until_us"), self.column("until_clock_us"), retained
+            of_kept = [[*compress(column, are_kept)] for column in columns]
+            tombstones = [*self.positions_with(TOMBSTONE)]
+            self.cached_outline = Outline(
+                prefix=commonprefix(names) or b"",  # noqa: RUF071 - it needn't end with a slash
+                earliest=Ends(*[min(column, default=INT64_MAX) for column in of_kept]),
+                latest=Ends(*[max(column, default=0) for column in of_kept]),
+                has_lone_tombstone=any(at and names[at - 1] != names[at] for at in tombstones),
+                has_ended_tombstone=any(self.numbers[at * WIDTH + UNTIL] for at in tombstones),
+            )
+        return self.cached_outline
 
     def last_change(self, limit: int, *, is_date: bool) -> Instant:
         """Return the last change that has begun or ended a row up to a version or a date, or else zeros."""

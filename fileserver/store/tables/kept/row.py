@@ -9,8 +9,9 @@ from typing import Annotated, Any, Final, NamedTuple
 from fileserver.model.contents import Content
 from fileserver.model.files import Attributes, File, Name, PackedOrigin
 from fileserver.model.keeping.kept import Instant
+from fileserver.model.keeping.locking import NO_LOCK, VersionLock
 from fileserver.model.schema import ClockUs, Since
-from fileserver.model.versions import KEPT_DEADLINES_SINCE, RENAMES_FOLLOWED_SINCE
+from fileserver.model.versions import KEPT_DEADLINES_SINCE, PROTECTION_SINCE, RENAMES_FOLLOWED_SINCE
 
 # A row has exactly one of the first three flags.
 CURRENT: Final = 1
@@ -67,6 +68,7 @@ class Row(NamedTuple):
     attributes: Attributes = ()
     client: bytes = b""
     origin: PackedOrigin = ()
+    lock: Annotated[VersionLock, Since(PROTECTION_SINCE)] = NO_LOCK
 
     def file(self, content: Content = b"") -> File:
         """Return the kept version as a file, which never expires."""

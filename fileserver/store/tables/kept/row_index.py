@@ -16,19 +16,22 @@ Theory of operation
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from itertools import accumulate, compress, groupby
 from operator import attrgetter
 from typing import Final, TypeAlias
 
 from fileserver.model.contents import Content
 from fileserver.model.files import VERSION_MAX, File, Name
+from fileserver.model.keeping.locking import NO_LOCK
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges, stem_of
-from fileserver.store.tables.kept.leaf import ID, PERCENT, WIDTH, Leaf, selector
+from fileserver.store.tables.kept.leaf import ID, LOCK, OTHERS_WIDTH, PERCENT, WIDTH, Leaf, selector
 from fileserver.store.tables.kept.row import ANY_ROW, CURRENT, KEPT, NULL, TOMBSTONE, Row
 
 LEAF_ROWS_MAX: Final = 96
 LEAF_ROWS_MIN: Final = 24
+_LEAVES_AT_ONCE: Final = 128
+"""Outlining or unlocking this many leaves takes a few milliseconds."""
 _IS_KEPT: Final = selector(KEPT)
 
 Place: TypeAlias = tuple[int, int]
@@ -71,7 +74,21 @@ class RowIndex:
             leaf = leaf.part(0, len(leaf.names))
             leaf.owner = self._owner
             self._leaves[number] = leaf
+        leaf.cached_outline = None
         return leaf
+
+    def clear_locks(self, prefix: Name) -> Iterator[None]:
+        """Remove the retentions and legal holds of all rows with a prefix, with pauses."""
+        for low, high in path_ranges(prefix):
+            first, _ = self.place_of(b"", 0, low)
+            last, _ = self.place_of(b"", 0, high)
+            for count, number in enumerate(range(first, last + 1), 1):
+                leaf = self.writable(number)
+                for at, name in enumerate(leaf.names):
+                    if name.startswith(prefix):
+                        leaf.others[at * OTHERS_WIDTH + LOCK] = NO_LOCK
+                if not count % _LEAVES_AT_ONCE:
+                    yield
 
     def rebalance(self, number: int, at: int) -> None:
         """Restore the bounds and the sizes of the leaves after rows were added or removed at a place."""
@@ -204,6 +221,12 @@ class RowIndex:
         order = _order(name)
         return self._rows((*order, first), (*order, last + 1), mask, reverse)
 
+    def leaves_of(self, name: Name) -> Iterator[Leaf]:
+        """Yield a name's rows, in leaves that aren't empty."""
+        order = _order(name)
+        for leaf, start, end in self._between((*order, 0), (*order, VERSION_MAX)):
+            yield leaf if end - start == len(leaf.names) else leaf.part(start, end)
+
     def contents_of(self, name: Name, first: int, last: int, mask: int) -> tuple[list[Content], int]:
         """Return only the content of `rows_of`, which is much faster, and how many rows were searched."""
         order = _order(name)
@@ -308,14 +331,34 @@ class RowIndex:
             yield from dict.fromkeys((*names, last_name))
             key = *_order(last_name), VERSION_MAX
 
-    def scan(self, start: bytes, end: bytes, mask: int, skipped: Container[Name]) -> Iterator[Row | None]:
+    def scan(
+        self,
+        start: bytes,
+        end: bytes,
+        mask: int,
+        skipped: Container[Name],
+        can_pass: Callable[[Sequence[Leaf]], bool] | None = None,
+    ) -> Iterator[Row | None]:
         """Yield the rows in a range of paths that have any of the flags in ``mask``, and None after each leaf.
 
-        The index may change meanwhile, and so may the names that are ``skipped``.
+        The index may change meanwhile, and so may the names that are ``skipped``. ``can_pass`` is offered ever longer
+        runs of leaves, and those that it accepts are left out.
         """
+        run_length = 1
         key: _Key = start, b"", 0
         while found := next(self._between(key, (end, b"", 0)), None):
             original, first, stop = found
+            if can_pass is not None and not first:
+                number = bisect_right(self._bounds, _first_key(original))
+                run = self._leaves[number : number + run_length]
+                if can_pass(run):
+                    key = *_order(run[-1].names[-1]), run[-1].column("id")[-1] + 1
+                    run_length = min(2 * run_length, _LEAVES_AT_ONCE)
+                    yield None
+                    continue
+                if run_length > 1:
+                    run_length //= 2
+                    continue
             leaf = original.part(first, stop)
             for at in leaf.positions_with(mask):
                 if leaf.names[at] not in skipped:

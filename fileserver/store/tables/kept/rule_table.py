@@ -85,6 +85,10 @@ class RuleTable:
     by_prefix: dict[Name, KeepRule] = attrs.field(factory=dict, init=False)
     lifecycles: dict[Name, Sequence[LifecycleRule]] = attrs.field(factory=dict, init=False)
     """By the prefix of the bucket."""
+    locked: set[Name] = attrs.field(factory=set, init=False)
+    """The prefixes of the rules that are locked or have Object Lock."""
+    with_defaults: set[Name] = attrs.field(factory=set, init=False)
+    """The buckets that have a default retention."""
     revision: int = attrs.field(default=0, init=False)
     """Counts the changes of rules, and of rows, that can make something due at once. It isn't replicated."""
     _last_lifecycle: LifecycleIndex = attrs.field(factory=LifecycleIndex, init=False)
@@ -143,6 +147,18 @@ class RuleTable:
         following = self._prefixes.irange(prefix, inclusive=(False, True))
         return map(self.by_prefix.__getitem__, takewhile(lambda each: each.startswith(prefix), following))
 
+    def protecting(self, name: Name) -> list[KeepRule]:
+        """Return the rules whose locks apply to a name or prefix."""
+        return [rule for rule in self.covering(name) if rule.lock.has_object_lock or rule.lock.locks(name)]
+
+    def protecting_within(self, prefix: Name) -> list[KeepRule]:
+        """Return the rules with longer prefixes that have a lock."""
+        return [rule for rule in self.within(prefix) if rule.prefix in self.locked]
+
+    def is_locked(self, name: Name) -> bool:
+        """Return whether a locked rule applies to a name. Object Lock doesn't count."""
+        return any(rule.lock.locks(name) for rule in self.covering(name))
+
     def in_force(self, name: Name) -> KeepRule | None:
         """Return the rule for the next change of a file."""
         if len(self._lengths) > _FEW_LENGTHS and not self._is_covered(name):
@@ -178,6 +194,12 @@ class RuleTable:
             self._add_root(prefix)
             self._lengths = sorted({*self._lengths, len(prefix)}, reverse=True)
         self.by_prefix[prefix] = rule
+        self.locked.discard(prefix)
+        self.with_defaults.discard(prefix)
+        if rule.lock.is_locked or rule.lock.has_object_lock:
+            self.locked.add(prefix)
+            if rule.lock.default_days:
+                self.with_defaults.add(prefix)
 
     def remove(self, rule: KeepRule) -> None:
         """Remove a rule that has no others within it, or is within another one."""

@@ -23,6 +23,7 @@ Invariants
     A kept version without content is directly followed by a row of its name that has, or leads to, that content.
     Whatever removes a version or fails to keep one adds a gap (:mod:`fileserver.store.tables.kept.rule_table`).
     Locks and temporary files leave none: the past has no file in their place.
+    No protected version is removed (:mod:`fileserver.store.tables.kept.protection`).
 """
 
 from __future__ import annotations
@@ -45,6 +46,7 @@ from fileserver.model.keeping.kept import (
     RuleState,
     exptime_for,
 )
+from fileserver.model.keeping.locking import NO_LOCK
 from fileserver.model.keeping.tombstones import EXPIRED_MARK, recorded_ttl
 from fileserver.model.keeping.ttls import ttl_at_end, with_undated_deadline
 from fileserver.model.lock_marks import LOCK_MARK
@@ -76,6 +78,7 @@ from fileserver.store.tables.kept.leaf import (
     Leaf,
 )
 from fileserver.store.tables.kept.locks import is_unkept_lock, without_locks
+from fileserver.store.tables.kept.protection import UNKNOWN_TIME, GuardedTime, default_lock, may_destroy
 from fileserver.store.tables.kept.renamed import RenamedVersions
 from fileserver.store.tables.kept.row import (
     BARE,
@@ -292,6 +295,8 @@ class VersionTable:
         name = change.name
         old = change.old
         state = rule.state
+        if state is not _KEEPING and self.rules.locked and self.rules.protecting(name):
+            state = _KEEPING  # Commands can't weaken a lock with such a rule, but an import can bring any rules.
         number, leaf, end, has_row = self._open_end(change)
         missing_row = None
         if old is not None and not has_row:  # The file is older than its rule.
@@ -339,7 +344,7 @@ class VersionTable:
             return number, leaf, end, old is None
         # The row claims to be current, but the backup from which it was restored lacked its file.
         orphan = leaf.row(last)
-        self.remove(orphan)
+        self.remove(orphan, None)
         self.rules.add_gap(name, (*orphan.began, change.since, change.date_us))
         return self._open_end(change)
 
@@ -382,6 +387,7 @@ class VersionTable:
         size = 0
         content: Content = b""
         attributes: Attributes = ()
+        lock = NO_LOCK
         if new is None:
             flags = TOMBSTONE
             attributes = change.tombstone_attributes
@@ -390,6 +396,8 @@ class VersionTable:
                 self._quotas.add(name, 0, 1)
         else:
             flags = CURRENT
+            if self.rules.with_defaults:
+                lock = default_lock(self.rules, name, new, change.date_us)
             if (change.is_append or change.undo is not None) and ended_flags & KEPT:
                 flags |= HAS_CONTENT  # The version before is read from this content.
                 size = new.size
@@ -397,7 +405,7 @@ class VersionTable:
         if state is not _KEEPING:
             flags |= NULL
         numbers = (version, version, change.since, change.date_us, 0, 0, 0, size) + LATER_NUMBERS  # noqa: RUF005 - faster
-        leaf.insert(at, name, flags, numbers, (content, attributes, change.client, ()))
+        leaf.insert(at, name, flags, numbers, (content, attributes, change.client, (), lock))
         if new is not None and new.deadline_us and self.records_ttls:
             leaf.numbers[at * WIDTH + TTL_SECONDS] = new.exptime(change.clock_us)
         self.rows += 1
@@ -436,6 +444,8 @@ class VersionTable:
         if rule.state is _ENDED:
             return None
         oldest = self.index.oldest_beyond(name, count, likely_leaf)
+        if oldest and self.rules.locked and not may_destroy(self.rules, self.index.row_at(oldest), UNKNOWN_TIME):
+            return None
         if oldest is None or len(self.rules.by_prefix) == 1:
             return oldest
         limiting = self.rules.limiting(name, self.index.number_at(oldest, UNTIL))
@@ -456,9 +466,9 @@ class VersionTable:
             self._insert(leaf, at, row)
         self.index.rebalance(number, start)
 
-    def remove(self, row: Row) -> None:
+    def remove(self, row: Row, now: GuardedTime | None = UNKNOWN_TIME) -> None:
         """Remove a row, and wake the search for what is due if that leaves a tombstone without an older row."""
-        self.remove_at(self.index.place_of(row.name, row.id))
+        self.remove_at(self.index.place_of(row.name, row.id), now)
         self._wake_for_lone_tombstone(row.name)
 
     def _wake_for_lone_tombstone(self, name: Name) -> None:
@@ -466,8 +476,13 @@ class VersionTable:
         if first is not None and first.flags & TOMBSTONE:
             self.rules.revision += 1
 
-    def remove_at(self, place: Place, *, leaves_gap: bool = True) -> None:
-        """Remove the row at a place. The version before it takes over the content if it has none of its own."""
+    def remove_at(self, place: Place, now: GuardedTime | None = UNKNOWN_TIME, *, leaves_gap: bool = True) -> None:
+        """Remove the row at a place. The version before it takes over the content if it has none of its own.
+
+        Any protection must have ended by ``now``. None is for a row whose version is already lost.
+        """
+        if self.rules.locked and now is not None:
+            assert may_destroy(self.rules, self.index.row_at(place), now), "a protected version must stay"
         number, at = place
         leaf = self.index.writable(number)
         name = leaf.names[at]
@@ -514,22 +529,29 @@ class VersionTable:
         if earlier is not None and earlier.flags & EDITED:
             self.put(earlier._replace(charged_bytes=earlier.charged_bytes + freed_bytes))
 
-    def remove_temporary_versions(self, place: Place, rule: KeepRule) -> Place:
+    def temporary_files(self, saved: Row, rule: KeepRule, now: GuardedTime) -> list[list[Row]]:
+        """Return the versions of each temporary file that goes with a saved version."""
+        files = self.former_names.temporary_files(saved, rule)
+        if not self.rules.locked:
+            return files
+        return [rows for rows in files if all(may_destroy(self.rules, row, now) for row in rows)]
+
+    def remove_temporary_versions(self, place: Place, rule: KeepRule, now: GuardedTime = UNKNOWN_TIME) -> Place:
         """Remove what an atomic save has left behind, because its version exceeds a limit. Return that one's place."""
         saved = self.index.row_at(place)
-        files = self.former_names.temporary_files(saved, rule)
+        files = self.temporary_files(saved, rule, now)
         if not files:
             return place
         for rows in files:
-            self._remove_temporary_file(rows)
+            self._remove_temporary_file(rows, now)
         return self.index.place_of(saved.name, saved.id)
 
-    def _remove_temporary_file(self, rows: Sequence[Row]) -> None:
+    def _remove_temporary_file(self, rows: Sequence[Row], now: GuardedTime) -> None:
         """Remove a file from the past. Gaps under ever new names would soon be joined into one for the whole rule."""
         self._meter.charge(_STEPS_PER_REMOVAL * len(rows))
         for row in rows:
             tombstone = self.former_names.tombstone_after(row)
-            self.remove_at(self.index.place_of(row.name, row.id), leaves_gap=False)
+            self.remove_at(self.index.place_of(row.name, row.id), now, leaves_gap=False)
             if tombstone is not None:
                 self._remove_tombstone(tombstone)
         first = rows[0]
@@ -605,18 +627,17 @@ class VersionTable:
 
     # Rules
 
-    def set_rule(self, prefix: Name, state: RuleState, age_us: int, versions: int, now: Instant) -> None:
+    def set_rule(self, rule: KeepRule, now: Instant) -> None:
         """Add a rule or change it. It knows as much of the past as the rules that have covered its files so far."""
-        earlier = next(self.rules.covering(prefix), None)
-        ended = now.version if state is RuleState.ENDED else 0
+        earlier = next(self.rules.covering(rule.prefix), None)
         known_since = now if earlier is None else earlier.known_since
-        rule = KeepRule(prefix, state, age_us, versions, known_since, ended)
+        rule = rule._replace(known_since=known_since)
         self.rules.put(rule)
         self.dissolve(rule)
 
     def can_dissolve(self, rule: KeepRule) -> bool:
         """Return whether a rule has ended, and neither a kept version nor another rule needs it."""
-        if rule.state is not RuleState.ENDED or self.usage(rule.prefix)[0]:
+        if rule.state is not RuleState.ENDED or rule.prefix in self.rules.locked or self.usage(rule.prefix)[0]:
             return False
         return self._has_parent(rule) or next(self.rules.within(rule.prefix), None) is None
 

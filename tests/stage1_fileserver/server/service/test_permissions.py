@@ -120,6 +120,8 @@ REQUESTS = {
     b"past": b"past 5 5 0 other other",
     b"instant": b"instant 5 0 1 other",
     b"rules": b"rules other",
+    b"rules-and-locks": b"rules-and-locks other",
+    b"preview-keep": b"preview-keep 1 0 1 other",
     b"list": b"list other",
     b"page": b"page 5 a other",
     b"dump": b"dump other",
@@ -185,6 +187,12 @@ WITH_RULES = {
     b"add-key": b"add-key root 16\r\n0123456789abcdef\r\n",
     b"purge": b"purge * 0 conf/b/c",
     b"delete-version": b"delete-version conf/b/c 3",
+    b"lock-rule": b"lock-rule 5 conf/b/",
+    b"object-lock": b"object-lock conf/ 0 0",
+    b"protect": b"protect conf/a 0 0 1",
+    b"retain": b"retain conf/a 2 1 5",
+    b"legal-hold": b"legal-hold conf/a 2 1",
+    b"delete-governed": b"delete-governed conf/b/c 3",
     b"revert": b"revert conf/a 2",
     b"revert-all": b"revert-all 5 conf/",
     b"copy-version": b"copy-version other 5 conf/b/x",
@@ -223,6 +231,7 @@ def test_the_requests_below_are_all_there_are() -> None:
     others += (*FOR_MOUNTS, b"find", b"check-lease", b"locks")  # test_file_locks.py has the last three.
     others += (b"join",)  # It needs a token: see test_joining.py.
     others += (b"resume-lease",)  # See test_lock_table.py.
+    others += (b"unlock-versions",)  # Not even admins may: see test_locked_retention.py.
     others += (b"relay",)  # Relaying needs other servers: see test_one_address.py.
     assert {*REQUESTS, *FILE_CHANGES, *WITH_UPLOAD, *WITH_RULES, *OPEN_TO_ALL, *FOR_THE_GATEWAY, *others} == {*GRAMMAR}
 
@@ -288,8 +297,13 @@ def test_what_mounts_do_needs_permissions(
 def test_the_audit_log_has_what_can_destroy_versions(root: Client, events: list[tuple[str, dict[str, str]]]) -> None:
     for command in (b"keep", b"lifecycle", b"purge"):
         ask(root, WITH_RULES[command])
-    recorded = [(event, each["name"]) for event, each in events[-3:]]
-    assert recorded == [("rule set", "conf/b/"), ("lifecycle set", "conf/"), ("versions removed", "conf/b/c")]
+    recorded = [(event, each["name"]) for event, each in events[-4:]]
+    assert recorded == [
+        ("rule set", "conf/b/"),
+        ("lifecycle set", "conf/"),
+        ("versions purged", "conf/b/c"),
+        ("versions removed", "conf/b/c"),
+    ]
 
 
 def test_only_successful_changes_are_recorded_and_only_once(anna: Client, root: Client, events: list) -> None:
