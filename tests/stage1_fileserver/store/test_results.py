@@ -16,6 +16,7 @@ from fileserver.model.errors import (
     OVER_QUOTA,
     STAGING_LOST,
     TOO_LARGE,
+    Denied,
     Invalid,
     OutcomeUnknown,
     Reason,
@@ -36,6 +37,7 @@ RESULTS = [
     *(0, 2**63 - 1, NUMBER, LARGE, WrongVersion(3), Aborted(DENIED, 2), Aborted(WrongVersion(1), 0)),
     *(NOT_FOUND, TOO_LARGE, STAGING_LOST, IMPORTING, OVER_QUOTA, OutcomeUnknown(Reason.CLIENT_UNKNOWN)),
     *(Invalid(Reason.NUMBER_PASSED, (9,)), Invalid(Reason.NO_ADMIN), Invalid(Reason.OTHER, ("without a code",))),
+    Denied(Reason.OPERATOR_ONLY),
 ]
 
 
