@@ -11,8 +11,10 @@ little memory, whatever the budget of the server that wrote it. Only files that 
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Generator, Iterator, Sequence
-from itertools import groupby
+from itertools import starmap
+from operator import attrgetter
 from typing import Any, Final
 
 import cbor2
@@ -40,13 +42,15 @@ class PageWriter:
     def merge(self, files: Sequence[tuple[Name, File]]) -> Generator[bytes, None, list[tuple[Name, File]]]:
         """Add the next unpacked files, and yield the pages before them. Return the files that can't be packed."""
         others = dict(files)
-        entries = [encode_entry(name, file) for name, file in files]
-        by_page = groupby(filter(None, entries), lambda entry: self._packed.number_of(entry.name))
-        groups = [[*group] for _, group in by_page]  # Inserting changes the numbers.
-        for group in groups:
-            yield from self._pages_before(self._packed.number_of(group[0].name))
-            for entry in self._packed.insert(group):
+        entries = [*filter(None, starmap(encode_entry, files))]
+        while entries:
+            first_name = entries[0].name
+            yield from self._pages_before(self._packed.number_of(first_name))
+            end = self._packed.end_of_page(first_name)
+            count = len(entries) if end is None else bisect_left(entries, end, key=attrgetter("name"))
+            for entry in self._packed.insert(entries[:count]):
                 del others[entry.name]
+            del entries[:count]
         for name, file in others.items():
             self._totals = self._totals.without(name, file)
         return [*others.items()]

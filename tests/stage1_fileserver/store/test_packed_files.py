@@ -32,7 +32,14 @@ EAGER = PackingLimits(unpacked_min=0, unpacked_max=0, page_files=4)
 NEVER = PackingLimits(unpacked_min=1 << 40, unpacked_max=1 << 40)
 PARTS = "a", "b", "c", "/", "/", " ", "#", "%", "%20", "\t", "é", "\N{NO-BREAK SPACE}"
 CONTENTS = b"", b"7", b"text", b"x" * 1020, b"y" * 2000, b"medium" * 900, b"12" + b"medium" * 900
-ATTRIBUTES = (), (), (("content-type", "a/b"), ("é", "\0")), (LOCK_MARK,), tuple((f"k{n:02}", "v") for n in range(17))
+ATTRIBUTES = (
+    (),
+    (),
+    (("content-type", "a/b"), ("é", "")),
+    (("a", "\0b\0"),),
+    (LOCK_MARK,),
+    tuple((f"k{n:02}", "v") for n in range(17)),
+)
 
 
 def store_with(limits, history_bytes=0, cluster_version=SUPPORTED_VERSION):

@@ -1,23 +1,28 @@
 """One file in packed form, and the rules for which files can be packed.
 
-A *record* is a CBOR array of the version, the deadline, the date, the origin, the content, and then the key and value
-of each attribute. The origin is JSON, or empty. A rope is an array of its pieces, in which ``[digest]`` stands for the
-entry's next blob.
+A *record* begins with the version, the deadline and the date (8 bytes each, little-endian), and the lengths of the next
+two parts (2 bytes each). Then follow:
+
+1. the origin as JSON, if the file has one
+2. the key and value of each attribute, separated by NUL
+3. the content. A rope is a CBOR array of its pieces, in which ``[digest]`` stands for the entry's next blob
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from functools import partial
 from itertools import chain
-from typing import Any, Final, NamedTuple
+from struct import Struct
+from typing import Final, NamedTuple
 from zlib import crc32
 
 import cbor2
 
 from fileserver.model.blobs import PACKED_ID, ZEROS, BlobId, Extent, as_blob_id, pack_ids
-from fileserver.model.contents import SHARED_BYTES_MIN, SHARED_PIECES_MIN, Content, Piece, Rope, extents_of
-from fileserver.model.files import PATH_BYTES_MAX, Name, StoredFile
+from fileserver.model.contents import SHARED_BYTES_MIN, SHARED_PIECES_MIN, Piece, Rope, extents_of
+from fileserver.model.files import PATH_BYTES_MAX, Attributes, Name, StoredFile
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.metadata_table import Origin
 from fileserver.model.names import path_of
@@ -27,6 +32,9 @@ from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES
 
 NAME_SEPARATOR: Final = b"\n"
 HASH_BYTES: Final = 2
+_HEAD: Final = Struct("<qqqHH")
+_SEPARATOR_BYTE: Final = ord(NAME_SEPARATOR)
+"""Searching for a number is ten times as fast as for a byte string."""
 _HIGH_ESCAPE: Final = re.compile(rb"%(?:7F|C2|E[123])")
 
 
@@ -42,6 +50,10 @@ class Entry(NamedTuple):
     record: bytes
 
 
+as_entry: Final = partial(tuple.__new__, Entry)
+"""Convert the fields of an entry, twice as fast as ``Entry(*fields)``."""
+
+
 def encode_entry(name: Name, file: StoredFile) -> Entry | None:
     """Pack a file; return None if it has to stay unpacked.
 
@@ -49,29 +61,33 @@ def encode_entry(name: Name, file: StoredFile) -> Entry | None:
     find them quickly.
     """
     version, deadline_us, size, content, attributes, modified_us, origin = file
-    if len(attributes) > FEW_ATTRIBUTES or LOCK_MARK in attributes:
-        return None
-    if not (_is_simple(content) and _suits_pages(name)):
+    if not _suits_pages(name):
         return None
     blob_ids = b""
-    encoded_content: object = content
     if isinstance(content, tuple):
+        if not _is_simple(content):
+            return None
         blob_ids = pack_ids([extent.blob.id for extent in extents_of(content)])
-        encoded_content = [[piece.blob.digest] if isinstance(piece, Extent) else piece for piece in content]
-    encoded_origin = to_json(Origin(*origin)) if origin else b""
-    record = cbor2.dumps([version, deadline_us, modified_us, encoded_origin, encoded_content, *chain(*attributes)])
-    if len(record) >= SHARED_BYTES_MIN:
+        content = cbor2.dumps([[piece.blob.digest] if isinstance(piece, Extent) else piece for piece in content])
+    encoded_attributes = _encode_attributes(attributes) if attributes else b""
+    if encoded_attributes is None or len(encoded_attributes) + len(content) >= SHARED_BYTES_MIN:
         return None
-    return Entry(name, hash_of(name), size, bool(deadline_us or origin), blob_ids, record)
+    encoded_origin = to_json(Origin(*origin)) if origin else b""
+    head = _HEAD.pack(version, deadline_us, modified_us, len(encoded_origin), len(encoded_attributes))
+    record = head + encoded_origin + encoded_attributes + content
+    return as_entry((name, hash_of(name), size, bool(deadline_us or origin), blob_ids, record))
 
 
 def decode_entry(entry: Entry, blobs: BlobTable) -> StoredFile:
     """Return a file that equals the one that was packed."""
-    version, deadline_us, modified_us, encoded_origin, content, *texts = cbor2.loads(entry.record)
-    if entry.blob_ids:
-        content = _decode_rope(content, blob_ids_in(entry.blob_ids), blobs)
-    attributes = tuple(zip(texts[::2], texts[1::2], strict=True))
-    origin = from_json(Origin, encoded_origin).packed if encoded_origin else ()
+    record = entry.record
+    version, deadline_us, modified_us, origin_bytes, attributes_bytes = _HEAD.unpack_from(record)
+    attributes_at = _HEAD.size + origin_bytes
+    content_at = attributes_at + attributes_bytes
+    origin = from_json(Origin, record[_HEAD.size : attributes_at]).packed if origin_bytes else ()
+    attributes = _decode_attributes(record[attributes_at:content_at]) if attributes_bytes else ()
+    encoded = record[content_at:]
+    content = _decode_rope(encoded, blob_ids_in(entry.blob_ids), blobs) if entry.blob_ids else encoded
     return version, deadline_us, entry.size, content, attributes, modified_us, origin
 
 
@@ -85,13 +101,24 @@ def blob_ids_in(packed: bytes) -> Iterator[BlobId]:
     return map(as_blob_id, PACKED_ID.iter_unpack(packed))
 
 
-def _is_simple(content: Content) -> bool:
-    """Return whether content is short, or a few whole blobs between short ends. Nothing seals or compacts that."""
-    if isinstance(content, bytes):
-        return len(content) < SHARED_BYTES_MIN
-    if len(content) >= SHARED_PIECES_MIN or bytes in map(type, content[1:-1]):
+def _encode_attributes(attributes: Attributes) -> bytes | None:
+    if len(attributes) > FEW_ATTRIBUTES or LOCK_MARK in attributes:
+        return None
+    text = "\0".join(chain(*attributes))
+    is_ambiguous = text.count("\0") >= 2 * len(attributes)
+    return None if is_ambiguous else text.encode()
+
+
+def _decode_attributes(encoded: bytes) -> Attributes:
+    texts = iter(encoded.decode().split("\0"))
+    return tuple(zip(texts, texts))  # noqa: B905 - the keyword takes as long as the rest
+
+
+def _is_simple(rope: Rope) -> bool:
+    """Return whether a rope is a few whole blobs between short ends. Nothing seals or compacts that."""
+    if len(rope) >= SHARED_PIECES_MIN or bytes in map(type, rope[1:-1]):
         return False
-    return all(map(_is_simple_piece, content))
+    return all(map(_is_simple_piece, rope))
 
 
 def _is_simple_piece(piece: Piece) -> bool:
@@ -106,14 +133,14 @@ def _suits_pages(name: Name) -> bool:
     An escape such as that of a no-break space sorts before all letters, but its character after them. Pages are sorted
     both by name and by path, so one such name would keep all its neighbours out.
     """
-    if len(name) > PATH_BYTES_MAX or NAME_SEPARATOR in name:
+    if len(name) > PATH_BYTES_MAX or _SEPARATOR_BYTE in name:
         return False
     return path_of(name) == name or not _HIGH_ESCAPE.search(name)
 
 
-def _decode_rope(encoded: list[Any], ids: Iterator[BlobId], blobs: BlobTable) -> Rope:
+def _decode_rope(encoded: bytes, ids: Iterator[BlobId], blobs: BlobTable) -> Rope:
     pieces: list[Piece] = []
-    for piece in encoded:
+    for piece in cbor2.loads(encoded):
         if isinstance(piece, bytes):
             pieces.append(piece)
         else:

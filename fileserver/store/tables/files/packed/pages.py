@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from functools import lru_cache, partial
+from functools import lru_cache
 from io import BytesIO
 from itertools import accumulate
 from typing import Final
@@ -22,14 +22,13 @@ import cramjam
 
 from fileserver.model.blob_checksums import add_to_checksum
 from fileserver.model.files import Name
-from fileserver.store.tables.files.packed.entries import HASH_BYTES, NAME_SEPARATOR, Entry, hash_of
+from fileserver.store.tables.files.packed.entries import HASH_BYTES, NAME_SEPARATOR, Entry, as_entry, hash_of
 
 _WORD: Final = struct.Struct("<I")
 _COUNT_AT: Final = _WORD.size
 _HASHES_AT: Final = _COUNT_AT + 1
 _OPEN_PAGES: Final = 256
 """A run of writes looks each of its names up several times."""
-_as_entry: Final = partial(tuple.__new__, Entry)
 
 
 class CorruptPage(ValueError):
@@ -93,7 +92,7 @@ class OpenPage:
         name_hash = self._hashes[HASH_BYTES * place : HASH_BYTES * (place + 1)]
         blob_ids = self._parts[offsets[place] : offsets[place + 1]]
         record = self._parts[offsets[record_place] : offsets[record_place + 1]]
-        return _as_entry((self.names[place], name_hash, self.sizes[place], self.are_indexed[place], blob_ids, record))
+        return as_entry((self.names[place], name_hash, self.sizes[place], self.are_indexed[place], blob_ids, record))
 
     def entries(self) -> list[Entry]:
         """Return all entries."""
@@ -101,7 +100,7 @@ class OpenPage:
         hashes = struct.unpack(f"{HASH_BYTES}s" * count, self._hashes)
         parts = [*map(BytesIO(self._parts).read, self._lengths)]
         rows = zip(self.names, hashes, self.sizes, self.are_indexed, parts[:count], parts[count:], strict=True)
-        return [*map(_as_entry, rows)]
+        return [*map(as_entry, rows)]
 
 
 open_page: Final = lru_cache(maxsize=_OPEN_PAGES)(OpenPage)
