@@ -119,7 +119,7 @@ def test_statements_that_only_resemble_those_are_refused():
 @pytest.mark.parametrize(("prefix", "typed"), [("", "b/"), ("in box/", "'b/in box/'")])
 def test_a_policy_for_public_writes_is_refused_with_the_alternatives(prefix, typed):
     uploads = statement("s3:ListBucketMultipartUploads", f"{ARN}b")
-    with pytest.raises(S3Error, match=f"mc anonymous set download.*users add anyone --write {typed}`"):
+    with pytest.raises(S3Error, match=f"mc anonymous set download.*users add anyone --write {typed}`.*standalone"):
         permissions(uploads, getting("b", prefix, Action=["s3:AbortMultipartUpload", "s3:PutObject"]))
 
 
