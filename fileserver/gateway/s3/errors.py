@@ -18,7 +18,7 @@ _CODES: Final = {
     400: """AuthorizationHeaderMalformed AuthorizationQueryParametersError BadDigest EntityTooLarge EntityTooSmall
         BadRequest IllegalVersioningConfigurationException
         InvalidPolicyDocument MalformedPOSTRequest MaxPostPreDataLengthExceededError
-        AccessControlListNotSupported InvalidTag MalformedPolicy
+        AccessControlListNotSupported InvalidRetentionPeriod InvalidTag MalformedPolicy
         IncompleteBody InvalidArgument InvalidBucketName InvalidDigest InvalidPart InvalidPartOrder InvalidRequest
         InvalidStorageClass InvalidURI KeyTooLongError MalformedTrailerError MalformedXML MaxMessageLengthExceeded
         MetadataTooLarge RequestHeaderSectionTooLarge RequestTimeout XAmzContentSHA256Mismatch""",
@@ -27,9 +27,9 @@ _CODES: Final = {
         NoSuchBucketPolicy NoSuchCORSConfiguration NoSuchConfiguration NoSuchKey NoSuchLifecycleConfiguration
         NoSuchPublicAccessBlockConfiguration NoSuchTagSet NoSuchUpload NoSuchVersion NoSuchWebsiteConfiguration
         ObjectLockConfigurationNotFoundError OwnershipControlsNotFoundError ReplicationConfigurationNotFoundError
-        ServerSideEncryptionConfigurationNotFoundError""",
+        NoSuchObjectLockConfiguration ServerSideEncryptionConfigurationNotFoundError""",
     405: "MethodNotAllowed",
-    409: "BucketAlreadyOwnedByYou BucketNotEmpty ConditionalRequestConflict",
+    409: "BucketAlreadyOwnedByYou BucketNotEmpty ConditionalRequestConflict InvalidBucketState",
     411: "MissingContentLength",
     412: "PreconditionFailed",
     416: "InvalidPartNumber InvalidRange",
@@ -54,6 +54,11 @@ _CODE_OF_REASON: Final[dict[Reason | None, str]] = {
     Reason.TOO_LARGE: "EntityTooLarge",
     Reason.CONTENT_TOO_LARGE: "EntityTooLarge",
     Reason.BAD_TAGS: "InvalidTag",
+    Reason.PROTECTED: "AccessDenied",
+    Reason.RETENTION_LOCKED: "AccessDenied",
+    Reason.RULE_LOCKED: "InvalidBucketState",
+    Reason.LOCK_NEEDS_RULE: "InvalidBucketState",
+    Reason.BAD_RETENTION: "InvalidArgument",
 }
 _REQUEST_NUMBERS: Final = count(secrets.randbits(63))
 

@@ -17,11 +17,13 @@ from pathlib import Path
 
 import pytest
 import trio
+from botocore.exceptions import ClientError
 
 from fileserver.client import VersionError
 from tests.support.aged_cluster import FILES, SERVERS, AgedCluster
 from tests.support.clusters import MakeCluster, eventually
 from tests.support.line_client import connected
+from tests.support.s3_clients import s3_client
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(280)]
 each_server = pytest.mark.parametrize("server", SERVERS.values(), ids=SERVERS.keys())
@@ -95,6 +97,28 @@ async def test_undoing_a_mistake(aged: AgedCluster, server: int, tmp_path: Path)
     aged.fs(server, "purge shop/cache/secret")
     assert aged.run(server, f"fs --user root read shop/cache/secret --at {version}").returncode == 1
     aged.fs(server, "keep shop/cache/ --off")
+
+
+@each_server
+async def test_object_lock(aged: AgedCluster, server: int) -> None:
+    bucket = f"vault-{server}"
+    aged.fs(server, f"users add keeper --admin {bucket}/")
+    key = aged.fs(server, "users key keeper").strip()
+    with s3_client(aged.port(server) + 300, "keeper", key, aged.certificates / "ca.pem") as s3:
+        s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
+        default = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}}
+        s3.put_object_lock_configuration(Bucket=bucket, ObjectLockConfiguration=default)
+        written = s3.put_object(Bucket=bucket, Key="k", ObjectLockLegalHoldStatus="ON")
+        version = {"Bucket": bucket, "Key": "k", "VersionId": written["VersionId"]}
+        with pytest.raises(ClientError, match="is protected"):
+            s3.delete_object(**version, BypassGovernanceRetention=True)
+        s3.put_object_legal_hold(**version, LegalHold={"Status": "OFF"})
+        with pytest.raises(ClientError, match="is protected"):
+            s3.delete_object(**version)
+        assert "hold the same files" in aged.fs(server, "verify")
+        s3.delete_object(**version, BypassGovernanceRetention=True)
+        s3.delete_bucket(Bucket=bucket)
+    aged.fs(server, "users remove keeper")
 
 
 @each_server

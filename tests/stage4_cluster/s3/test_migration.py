@@ -129,7 +129,16 @@ def test_changes_between_the_passes_arrive(migration, tool):
     assert re.findall(r"(?m)^[!<>] .*", output) == []
 
 
-def test_only_rclone_copies_objects_under_retention(migration):
+def test_mc_copies_retentions_into_a_bucket_with_object_lock(migration):
+    for s3 in (migration.old, migration.new):
+        s3.create_bucket(Bucket="photos", ObjectLockEnabledForBucket=True)
+    migration.put("locked", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=FUTURE)
+    migration.follow("mc alias set")
+    old, new = (s3.get_object_retention(Bucket="photos", Key="locked") for s3 in (migration.old, migration.new))
+    assert new["Retention"] == old["Retention"]
+
+
+def test_only_rclone_copies_objects_under_retention_into_other_buckets(migration):
     migration.old.create_bucket(Bucket="photos", ObjectLockEnabledForBucket=True)
     migration.put("locked", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=FUTURE)
     with pytest.raises(subprocess.CalledProcessError):

@@ -20,12 +20,12 @@ from fileserver.client.errors import (
 )
 from fileserver.client.session import expect, versions_in
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3 import minio_extensions, tags, xml
+from fileserver.gateway.s3 import lock_formats, minio_extensions, tags, xml
 from fileserver.gateway.s3.api.call import OWNER, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.api.listings import key_in_token, list_page, token_for
 from fileserver.gateway.s3.api.metadata import xml_date
-from fileserver.gateway.s3.api.subresources import acls, tagging
+from fileserver.gateway.s3.api.subresources import acls, object_lock, tagging
 from fileserver.gateway.s3.bucket_defaults import WITHOUT_CORS
 from fileserver.gateway.s3.bucket_rules import BucketRules
 from fileserver.gateway.s3.errors import S3Error
@@ -134,15 +134,35 @@ async def create_bucket(call: S3Call) -> Response:
     tag_list = settings.pop("Tags", None)
     if settings:
         raise S3Error("NotImplemented", f"A bucket can't have the setting {min(settings)}.")
+    needs_lock = await _needs_object_lock(call)
     await _prepare_settings(call, "" if tag_list is None else tags.from_elements(tag_list, tags.ON_BUCKET_MAX))
     with suppress(BadRequestError, VersionError):  # Another protocol may have removed such a bucket.
         await _discard_uploads(call)
+    if needs_lock:  # Before the marker, so that a failure leaves no unprotected bucket.
+        await object_lock.enable(call, lock_formats.DefaultRetention())
     try:
         await call.commit(Cas(target.marker, b"", 0))
     except VersionError:
         if region is not None and region.text != REGION:
             raise _exists_already(call) from None
     return Response(200, {"Location": f"/{target.bucket}"})
+
+
+async def _needs_object_lock(call: S3Call) -> bool:
+    """Return whether CreateBucket has to enable Object Lock. That can't be undone, so the bucket must be new."""
+    if not lock_formats.is_true(call.request.headers, lock_formats.BUCKET_HEADER):
+        return False
+    await object_lock.require_may_enable(call)
+    if not await _exists(call):
+        return True
+    if (await object_lock.lock_of_bucket(call)).has_object_lock:
+        return False
+    raise _exists_already(call).with_remark("Use PutObjectLockConfiguration to enable Object Lock for it.")
+
+
+async def _exists(call: S3Call) -> bool:
+    has_files = bool(await call.files(ListFiles(call.target.marker, limit=1)))
+    return has_files or await call.outlasts_its_files(call.target)
 
 
 def _exists_already(call: S3Call) -> S3Error:
@@ -163,7 +183,7 @@ async def _prepare_settings(call: S3Call, stored_tags: str) -> None:
         if not (old or lifecycle or new):
             return
         await upstream.call(MayWrite(marker))
-        if await call.files(ListFiles(marker, limit=1)) or await call.outlasts_its_files(call.target):
+        if await _exists(call):
             if stored_tags:
                 raise _exists_already(call)
             return

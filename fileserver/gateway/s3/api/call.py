@@ -25,6 +25,7 @@ from fileserver.model.names import name_of
 from fileserver.model.queries import GetBucket, GetStatus, ListAllVersions, ListFiles, ListUploads, MayWrite, Stat
 from fileserver.model.s3.buckets import BucketSettings, bucket_of
 from fileserver.model.status import MemberStatus
+from fileserver.model.versions import FIRST_RELEASES, RELEASED_VERSION, UNRELEASED_VARIABLE
 
 OWNER_ID: Final = "quintet"
 """Files have no owners, so everything belongs to the cluster."""
@@ -131,6 +132,17 @@ class S3Call:
         """Return what this server knows of the cluster's members."""
         return status_in(await self.sender.upstream.call(GetStatus())).servers
 
+    async def require_cluster_version(self, since: int, feature: str, alternative: str) -> None:
+        """Raise S3Error unless the cluster has a feature. An earlier read must have made the status current."""
+        version = status_in(await self.sender.upstream.call(GetStatus())).cluster_version
+        if version >= since:
+            return
+        advice = f"upgrade all servers to release {FIRST_RELEASES[since]}"
+        if since > RELEASED_VERSION:
+            advice = f"try the unreleased version on disposable data: start all servers with {UNRELEASED_VARIABLE}=1"
+        why = f"{feature} needs cluster version {since}, and the cluster uses {version}."
+        raise S3Error("NotImplemented", f"{why} {alternative}, or {advice}.")
+
     def target_url(self) -> str:
         """Return the URL of the target, at the host that the request names."""
         request = self.request
@@ -174,6 +186,10 @@ class S3Call:
     async def require_reader(self) -> None:
         """Raise DeniedError unless the user may read some of the target's bucket without the help of its policy."""
         await self.sender.upstream.call(ListUploads(1, self.target.marker))  # No policy allows this query.
+
+    async def require_bucket_admin(self) -> None:
+        """Raise DeniedError unless the user is an admin of the whole bucket. The store only checks an object's name."""
+        await self.sender.upstream.call(GetBucket(self.target.marker))
 
     async def require_readable_bucket(self) -> None:
         """Raise the errors of `require_reader` and `require_bucket` for the target."""

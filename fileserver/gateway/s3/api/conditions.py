@@ -18,13 +18,15 @@ from fileserver.gateway.s3 import minio_extensions
 from fileserver.gateway.s3.api import versions
 from fileserver.gateway.s3.api.call import Location, S3Call, decoded, invalid_argument
 from fileserver.gateway.s3.api.metadata import etag_of
+from fileserver.gateway.s3.api.subresources import object_lock
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.commands import Cas, Check, CheckPrefix
+from fileserver.model.commands import Cas, Check, CheckPrefix, ProtectNew
 from fileserver.model.files import DATE_US_MAX, File, Name
 from fileserver.model.keeping.kept import Version, VersionKind
+from fileserver.model.keeping.locking import VersionLock
 
 T = TypeVar("T")
-Checks: TypeAlias = tuple[Check | CheckPrefix, ...]
+Checks: TypeAlias = tuple[Check | CheckPrefix | ProtectNew, ...]
 COPY_SOURCE: Final = "x-amz-copy-source"
 _ATTEMPTS_MAX: Final = 100
 
@@ -106,16 +108,21 @@ def _change_date(name: str, text: str) -> int | None:
 _ONLY_IF_NEW: Final = Conditions(none_match=http.ANY)
 
 
-async def write_conditionally(call: S3Call, write: Callable[[Checks], Awaitable[T]]) -> T:
+async def write_conditionally(
+    call: S3Call, write: Callable[[Checks], Awaitable[T]], lock: VersionLock | None = None
+) -> T:
     """Create or replace the target if its bucket exists and the request's conditions are met. Raises S3Error.
 
     ``write`` has to commit a transaction that begins with the checks that it is given. It is called again if that
-    is refused because any file is missing or has another version.
+    is refused because any file is missing or has another version. The new version gets ``lock``.
     """
     target = call.target
     conditions = Conditions.of(call.request.headers)
+    fixed_checks: Checks = (CheckPrefix(target.marker, has_files=True),)
+    if lock is not None:
+        fixed_checks += (await object_lock.protection_for(call, lock),)
     for _ in attempts():
-        checks: Checks = (CheckPrefix(target.marker, has_files=True),)
+        checks = fixed_checks
         if conditions is not None:
             checks += (Check(target.name, await _required_version(call, conditions)),)
         try:

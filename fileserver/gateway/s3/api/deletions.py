@@ -28,6 +28,7 @@ from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api import versions
 from fileserver.gateway.s3.api.call import Location, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed, required_date, tags_in
+from fileserver.gateway.s3.api.subresources import object_lock
 from fileserver.gateway.s3.bucket_rules import NO_RULES, BucketRules
 from fileserver.gateway.s3.errors import S3Error, translated
 from fileserver.model.commands import (
@@ -37,13 +38,13 @@ from fileserver.model.commands import (
     Check,
     CheckPrefix,
     Delete,
+    DeleteGovernedVersion,
     DeleteVersion,
     MarkDeleted,
 )
 from fileserver.model.errors import Reason
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File
 from fileserver.model.keeping.kept import NULL_ID, RuleState
-from fileserver.model.queries import GetBucket
 
 _Step: TypeAlias = Check | Delete | MarkDeleted
 IF_SIZE: Final = "x-amz-if-match-size"
@@ -130,7 +131,7 @@ async def delete_object(call: S3Call) -> Response:
     if version_id is not None:
         await versions.require_bucket_or_versions(call, target)
     if version_id is not None and deletion.removes_version(await call.rules(target)):
-        await _require_bucket_admin(call)
+        await call.require_bucket_admin()
         await call.keep_bucket()
         await _remove_version(call, deletion)
         named = {versions.ID_HEADER: version_id}
@@ -192,15 +193,10 @@ async def _note_markers(call: S3Call, deletions: Sequence[_Deletion], commands: 
             deletion.marker_id = version if state is RuleState.KEEPING else NULL_ID
 
 
-async def _require_bucket_admin(call: S3Call) -> None:
-    """Raise DeniedError unless the sender is an admin of the whole bucket. The store only checks the object's name."""
-    await call.sender.upstream.call(GetBucket(call.target.marker))
-
-
 async def _remove_versions(call: S3Call, removals: Sequence[_Deletion]) -> None:
     """Remove versions one by one, and record the outcome of each."""
     try:
-        await _require_bucket_admin(call)
+        await call.require_bucket_admin()
     except DeniedError as error:
         for each in removals:
             each.error = translated(error)
@@ -222,8 +218,9 @@ async def _remove_version(call: S3Call, deletion: _Deletion) -> None:
         if deletion.conditions is not None:
             deletion.conditions = await deletion.conditions.for_object(call, name, version.file, version)
         deletion.check(version.dated_file)
+    removal = DeleteGovernedVersion if await object_lock.asks_for_bypass(call) else DeleteVersion
     with suppress(NoSuchFileError):  # A missing version is no error, but only an admin is told that it is gone.
-        await call.sender.upstream.change(DeleteVersion(name, VERSION_MAX if version is None else version.id))
+        await call.sender.upstream.change(removal(name, VERSION_MAX if version is None else version.id))
     if version is not None and version.is_deletion:
         deletion.marker_id = deletion.version_id
 

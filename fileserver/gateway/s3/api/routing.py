@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.gateway.http.conditions import HEADERS as CONDITION_HEADERS
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.s3 import minio_extensions, tags
+from fileserver.gateway.s3 import lock_formats, minio_extensions, tags
 from fileserver.gateway.s3.api import (
     buckets,
     deletions,
@@ -29,6 +29,7 @@ from fileserver.gateway.s3.api.subresources import (
     cors,
     encryption,
     lifecycle,
+    object_lock,
     public_access,
     settings,
     tagging,
@@ -57,17 +58,20 @@ async def _refuse_other_than_form(_call: S3Call) -> Response:
 _ON_WRITE: Final = ("if-match", "if-none-match", "if-unmodified-since")
 _ON_READ: Final = (*CONDITION_HEADERS, "if-range")
 _ON_SOURCE: Final = tuple(f"{COPY_SOURCE}-{each}" for each in CONDITION_HEADERS)
+_ON_CREATION: Final = (tags.HEADER, encryption.HEADER, *lock_formats.HEADERS)
 _ROUTES: Final = {
     # The method, what the path names, and the subresources in alphabetical order. COPY is a PUT with a source.
     "GET service": _Route(buckets.list_buckets),
     **{f"{each} service {PATH_PARAMETER}": _Route(links.get_file, _ON_READ) for each in ("GET", "HEAD")},
-    "PUT bucket": _Route(buckets.create_bucket),
+    "PUT bucket": _Route(buckets.create_bucket, (lock_formats.BUCKET_HEADER,)),
     "HEAD bucket": _Route(buckets.head_bucket),
     "DELETE bucket": _Route(buckets.delete_bucket, (minio_extensions.FORCE_DELETE,)),
     "GET bucket": _Route(listings.list_objects),
     "GET bucket versions": _Route(version_listings.list_versions),
     "GET bucket versioning": _Route(versioning.get_versioning),
     "PUT bucket versioning": _Route(versioning.put_versioning),
+    "GET bucket object-lock": _Route(object_lock.get_configuration),
+    "PUT bucket object-lock": _Route(object_lock.put_configuration, (lock_formats.TOKEN_HEADER,)),
     "GET bucket cors": _Route(cors.get_cors),
     "PUT bucket cors": _Route(cors.put_cors),
     "DELETE bucket cors": _Route(cors.delete_cors),
@@ -97,21 +101,23 @@ _ROUTES: Final = {
     "HEAD object": _Route(downloads.get_object, _ON_READ),
     "GET object partNumber": _Route(downloads.get_object, _ON_READ),
     "HEAD object partNumber": _Route(downloads.get_object, _ON_READ),
-    "PUT object": _Route(objects.put_object, (*_ON_WRITE, tags.HEADER, encryption.HEADER)),
-    "COPY object": _Route(
-        objects.copy_object, (*_ON_WRITE, *_ON_SOURCE, tags.HEADER, objects.TAGGING_DIRECTIVE, encryption.HEADER)
-    ),
+    "PUT object": _Route(objects.put_object, (*_ON_WRITE, *_ON_CREATION)),
+    "COPY object": _Route(objects.copy_object, (*_ON_WRITE, *_ON_SOURCE, *_ON_CREATION, objects.TAGGING_DIRECTIVE)),
     "DELETE object": _Route(deletions.delete_object, (*_ON_WRITE, deletions.IF_SIZE, deletions.IF_DATE)),
     "GET object attributes": _Route(objects.get_attributes),
     "GET object tagging": _Route(tagging.get_object_tags),
     "PUT object tagging": _Route(tagging.put_object_tags),
     "DELETE object tagging": _Route(tagging.delete_object_tags),
-    "POST object uploads": _Route(multipart.create_upload, (tags.HEADER, encryption.HEADER)),
+    "GET object retention": _Route(object_lock.get_retention),
+    "PUT object retention": _Route(object_lock.put_retention),
+    "GET object legal-hold": _Route(object_lock.get_legal_hold),
+    "PUT object legal-hold": _Route(object_lock.put_legal_hold),
+    "POST object uploads": _Route(multipart.create_upload, _ON_CREATION),
     "PUT object partNumber uploadId": _Route(multipart.upload_part, (encryption.HEADER,)),
     "COPY object partNumber uploadId": _Route(
         multipart.copy_part, (*_ON_SOURCE, f"{COPY_SOURCE}-range", encryption.HEADER)
     ),
-    "POST object uploadId": _Route(multipart.complete_upload, (*_ON_WRITE, encryption.HEADER)),
+    "POST object uploadId": _Route(multipart.complete_upload, (*_ON_WRITE, encryption.HEADER, *lock_formats.HEADERS)),
     "DELETE object uploadId": _Route(multipart.abort_upload),
     "GET object uploadId": _Route(multipart_listings.list_parts),
     "GET bucket uploads": _Route(multipart_listings.list_uploads),

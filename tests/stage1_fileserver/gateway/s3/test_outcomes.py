@@ -117,7 +117,7 @@ def test_a_streamed_put_has_an_unknown_outcome_only_after_its_commit(word, reply
 
 
 def test_a_public_get_takes_one_request_although_the_rules_are_denied():
-    replies, words = {b"fetch": b"CONTENTS 1 1 0 1 @0 {}\r\nx\r\n", b"rules": DENIED}, []
+    replies, words = {b"fetch": b"CONTENTS 1 1 0 1 @0 {}\r\nx\r\n", b"rules-and-locks": DENIED}, []
 
     def reply_to(line):
         words.append(line.split()[0])
@@ -132,7 +132,7 @@ def test_a_public_get_takes_one_request_although_the_rules_are_denied():
         return bodies
 
     assert asyncio.run(get_three_times()) == [b"x"] * 3
-    assert [each for each in words if not each.endswith(b"-as")] == [b"fetch", b"rules", b"fetch", b"fetch"]
+    assert [each for each in words if not each.endswith(b"-as")] == [b"fetch", b"rules-and-locks", b"fetch", b"fetch"]
 
 
 def test_a_small_put_is_one_request():

@@ -62,7 +62,14 @@ _FIELDS: Final = {
         (
             *b"location versioning tagging acl uploads versions attributes delete policy cors lifecycle".split(),
             *b"logging metrics metrics&id=a retention annotation annotation&annotationName=a".split(),
-            *(b"policyStatus", b"publicAccessBlock", b"ownershipControls", b"encryption"),
+            *(
+                b"policyStatus",
+                b"publicAccessBlock",
+                b"ownershipControls",
+                b"encryption",
+                b"object-lock",
+                b"legal-hold",
+            ),
         ),
         (b"select", b"uploadId", b"partNumber", b"versionId", b"id", b"acl&acl", b"=", b"%ff", b"&" * 9000),
     ),
@@ -70,6 +77,12 @@ _FIELDS: Final = {
     "in_json": Field((b"", b"1", b"b/"), (*WORDS, b"%2", b"${", b"?", b"\\ud800", b'", "', b"[" * 9000)),
     "action": Field((b'"s3:GetObject"', b'["s3:GetObject", "s3:ListBucket"]'), (b'"*"', b"[]", b"1", b"[" * 9000)),
     "boolean": Field((b"true", b"false"), _IN_XML),
+    "lock_mode": Field((b"GOVERNANCE", b"COMPLIANCE"), _IN_XML),
+    "lock_date": Field(
+        (b"2140-01-01T00:00:00Z", b"2141-01-01T00:00:00.123456789+02:00"),
+        (b"9999-12-31T23:59:59.9999-23:59", b"9999-12-31T23:59:59Z", b"0001-01-01T00:00+23:59", *_TIMESTAMPS),
+    ),
+    "hold": Field((b"ON", b"OFF"), _IN_XML),
     "ownership": Field((b"BucketOwnerEnforced", b"ObjectWriter"), _IN_XML),
     "tagging": Field((b"a=1&b",), (b"=", b"a&a", b"%", b"%ff", b"&" * 9000, b"a=" + b"%E6%97%A5" * 256, *TEXTS)),
     "digest_in_url": in_url(Field((b"AAAAAA==", b"NhCmhg=="), _DIGESTS)),
@@ -203,6 +216,29 @@ _REQUESTS: Final = (
         "PUT /a/1?acl",
         body="<AccessControlPolicy><Grant><Grantee><URI>{in_xml}</URI></Grantee></Grant></AccessControlPolicy>",
     ),
+    # Object Lock
+    _request("PUT /locked", "x-amz-bucket-object-lock-enabled: {boolean}"),
+    _request(
+        "PUT /locked?object-lock",
+        body="<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
+        "<Mode>{lock_mode}</Mode><Years>{number}</Years></DefaultRetention></Rule></ObjectLockConfiguration>",
+    ),
+    *(
+        _request(
+            start,
+            "x-amz-object-lock-mode: {lock_mode}",
+            "x-amz-object-lock-retain-until-date: {lock_date}",
+            "x-amz-object-lock-legal-hold: {hold}",
+        )
+        for start in ("PUT /locked/1", "POST /locked/1?uploads")
+    ),
+    _request(
+        "PUT /locked/1?retention",
+        "x-amz-bypass-governance-retention: {boolean}",
+        body="<Retention><Mode>{lock_mode}</Mode><RetainUntilDate>{lock_date}</RetainUntilDate></Retention>",
+    ),
+    _request("PUT /locked/1?legal-hold", body="<LegalHold><Status>{hold}</Status></LegalHold>"),
+    _request("{any_method} /locked/1?{subresource}"),
     # Objects
     _request("{any_method} /a/{key}"),
     _request("{any_method} /a/1?{subresource}"),

@@ -129,6 +129,7 @@ class Subject:
         if not is_importing:
             for name, content in ((b"a/1", b"hello"), (b"a/number", b"7"), (b"a/large", bytes(MAX_FILE_BYTES - 1))):
                 requests += b"write %b %d\r\n%b\r\n" % (name, len(content), content)
+            requests += b"keep 1 0 0 locked/\r\nobject-lock locked/ 0 0\r\nwrite locked/1 0\r\n\r\n"
         await self.operate(requests)
 
     def new_errors(self) -> list[str]:

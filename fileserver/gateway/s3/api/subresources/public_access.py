@@ -8,16 +8,15 @@ from typing import Final
 import attrs
 
 from fileserver.client.errors import BadRequestError, ClientError, DeniedError
-from fileserver.client.session import status_in
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import policies, xml
 from fileserver.gateway.s3.api.call import S3Call, xml_response
 from fileserver.gateway.s3.api.subresources import bucket_settings
 from fileserver.gateway.s3.errors import S3Error, translated
 from fileserver.model.protection import why_not_tls_only
-from fileserver.model.queries import GetBucket, GetStatus
+from fileserver.model.queries import GetBucket
 from fileserver.model.s3.buckets import TLS_ONLY, BucketSettings
-from fileserver.model.versions import FIRST_RELEASES, PUBLIC_FILES_SINCE, RELEASED_VERSION, UNRELEASED_VARIABLE
+from fileserver.model.versions import PUBLIC_FILES_SINCE
 
 BLOCK_ACLS: Final = "BlockPublicAcls"
 IGNORE_ACLS: Final = "IgnorePublicAcls"
@@ -88,7 +87,8 @@ async def _replace_policy(call: S3Call) -> None:
     text = policies.text_of(body)
     grants = policies.grants_of(text, call.target.bucket)  # A policy that is suspended must be valid too.
     if grants.files:
-        await _require_public_files(call)
+        alternative = "Name a prefix that ends in *"
+        await call.require_cluster_version(PUBLIC_FILES_SINCE, "A policy for single objects", alternative)
     if grants.requires_tls:
         await _require_tls_everywhere(call)
     await bucket_settings.change_settings(call, partial(_replaced, call, POLICY, text))
@@ -101,18 +101,6 @@ async def _sees_policy(call: S3Call) -> bool:
         return POLICY in (await call.settings()).documents
     except ClientError:
         return False
-
-
-async def _require_public_files(call: S3Call) -> None:
-    """Raise S3Error unless the cluster can store single public files. An earlier read has made the status current."""
-    version = status_in(await call.sender.upstream.call(GetStatus())).cluster_version
-    if version >= PUBLIC_FILES_SINCE:
-        return
-    advice = f"upgrade all servers to release {FIRST_RELEASES[PUBLIC_FILES_SINCE]}"
-    if PUBLIC_FILES_SINCE > RELEASED_VERSION:
-        advice = f"try the unreleased version on disposable data: start all servers with {UNRELEASED_VARIABLE}=1"
-    why = f"A policy for single objects needs cluster version {PUBLIC_FILES_SINCE}, and the cluster uses {version}."
-    raise S3Error("NotImplemented", f"{why} Name a prefix that ends in *, or {advice}.")
 
 
 async def _require_tls_everywhere(call: S3Call) -> None:

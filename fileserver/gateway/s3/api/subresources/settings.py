@@ -14,7 +14,6 @@ from fileserver.model.queries import MayWrite
 _ERRORS: Final = {
     "bucket metadataConfiguration": "MetadataConfigurationNotFound",
     "bucket metadataTable": "MetadataTableConfigurationNotFound",
-    "bucket object-lock": "ObjectLockConfigurationNotFoundError",
     "bucket replication": "ReplicationConfigurationNotFoundError",
     "bucket website": "NoSuchWebsiteConfiguration",
     **{
@@ -22,8 +21,6 @@ _ERRORS: Final = {
         for each in ("analytics", "intelligent-tiering", "inventory", "metrics")
     },
     "object annotation annotationName": "NoSuchAnnotation",
-    "object legal-hold": "InvalidRequest",
-    "object retention": "InvalidRequest",
 }
 """The codes of the settings that are missing. The keys are those of the routes, without the method."""
 _WHOLE_LIST: Final = {"IsTruncated": "false"}

@@ -210,7 +210,6 @@ def test_what_is_not_supported_is_refused(server, bucket):
     for more in (
         {"ACL": "public-read"},
         {"ServerSideEncryption": "AES256"},
-        {"ObjectLockLegalHoldStatus": "ON"},
         {"StorageClass": "GLACIER"},
         {"WriteOffsetBytes": 4},
         {"ExpectedBucketOwner": "1"},

@@ -1,0 +1,170 @@
+"""Object Lock: a bucket's configuration, and the retention and legal hold of a version.
+
+The store enforces it, for all protocols. The configuration is part of the bucket's own retention rule.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from fileserver.client.errors import DeniedError, NoSuchFileError
+from fileserver.gateway.http.messages import Response
+from fileserver.gateway.s3 import lock_formats, xml
+from fileserver.gateway.s3.api import versions
+from fileserver.gateway.s3.api.call import S3Call, xml_response
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.commands import ProtectNew, SetLegalHold, SetObjectLock, SetRetention, SetRule
+from fileserver.model.keeping.kept import RuleState, Version
+from fileserver.model.keeping.locking import UNLOCKED, RuleLock, VersionLock
+from fileserver.model.lock_marks import is_live_lock
+from fileserver.model.queries import MayWrite
+from fileserver.model.versions import PROTECTION_SINCE
+
+_CONFIGURATION: Final = "ObjectLockConfiguration"
+
+# Buckets
+
+
+async def lock_of_bucket(call: S3Call) -> RuleLock:
+    """Return the configuration of the target's bucket. See `S3Call.rules` for when to call this."""
+    rule = (await call.rules(call.target)).by_prefix.get(call.target.marker)
+    return UNLOCKED if rule is None else rule.lock
+
+
+async def _require_support(call: S3Call) -> None:
+    await call.require_cluster_version(PROTECTION_SINCE, "Object Lock", "Use versioning alone")
+
+
+def _not_enabled() -> S3Error:
+    why = "Bucket is missing Object Lock Configuration. Enable versioning, and then send PutObjectLockConfiguration."
+    return S3Error("InvalidRequest", why)
+
+
+async def require_may_enable(call: S3Call) -> None:
+    """Raise an error unless the sender is an admin of the bucket, and the cluster has Object Lock."""
+    await call.require_bucket_admin()
+    await _require_support(call)
+
+
+async def require_may_protect(call: S3Call) -> None:
+    """Raise an error unless the sender may write the target, and its bucket has Object Lock."""
+    await call.sender.upstream.call(MayWrite(call.target.name))
+    await call.require_bucket(call.target)
+    if not (await lock_of_bucket(call)).has_object_lock:
+        await _require_support(call)
+        raise _not_enabled()
+
+
+async def enable(call: S3Call, default: lock_formats.DefaultRetention) -> None:
+    """Enable versioning and Object Lock. The age limit that applies to the bucket stays as it is."""
+    marker = call.target.marker
+    upstream = call.sender.upstream
+    rule = (await call.rules(call.target)).rule_for(marker)
+    if rule is None or rule.state is not RuleState.KEEPING:
+        await upstream.change(SetRule(marker, RuleState.KEEPING, 0, 0))
+    elif rule.prefix != marker or rule.versions:
+        await upstream.change(SetRule(marker, RuleState.KEEPING, rule.age_us, 0))
+    await upstream.change(SetObjectLock(marker, int(default.mode), default.days, default.is_in_years))
+
+
+async def get_configuration(call: S3Call) -> Response:
+    """Answer GetObjectLockConfiguration."""
+    await call.require_readable_bucket()
+    lock = await lock_of_bucket(call)
+    if not lock.has_object_lock:
+        why = "Object Lock configuration does not exist for this bucket"
+        raise S3Error("ObjectLockConfigurationNotFoundError", why, BucketName=call.target.bucket)
+    return xml_response(_CONFIGURATION, lock_formats.configuration_fields(lock))
+
+
+async def put_configuration(call: S3Call) -> Response:
+    """Answer PutObjectLockConfiguration."""
+    default = lock_formats.default_in(await call.document(_CONFIGURATION))
+    await require_may_enable(call)
+    await call.require_bucket(call.target)
+    rule = (await call.rules(call.target)).rule_for(call.target.marker)
+    if rule is None or not rule.keeps_every_version:
+        why = "Object Lock needs versioning. Enable that first, without a limit on the number of versions."
+        raise S3Error("InvalidBucketState", why)
+    await enable(call, default)
+    await call.keep_bucket()
+    return Response(200)
+
+
+# Versions
+
+
+async def protection_for(call: S3Call, lock: VersionLock) -> ProtectNew:
+    """Return the command that locks the target's next version, in the transaction that writes it."""
+    await require_may_protect(call)
+    return ProtectNew(call.target.name, int(lock.mode), lock.until_us, lock.is_held)
+
+
+async def asks_for_bypass(call: S3Call) -> bool:
+    """Return whether a request bypasses governance mode. Some clients send the header to every bucket."""
+    is_asked = call.request.headers.get(lock_formats.BYPASS_HEADER, "").lower() == "true"
+    return is_asked and (await lock_of_bucket(call)).has_object_lock
+
+
+async def _version_to_read(call: S3Call) -> Version:
+    version = await versions.require_readable_version(call)
+    if not (await lock_of_bucket(call)).has_object_lock:
+        raise _not_enabled()
+    return version
+
+
+async def _version_to_change(call: S3Call) -> Version:
+    # Signature version 2 doesn't cover these subresources, so a link for one upload could lock the object for ever.
+    if "Signature" in call.query or call.request.headers.get("authorization", "").startswith("AWS "):
+        raise S3Error("InvalidRequest", "Changing a retention or a legal hold needs signature version 4.")
+    await require_may_protect(call)
+    version = await versions.require_readable_version(call)
+    if is_live_lock(version.file):
+        raise S3Error("InvalidRequest", "The object is a held lock, which has no versions to protect. Skip it.")
+    return version
+
+
+async def _change(call: S3Call, command: SetRetention | SetLegalHold) -> Response:
+    try:
+        await call.sender.upstream.change(command)
+    except NoSuchFileError:
+        raise S3Error("NoSuchVersion", "The version has just been deleted.", Key=call.target.key) from None
+    return Response(200)
+
+
+async def get_retention(call: S3Call) -> Response:
+    """Answer GetObjectRetention."""
+    version = await _version_to_read(call)
+    if not version.lock.mode:
+        raise S3Error("NoSuchObjectLockConfiguration", "This version has no retention.")
+    return xml_response("Retention", lock_formats.retention_fields(version.lock))
+
+
+async def put_retention(call: S3Call) -> Response:
+    """Answer PutObjectRetention."""
+    new = lock_formats.retention_in(await call.document("Retention"))
+    version = await _version_to_change(call)
+    bypasses = await asks_for_bypass(call)
+    if bypasses:
+        try:
+            await call.require_bucket_admin()
+        except DeniedError:
+            bypasses = False  # A writer can still extend the retention.
+    return await _change(call, SetRetention(call.target.name, version.id, int(new.mode), new.until_us, bypasses))
+
+
+async def get_legal_hold(call: S3Call) -> Response:
+    """Answer GetObjectLegalHold."""
+    version = await _version_to_read(call)
+    return xml_response("LegalHold", xml.field("Status", "ON" if version.lock.is_held else "OFF"))
+
+
+async def put_legal_hold(call: S3Call) -> Response:
+    """Answer PutObjectLegalHold."""
+    is_held = lock_formats.is_held_in(await call.document("LegalHold"))
+    version = await _version_to_change(call)
+    if is_held == version.lock.is_held:
+        return Response(200)
+    if not is_held:
+        await call.require_bucket_admin()
+    return await _change(call, SetLegalHold(call.target.name, version.id, is_held))
