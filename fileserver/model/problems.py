@@ -62,6 +62,10 @@ _FREE_INODES: Final = (
     "with more inodes, such as XFS. `du --inodes -x` on that machine shows what uses them."
 )
 _MAKE_ROOM: Final = "Delete files, purge kept versions or enlarge the disk. `bin/fs status --disk` shows what fills it."
+UNLOCK_ADVICE: Final = (
+    "Protected versions can't be purged: `bin/fs keep` lists the locks, and "
+    "`bin/fs --user operator keep PREFIX --unlock` on a server's machine lifts them."
+)
 _CLEAR_DISK: Final = (
     "Most of the disk holds other data, not the cluster's files. Find it with `du -x` on that machine and free some "
     "space, or enlarge the disk. `bin/fs status --disk` shows the server's share."
@@ -193,20 +197,30 @@ def _room(status: ServerStatus, server: str) -> _Found:
         yield "read_only", "the cluster refuses changes, because disks are full", advice
     if status.disk_full:
         kept_bytes = status.space.kept_bytes
+        locked_bytes = status.space.locked_bytes
         message = f"the disk of {server} is full"
         if _lacks_inodes(status):
             message += f": {_describe_inodes(status)}"
+        elif locked_bytes > max(status.bytes, kept_bytes - locked_bytes):
+            message += f", and locked retention holds {math.ceil(locked_bytes / _MIB):,} MiB of kept versions"
         elif kept_bytes > max(status.bytes, _MIB):
             message += f", and kept versions take more than the files ({math.ceil(kept_bytes / _MIB):,} MiB)"
         yield "disk_full", message, _how_to_free_space(status)
     elif _lacks_inodes(status):
-        yield "disk_nearly_full", f"the disk of {server} is nearly full: {_describe_inodes(status)}", _FREE_INODES
+        message = f"the disk of {server} is nearly full: {_describe_inodes(status)}"
+        yield "disk_nearly_full", message, _how_to_free_space(status)
     elif size_bytes and free_bytes < min(_LITTLE_ROOM_BYTES, _LITTLE_ROOM_SHARE * size_bytes):
         left = f"{free_bytes // _MIB:,} of {size_bytes // _MIB:,} MiB are free"
         yield "disk_nearly_full", f"the disk of {server} is nearly full: {left}", _how_to_free_space(status)
     if status.memory_full:
         message = f"the memory of {server} is nearly full, so the cluster refuses changes"
-        yield "memory_full", message, "Delete small files or purge kept versions, or give the server more memory."
+        advice = "Delete small files or purge kept versions, or give the server more memory."
+        yield "memory_full", message, _with_unlocking(advice, status)
+
+
+def _with_unlocking(advice: str, status: ServerStatus) -> str:
+    """Extend the advice to purge versions, which a lock may refuse."""
+    return f"{advice} {UNLOCK_ADVICE}" if status.space.locked_rules else advice
 
 
 def _lacks_inodes(status: ServerStatus) -> bool:
@@ -224,14 +238,14 @@ def _describe_inodes(status: ServerStatus) -> str:
 def _how_to_free_space(status: ServerStatus) -> str:
     """Advise deleting the cluster's files only if they can account for the used space."""
     if _lacks_inodes(status):
-        return _FREE_INODES
+        return _with_unlocking(_FREE_INODES, status)
     space = status.space
     stored_bytes = status.bytes + space.kept_bytes + space.history_bytes + space.upload_bytes + space.log_bytes
     own_bytes = max(stored_bytes, status.content.disk_bytes)
     used_bytes = (status.disk.size_bytes or 0) - (status.disk.free_bytes or 0)
     if used_bytes > _COPIES_MAX * own_bytes:
         return _CLEAR_DISK
-    return _MAKE_ROOM
+    return _with_unlocking(_MAKE_ROOM, status)
 
 
 def _content(status: ServerStatus, server: str) -> _Found:
@@ -241,7 +255,7 @@ def _content(status: ServerStatus, server: str) -> _Found:
             "Start the servers that are down. `bin/fs backup` names files that are lost. "
             "Rewrite or delete those, and then drop their earlier versions with `bin/fs purge NAME`."
         )
-        yield "content_damaged", message, advice
+        yield "content_damaged", message, _with_unlocking(advice, status)
 
 
 def _peers(status: ServerStatus, server: str) -> _Found:

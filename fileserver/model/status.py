@@ -90,6 +90,10 @@ class Overhead(_JsonObject):
     kept_bytes: int = 0
     upload_bytes: int = 0
     log_bytes: int = 0
+    locked_rules: int = 0
+    """How many rules are locked or have Object Lock. It is only sent if there are any."""
+    locked_bytes: int = 0
+    """Their share of `kept_bytes`. It is only sent while the disk is full."""
 
 
 class ContentStatus(_JsonObject):

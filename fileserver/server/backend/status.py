@@ -109,6 +109,7 @@ def status_of(
             kept_bytes=store.kept.charged_bytes,
             upload_bytes=store.multipart.content_bytes + sum(staged.size for staged in store.stagings.staged()),
             log_bytes=node.log_bytes,
+            **_locked_space(store, is_disk_full=node.disk_space.is_full).json,
         ),
         content=ContentStatus(
             disk_bytes=blobs.states.size_bytes[BlobState.SAVED],
@@ -123,6 +124,21 @@ def status_of(
         refusals=[{"id": server_id, "why": why} for server_id, why in sorted(node.inbox.refusals.items())],
         s3_url=_s3_url(config, servers, raft.server_id if config.forward else raft.leader_id),
     )
+
+
+def _locked_space(store: Store, *, is_disk_full: bool) -> Overhead:
+    """Describe locked retention. Summing its bytes takes too long to do it for every status."""
+    locked = store.kept.rules.locked
+    if not locked:
+        return Overhead()
+    if not is_disk_full:
+        return Overhead(locked_rules=len(locked))
+    outermost: list[bytes] = []
+    for prefix in sorted(locked):
+        if not outermost or not prefix.startswith(outermost[-1]):
+            outermost.append(prefix)
+    usages = store.kept.usages(outermost).values()
+    return Overhead(locked_rules=len(locked), locked_bytes=sum(size for _, size in usages))
 
 
 def _tls_only_buckets(store: Store) -> list[str]:

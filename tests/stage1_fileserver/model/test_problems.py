@@ -151,3 +151,10 @@ def test_a_later_release_may_know_more() -> None:
 def test_the_advice_depends_on_what_fills_the_disk(facts: dict[str, Any], advice: str, is_full: bool) -> None:
     (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(8, 300) | facts | {"disk_full": is_full}))
     assert problem.advice.startswith(advice)
+
+
+def test_a_disk_full_of_protected_versions_names_the_way_out() -> None:
+    space = {"kept_bytes": 200 << 20, "locked_rules": 1, "locked_bytes": 150 << 20}
+    (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(8, 300) | {"disk_full": True, "space": space}))
+    assert "locked retention holds 150 MiB" in problem.message
+    assert "--user operator keep PREFIX --unlock" in problem.advice
