@@ -15,6 +15,7 @@ import click
 from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.admin.users import shown_prefix
 from fileserver.cli.fs_commands.connection import ClusterAccess
+from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.job_logins import is_safe_source
 from fileserver.cli.service_option import explained
 from fileserver.client import Client, DeniedError
@@ -102,6 +103,9 @@ def _install(cluster: ClusterAccess, job: jobs.Job, level: str, prefix: bytes | 
             previous = next((each for each in users if each.name == user), None)
             token = _extend(client, previous, rights) if previous else client.users.add(user, **rights)
             print(f"your token isn't stored: the job has the user {user}, with only {permission}", flush=True)
+            if _source_of_token(cluster) == _login_of_caller():
+                logout = command_line("logout")
+                warn(f"warning: an admin's login remains in {_login_of_caller()}; remove it with {logout}")
         login = Login(named, user=user, token=token, cluster_id=status.cluster_id)
         certificate = job.login_path.with_name("client.pem")
         _save(login.with_members(status.addresses.values()), files, certificate, job.login_path)
