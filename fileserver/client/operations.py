@@ -52,7 +52,7 @@ from fileserver.client.history.past import (
     list_known,
     version_at,
 )
-from fileserver.client.history.rules import list_rules
+from fileserver.client.history.rules import blame_rule, list_rules, preview_rule
 from fileserver.client.results import (
     File,
     FileInfo,
@@ -70,7 +70,7 @@ from fileserver.client.streaming.local_file import Readable, Writable
 from fileserver.client.streaming.transfers import download, upload
 from fileserver.model import files
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
-from fileserver.model.answers import Contents, Details, Excerpt, Metadata, Removals, Status
+from fileserver.model.answers import Contents, Details, Excerpt, Metadata, Status
 from fileserver.model.commands import (
     ANY_VERSION,
     Append,
@@ -98,7 +98,6 @@ from fileserver.model.queries import (
     ListFiles,
     ListRules,
     ListVersions,
-    PreviewRule,
     Read,
     ReadRange,
     Stat,
@@ -371,9 +370,8 @@ class Operations:
         self, prefix: AnyName, *, days: float | timedelta | None = None, versions: int | None = None
     ) -> int:
         """Return how many kept versions `keep` would remove with these limits, and change nothing."""
-        rule = keep_command(prefix, days, versions)
-        query = PreviewRule(rule.name, rule.state, rule.age_us, rule.versions)
-        return expect(Removals, await self.session.call(query)).versions
+        removals = await preview_rule(self.session, keep_command(prefix, days, versions))
+        return removals.versions
 
     async def unlock(self, prefix: AnyName) -> None:
         """Lift all protection under a prefix, as the operator. Raises NoSuchFileError if there is none."""
@@ -394,7 +392,7 @@ class Operations:
         try:
             await self.session.call(Proposal((SetRule(encode_prefix(prefix), int(RuleState.ENDED)),)))
         except NoSuchFileError as error:
-            error.args = (f"there is no rule for the prefix {error.name!r}",)
+            blame_rule(error)
             raise
 
     async def rules(self, prefix: AnyName = b"") -> tuple[Rule, ...]:

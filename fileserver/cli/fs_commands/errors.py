@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from fileserver import client as library
@@ -51,6 +51,18 @@ def how_to_reach(servers: Sequence[Address]) -> str:
         return "start the servers, check the network, or name other servers with --servers"
     login = ", log in to one with bin/fs login" if {*servers} == {*USUAL_SERVERS} else ""
     return as_typed(f"start a cluster with bin/start_cluster{login}, or name other servers with --servers")
+
+
+def add_advice_on_locks(error: library.ClientError, client: library.Client) -> None:
+    """Extend the error about a full quota if its advice to purge wouldn't work.
+
+    The server can't say this itself, because released clients recognize the error by its text.
+    """
+    from fileserver.model.problems import UNLOCK_ADVICE  # noqa: PLC0415 - few commands need it
+
+    with suppress(library.ClientError):
+        if any(rule.locked or rule.object_lock for rule in client.rules(error.name)):
+            error.args = (f"{error}. {UNLOCK_ADVICE}",)
 
 
 @contextmanager

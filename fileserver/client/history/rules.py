@@ -1,14 +1,18 @@
-"""Listing retention rules with their locks, on servers of any release."""
+"""Listing retention rules with their locks, on servers of any release, and previewing their changes."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from fileserver.client.errors import UnsupportedError
+from fileserver.client.errors import BadRequestError, NoSuchFileError, UnsupportedError
 from fileserver.client.history.past import AnySession
-from fileserver.client.session import rule_set_in
+from fileserver.client.session import expect, rule_set_in
+from fileserver.model.answers import Removals
+from fileserver.model.commands import SetRule
+from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import Name
-from fileserver.model.queries import ListRules
+from fileserver.model.keeping.kept import RuleState
+from fileserver.model.queries import ListRules, PreviewRule
 
 if TYPE_CHECKING:
     from fileserver.model.rule_set import RuleSet
@@ -20,3 +24,31 @@ async def list_rules(session: AnySession, prefix: Name = b"") -> RuleSet:
         return rule_set_in(await session.call(ListRules(prefix, with_locks=True)))
     except UnsupportedError:  # A cluster with such a server can't have locks.
         return rule_set_in(await session.call(ListRules(prefix)))
+
+
+async def preview_rule(session: AnySession, change: SetRule, *, locks: bool = False) -> Removals:
+    """Return what a change of a rule would remove, or raise the error that it would get."""
+    if locks:
+        await _check_narrower_rules(session, change.name)
+    query = PreviewRule(change.name, change.state, change.age_us, change.versions)
+    try:
+        return expect(Removals, await session.call(query))
+    except NoSuchFileError as error:
+        blame_rule(error)
+        raise
+
+
+def blame_rule(error: NoSuchFileError) -> None:
+    """Make an error say that a rule is missing, rather than a file."""
+    error.args = (f"there is no rule for the prefix {error.name!r}",)
+
+
+async def _check_narrower_rules(session: AnySession, prefix: Name) -> None:
+    """Raise BadRequestError if a rule within a prefix prevents a lock. The server previews only the limits."""
+    for rule in (await list_rules(session, prefix)).rules:
+        is_narrower = len(rule.prefix) > len(prefix)
+        if is_narrower and rule.state is not RuleState.ENDED and not rule.keeps_every_version:
+            refusal = Invalid(Reason.LOCK_NEEDS_RULE, (f"'{rule.prefix.decode(errors='replace')}'",))
+            error = BadRequestError(refusal.message)
+            error.error = refusal
+            raise error

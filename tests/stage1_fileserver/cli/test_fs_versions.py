@@ -117,6 +117,7 @@ def test_rules_are_replaced_listed_and_ended(fs, ok, client):
     assert ok("status")[-1].startswith("kept versions: ")
     ok("keep rule/ --days 3")
     expected = {"prefix": "rule/", "state": "keeping", "days": 3, "versions": None, "kept_versions": 2, "kept_bytes": 5}
+    expected |= {"locked": False, "object_lock": False, "unlocked": []}
     assert expected in map(json.loads, ok("keep --json"))
     ok("keep rule/ --off")
     done = fs("keep")

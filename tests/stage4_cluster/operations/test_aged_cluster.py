@@ -122,6 +122,21 @@ async def test_object_lock(aged: AgedCluster, server: int) -> None:
 
 
 @each_server
+async def test_locking_and_unlocking(aged: AgedCluster, server: int) -> None:
+    aged.fs(server, "--user root keep vault/ --days 30 --lock")
+    aged.fs(server, "--user root write vault/old/a x")
+    aged.fs(server, "--user root rm vault/old/a")
+    assert "would remove 0 versions" in aged.fs(server, "keep vault/ --days 40 --dry-run")
+    assert "is protected" in aged.run(server, "fs purge -r vault/").stderr
+    assert "only the operator" in aged.run(server, "fs --user root keep vault/ --unlock").stderr
+    aged.fs(server, "--user operator keep vault/old/ --unlock")
+    assert "vault/ for 30 days, locked except for vault/old/; holds 1 version" in aged.fs(server, "keep")
+    aged.fs(server, "purge -r vault/old/")
+    aged.fs(server, "--user operator keep vault/ --unlock")
+    aged.fs(server, "keep vault/ --off")
+
+
+@each_server
 async def test_counters_and_deadlines(aged: AgedCluster, server: int) -> None:
     counter = f"shop/visits-{server}"
     with aged.client(server) as client:

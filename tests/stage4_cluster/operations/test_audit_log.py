@@ -8,6 +8,9 @@ from datetime import UTC, datetime
 import pytest
 
 from fileserver.client import Client
+from fileserver.client.session import run
+from fileserver.model.commands import DeleteGovernedVersion, Proposal, SetLegalHold, SetObjectLock
+from fileserver.model.keeping.locking import Mode
 from tests.support.clusters import Cluster, MakeCluster, eventually, noise, run_program
 
 
@@ -110,6 +113,36 @@ async def test_other_lines_push_out_no_change(make_cluster: MakeCluster) -> None
     for pattern in ("audit.log", "audit.log*"):
         assert [each["name"] for each in lines_of(cluster, 1, pattern) if "entry" in each] == ["root", *names]
     assert sum(each["event"] == "signed in" for each in lines_of(cluster, 1, "audit.log*")) < 50
+
+
+async def test_every_server_keeps_the_lines_about_locks_and_purges(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3, audit_log=True, log_file_bytes=200)
+    await cluster.start()
+    await cluster.same_everywhere()
+
+    def operator_of(server_id: int) -> Client:
+        token = (cluster.place(server_id) / "operator-token").read_text().strip()
+        return client_of(cluster, server_id, auth=("operator", token))
+
+    with operator_of(1) as client:
+        client.keep("vault/")
+        run(client.session.call(Proposal((SetObjectLock(b"vault/", int(Mode.GOVERNANCE), 1),))))
+        version = client.write("vault/a", "x")
+        for is_held in (True, False):
+            run(client.session.call(Proposal((SetLegalHold(b"vault/a", version, is_held),))))
+        run(client.session.call(Proposal((DeleteGovernedVersion(b"vault/a", version),))))
+        client.keep("vault/", days=1, lock=True)
+        client.unlock("vault/")
+        client.purge_all("vault/")
+        for server_id in (1, 2, 3) * 30:  # These sign-ins rotate each log.
+            with operator_of(server_id) as other:
+                other.exists("vault/a")
+        client.keep("last")
+    events = ["object lock set", "legal hold released", "governance bypassed", "rule locked", "unlocked"]
+    for server_id in (1, 2, 3):
+        changes = await changes_until(cluster, server_id, "last")
+        assert [each["event"] for each in changes] == ["rule set", *events, "versions purged", "rule set"]
+        assert (cluster.place(server_id) / "audit.log.1").exists()
 
 
 async def test_a_server_says_which_entries_a_snapshot_has_replaced(make_cluster: MakeCluster) -> None:

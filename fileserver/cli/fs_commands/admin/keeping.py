@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import os
 import sys
 from collections.abc import Iterator
@@ -14,6 +13,7 @@ import attrs
 import click
 
 from fileserver.cli.common import PlainNumber, warn
+from fileserver.cli.fs_commands.admin.rule_changes import confirm, counted, describe_limits, print_preview, set_rule
 from fileserver.cli.fs_commands.admin.users import shown_prefix, warn_unless_folder
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess
@@ -24,17 +24,19 @@ from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
 from fileserver.cli.units import Days
 from fileserver.client import BadRequestError, Client, DeniedError, NoSuchFileError, Rule
-from fileserver.client.arguments import keep_command
+from fileserver.client.arguments import encode_prefix, keep_command
 from fileserver.client.history.former_names import earlier_versions, former_name, former_name_outside, last_rename
 from fileserver.client.history.log import read_log
 from fileserver.client.history.other_names import other_names
+from fileserver.client.history.past import leave_out_command
+from fileserver.client.history.rules import list_rules
 from fileserver.client.results import ruled
-from fileserver.client.session import rule_set_in, run, versions_in
+from fileserver.client.session import run, versions_in
 from fileserver.model.commands import SetRule
-from fileserver.model.keeping.kept import KeepRule, RuleState
+from fileserver.model.keeping.kept import RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.names import is_too_long
-from fileserver.model.queries import ListAllVersions, ListRules, ListVersions
+from fileserver.model.queries import ListAllVersions, ListVersions
 from fileserver.protocol.details import format_date
 
 _SEARCHED_NAMES_MAX: Final = 100
@@ -58,6 +60,9 @@ _ONLY_HISTORY: Final = "0 that a rule had kept, and all that the history had"
 @click.option(
     "--leave-out", "is_left_out", is_flag=True, help="Keep no new versions here, even if a broader rule applies."
 )
+@click.option("--lock", "locks", is_flag=True, help="Protect versions for --days, even from admins.")
+@click.option("--unlock", "unlocks", is_flag=True, help="Lift all protection under PREFIX. Only the operator can.")
+@click.option("--dry-run", is_flag=True, help="Only print how many versions the change would remove.")
 @JSON
 @click.pass_obj
 def keep(
@@ -67,6 +72,9 @@ def keep(
     versions: int | None,
     is_off: bool,
     is_left_out: bool,
+    locks: bool,
+    unlocks: bool,
+    dry_run: bool,
     as_json: bool,
 ) -> None:
     """Set or list the retention rules that keep earlier versions.
@@ -74,73 +82,71 @@ def keep(
     A rule covers all files whose names begin with PREFIX, unless a rule with a longer prefix applies. It completely
     replaces any previous rule for PREFIX: omitted limits are removed, and without limits, versions are kept forever.
     Tightening a limit deletes the excess versions immediately and permanently. Only an admin of PREFIX can change its
-    rule.
+    rule, and a locked rule can only be lengthened. On a terminal, keep asks before it removes or locks versions.
     """
     has_limits = days is not None or versions is not None
-    if prefix is None and (has_limits or is_off or is_left_out):
+    changes_rule = has_limits or is_off or is_left_out or locks or dry_run
+    if prefix is None and (changes_rule or unlocks):
         raise click.UsageError("name the PREFIX of the rule; '' stands for all files")
     if is_off and has_limits:
         raise click.UsageError("--off can't be combined with --days or --versions")
     if is_left_out and (has_limits or is_off):
         raise click.UsageError("--leave-out can't be combined with --days, --versions or --off")
+    if locks and (days is None or versions is not None):
+        raise click.UsageError("--lock needs --days, and can't be combined with --versions")
+    if unlocks and changes_rule:
+        raise click.UsageError("--unlock takes only a PREFIX; change the rule afterwards")
     cluster.act_as_admin()
     with cluster.connected() as client:
         if prefix is None:
             _list_rules(client, as_json)
+            return
+        name = encode_prefix(os.fsencode(prefix))
+        if unlocks:
+            client.unlock(name)
+            warn(f"versions in {shown_prefix(name)} are no longer protected; purge removes them")
+            return
+        if is_off:
+            change = SetRule(name, int(RuleState.ENDED))
         elif is_left_out:
-            client.leave_out(os.fsencode(prefix))
-            warn_unless_folder("the rule for", prefix)
-        elif is_off:
-            client.stop_keeping(os.fsencode(prefix))
+            change = leave_out_command(name, run(list_rules(client.session, name)).rules)
         else:
-            _set_rule(client, os.fsencode(prefix), days, versions)
+            change = _with_limits(name, days, versions)
+        if dry_run:
+            print_preview(client, change, locks=locks, as_json=as_json)
+        elif is_off:
+            confirm(client, change)
+            client.stop_keeping(name)
+        elif is_left_out:
+            confirm(client, change)
+            client.leave_out(name)
+        else:
+            set_rule(client, change, locks=locks)
+        if not is_off:
             warn_unless_folder("the rule for", prefix)
 
 
-def _set_rule(client: Client, prefix: bytes, days: float | None, versions: int | None) -> None:
-    """Make or replace a rule, and warn if that can remove what is already kept."""
+def _with_limits(prefix: bytes, days: float | None, versions: int | None) -> SetRule:
     try:
-        command = keep_command(prefix, days, versions)
+        return keep_command(prefix, days, versions)
     except ValueError as error:
         raise click.UsageError(f"--{error}, end the rule with --off, or keep nothing with --leave-out") from None
-    looser = [rule for rule in _rules_in_force(client, command.name) if _is_tighter(command, rule)]
-    client.keep(prefix, days=days, versions=versions)
-    if looser:
-        warn(
-            f"versions in {shown_prefix(command.name)} were kept {_limits(ruled(looser[0]))}; "
-            "those beyond the new limits are now removed for good"
-        )
-
-
-def _rules_in_force(client: Client, prefix: bytes) -> Iterator[KeepRule]:
-    """Yield the rules whose limits a new rule for a prefix replaces, unless that prefix is known to hold nothing."""
-    with suppress(DeniedError):  # Setting the rule will be denied too, with a better message.
-        rules = rule_set_in(run(client.session.call(ListRules(prefix)))).rules
-        for rule in sorted((rule for rule in rules if prefix.startswith(rule.prefix)), reverse=True):
-            if rule.prefix == prefix and not rule.kept_versions:
-                return
-            yield rule
-            if rule.state is not RuleState.ENDED:
-                return
-
-
-def _is_tighter(new: SetRule, old: KeepRule) -> bool:
-    return 0 < new.age_us < (old.age_us or math.inf) or 0 < new.versions < (old.versions or math.inf)
 
 
 def _list_rules(client: Client, as_json: bool) -> None:
-    rule_set = rule_set_in(run(client.session.call(ListRules())))
+    rule_set = run(list_rules(client.session))
     for rule in map(ruled, rule_set.rules):
         prefix = shown_prefix(rule.prefix)
-        cost = f"{_counted(rule.kept_versions, 'version')}, {rule.kept_bytes} bytes"
+        limits = describe_limits(rule)
+        cost = f"{counted(rule.kept_versions, 'version')}, {rule.kept_bytes} bytes"
         if rule.state == "ended":
             if rule.kept_versions:
-                warn(f"the rule for {prefix} has ended, but still holds {cost} ({_limits(rule)}); purge removes them")
+                warn(f"the rule for {prefix} has ended, but still holds {cost} ({limits}); purge removes them")
         elif as_json:
             print_json(**attrs.asdict(rule))
         else:
-            suspended = ", suspended" if rule.state == "suspended" else ""
-            print_line(f"{prefix} {_limits(rule)}{suspended}; holds {cost}")
+            settings = ", ".join([limits, *_describe_state(rule)])
+            print_line(f"{prefix} {settings}; holds {cost}")
     for bucket, rules in rule_set.lifecycles.items():
         for each in (each for each in rules if each.is_enabled):
             prefix_bytes = bucket + each.prefix.encode()
@@ -151,33 +157,31 @@ def _list_rules(client: Client, as_json: bool) -> None:
                 print_line(f"{shown_prefix(prefix_bytes)} lifecycle rule {each.id!r} removes {', '.join(actions)}")
 
 
-def _counted(number: float, noun: str) -> str:
-    return f"{number:.10g} {noun}{'' if number == 1 else 's'}"
-
-
-def _limits(rule: Rule) -> str:
-    limits = []
-    if rule.days:
-        limits.append(f"for {_counted(rule.days, 'day')}")
-    if rule.versions:
-        limits.append(f"up to {_counted(rule.versions, 'version')} of each file")
-    return ", ".join(limits) or "for ever"
+def _describe_state(rule: Rule) -> Iterator[str]:
+    if rule.state == "suspended":
+        yield "suspended"
+    if rule.unlocked:
+        yield f"locked except for {' and '.join(map(shown_prefix, rule.unlocked))}"
+    elif rule.locked:
+        yield "locked"
+    if rule.object_lock:
+        yield "with Object Lock"
 
 
 def _actions(rule: LifecycleRule) -> Iterator[str]:
     """Yield what a lifecycle rule of S3 removes."""
     sizes = " of some sizes" if rule.size_above >= 0 or rule.size_below else ""
     if rule.days:
-        yield f"files{sizes} after {_counted(rule.days, 'day')}"
+        yield f"files{sizes} after {counted(rule.days, 'day')}"
     if rule.date_us:
         yield f"files{sizes} from {format_date(rule.date_us)} on"
     if rule.noncurrent_days:
         spared = f" except the newest {rule.newer_versions}" if rule.newer_versions else ""
-        yield f"kept versions{sizes} after {_counted(rule.noncurrent_days, 'day')}{spared}"
+        yield f"kept versions{sizes} after {counted(rule.noncurrent_days, 'day')}{spared}"
     if rule.expires_markers:
         yield "delete markers without versions"
     if rule.abort_days:
-        yield f"unfinished uploads after {_counted(rule.abort_days, 'day')}"
+        yield f"unfinished uploads after {counted(rule.abort_days, 'day')}"
 
 
 @click.command(cls=FileCommand)
@@ -190,7 +194,7 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
 
     This covers both kept versions and the history, but not the current version. purge -r test matches the folder test/,
     never test2. Only an admin can purge, and it can't be undone: --at no longer works for the times when those versions
-    existed. The servers erase the data from disk in the background.
+    existed. The servers erase the data from disk in the background. If any version is protected, nothing is purged.
     """
     if recursive and version is not None:
         raise click.UsageError("--version is for a single file, and can't be combined with -r")
