@@ -140,6 +140,13 @@ def destination(request: Request) -> bytes:
     return _parse_query(query, ("name",)).get("name", b"")
 
 
+def flag(given: Mapping[str, bytes], name: str) -> bool:
+    """Return a parameter that is true or false, and false by default. Raises Problem."""
+    if given.get(name) not in (None, b"true", b"false"):
+        raise Problem(HTTPStatus.BAD_REQUEST, f"{name} must be true or false")
+    return given.get(name) == b"true"
+
+
 def refuse_body(request: Request, why: str) -> None:
     """Raise Problem if a request has content, which would be ignored."""
     if "transfer-encoding" in request.headers or request.headers.get("content-length", "0") != "0":

@@ -15,7 +15,7 @@ from fileserver.client.errors import GoneError, UnknownPastError
 from fileserver.client.history.dates import parse_date
 from fileserver.client.history.stale_dates import refuse_stale_date
 from fileserver.client.session import expect, rule_set_in, status_in
-from fileserver.gateway.rest.arguments import number
+from fileserver.gateway.rest.arguments import flag, number
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.answers import FoundInstant
@@ -43,9 +43,7 @@ def describe_unknown(unknown: Unknown) -> dict[str, Any]:
 
 def skips_unknown(given: Mapping[str, bytes]) -> bool:
     """Return the parameter ``skip_unknown``. Raises Problem."""
-    if given.get("skip_unknown") not in (None, b"true", b"false"):
-        raise Problem(HTTPStatus.BAD_REQUEST, "skip_unknown must be true or false")
-    return given.get("skip_unknown") == b"true"
+    return flag(given, "skip_unknown")
 
 
 def date_us_in(given: Mapping[str, bytes]) -> int:

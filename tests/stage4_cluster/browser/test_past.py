@@ -105,6 +105,7 @@ def test_adds_a_rule_and_restores_deleted_files(server: testing.Cluster, page: P
         page.get_by_label("Days after").fill("3")
         page.keyboard.press("Enter")
         expect(page.get_by_role("dialog")).to_contain_text("were kept for 30 days, and will be kept for 3 days")
+        expect(page.get_by_role("dialog")).to_contain_text("Saving removes 0 kept versions")
         button(page, answer).click()
         expect(page.get_by_text(f"Versions in bin/ are kept for {days} days")).to_be_visible()
     button(page, "Change the rule").click()
@@ -155,3 +156,23 @@ def test_reverts_the_known_part_of_a_folder(server: testing.Cluster, page: Page)
     button(page.get_by_role("dialog"), "Revert").click()
     expect(names(page, "Files")).to_have_text(["busy", "quiet"])
     assert [http(server, "GET", f"/files/part/{name}") for name in ("busy", "quiet")] == [b"bad", b"good"]
+
+
+def test_locks_a_rule_after_asking(server: testing.Cluster, page: Page) -> None:
+    http(server, "PUT", "/files/vault/a", b"12345")
+    page.goto(f"{server.url()}/#/files/vault/")
+    button(page, "Show this folder's past").click()
+    for answer in ("Cancel", "Save and lock"):
+        button(page, "Add a rule").click()
+        page.get_by_label("Lock the rule, so").check()
+        button(page, "Save").click()
+        expect(page.get_by_role("dialog")).to_contain_text("needs a number of days")
+        page.get_by_label("Days after").fill("30")
+        button(page, "Save").click()
+        button(page.get_by_role("dialog", name="Lock the rule?"), answer).click()
+    expect(page.get_by_text("A locked rule protects them for 30 days")).to_be_visible()
+    button(page, "Change the rule").click()
+    expect(button(page, "End the rule")).to_have_count(0)
+    page.get_by_label("Days after").fill("3")
+    button(page, "Save").click()
+    expect(page.get_by_text("can only be lengthened")).to_be_visible()

@@ -46,8 +46,15 @@ export class Kept {
   }
 
   /** Add or replace a rule. Null is no limit. */
-  async setRule(prefix, days, versions) {
-    await this.#change("PUT", `rules${queryOf({ prefix, days, versions })}`);
+  async setRule(prefix, { days, versions }, locks) {
+    await this.#change("PUT", `rules${queryOf({ prefix, days, versions, lock: locks ? "true" : null })}`);
+  }
+
+  /** Return how many kept versions new limits would remove now; null if the server is too old to tell. */
+  async countRemovals(prefix, { days, versions }) {
+    const target = `rules${queryOf({ prefix, days, versions, dry_run: "true" })}`;
+    const { ok, body } = await this.#change("PUT", target, { as: "json", accept: [400] });
+    return ok ? body.removed_versions : null;
   }
 
   async endRule(prefix) {

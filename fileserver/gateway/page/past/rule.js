@@ -8,7 +8,7 @@ import { ruleFor } from "./requests.js";
 
 /**
  * Return the `rule` that applies to a folder, its `own` one even if it has ended, whether it `hasInner` rules for
- * longer prefixes, and whether the user `isAdmin`.
+ * longer prefixes, the `locked` rule that protects it, and whether the user `isAdmin`.
  */
 export async function loadRules({ kept }, folder, signal = null) {
   const { rules, isAdmin } = await kept.rules(folder, signal);
@@ -16,11 +16,13 @@ export async function loadRules({ kept }, folder, signal = null) {
   // What a rule costs is only counted for its whole prefix.
   if (rule && rule.prefix !== folder) rule = ruleFor(folder, (await kept.rules(rule.prefix, signal)).rules);
   const hasInner = rules.some(({ prefix, state }) => state !== "ended" && prefix.length > folder.length);
-  return { rule, own: rules.find(({ prefix }) => prefix === folder), hasInner, isAdmin };
+  const covers = (prefix) => folder.startsWith(prefix);
+  const locked = rules.findLast((each) => each.locked && covers(each.prefix) && !each.unlocked.some(covers));
+  return { rule, locked, own: rules.find(({ prefix }) => prefix === folder), hasInner, isAdmin };
 }
 
 /** Say in a sentence or two what is kept, and what that costs. */
-export function describeRules({ rule, own, hasInner }) {
+export function describeRules({ rule, own, locked, hasInner }) {
   const cost = (of) => `${plural(of.kept_versions, "kept version")}, ${size(of.kept_bytes)}`;
   if (!rule && own) return `This folder's rule has ended. It still has ${cost(own)}.`;
   if (!rule) return `No rule keeps this folder's versions${hasInner ? ", but some parts of it have rules" : ""}.`;
@@ -28,7 +30,10 @@ export function describeRules({ rule, own, hasInner }) {
   // The server reports 0 to users who may read only a part of what the rule covers.
   const held = rule.prefix === own?.prefix || rule.kept_versions ? `: ${cost(rule)}` : "";
   if (rule.state === "suspended") return `Keeping versions ${where} is suspended${held}.`;
-  return `Versions ${where} are kept ${describeLimits(rule)}${held}.`;
+  const sentences = [`Versions ${where} are kept ${describeLimits(rule)}${held}.`];
+  if (locked) sentences.push(`A locked rule protects them ${describeLimits(locked)}, even from admins.`);
+  if (rule.object_lock) sentences.push("The bucket has S3 Object Lock.");
+  return sentences.join(" ");
 }
 
 function describeLimits(rule) {
@@ -38,15 +43,28 @@ function describeLimits(rule) {
 }
 
 /** Return whether to set new limits. Ask first if they can remove what is already kept. */
-async function confirmLimits(limits, { rule, own }) {
+async function confirmLimits(kept, folder, limits, { rule, own }) {
   const isTighter = (old) => ["days", "versions"].some((key) => (limits[key] ?? Infinity) < (old[key] ?? Infinity));
   const looser = [own, rule].find((old) => old && isTighter(old));
   if (!looser || own?.kept_versions === 0) return true;
+  const count = await kept.countRemovals(folder, limits);
+  const removed = count === null ? "those beyond the new limits" : plural(count, "kept version");
   const change = `Versions were kept ${describeLimits(looser)}, and will be kept ${describeLimits(limits)}.`;
   const pressed = await ask({
     title: "Remove versions for good?",
-    content: [element("p", {}, `${change} Those beyond the new limits are removed at once. This can't be undone.`)],
+    content: [element("p", {}, `${change} Saving removes ${removed} at once. This can't be undone.`)],
     buttons: [{ name: "remove", text: "Save and remove", kind: "danger" }],
+  });
+  return pressed !== null;
+}
+
+/** Return whether to lock a rule, or to lengthen a locked one. */
+async function confirmLock(limits) {
+  const effect = `Replaced and deleted versions will be protected ${describeLimits(limits)}, even if the disks fill up.`;
+  const pressed = await ask({
+    title: "Lock the rule?",
+    content: [element("p", {}, `${effect} Only the operator, on a server's machine, can undo this.`)],
+    buttons: [{ name: "lock", text: "Save and lock", kind: "danger" }],
   });
   return pressed !== null;
 }
@@ -58,6 +76,16 @@ export async function changeRule({ kept }, folder, rules) {
   const days = field("days", rules.rule?.days, { min: "0", step: "any", placeholder: "For ever", autofocus: true });
   const versions = field("versions", rules.rule?.versions, { min: "1", placeholder: "Any number" });
   const limitIn = ({ value }) => (value === "" ? null : Number(value));
+  const wasLocked = Boolean(own?.locked);
+  const lock = element("input", { type: "checkbox", id: "lock", checked: wasLocked, disabled: wasLocked });
+  const locks = () => lock.checked && !wasLocked;
+  const check = () => {
+    if (limitIn(days) === 0) return "Give more than 0 days, or leave the field empty.";
+    if (locks() && limitIn(days) === null) return "A locked rule needs a number of days.";
+    if (lock.checked && limitIn(versions) !== null) return "A locked rule can't limit the number of versions.";
+    return null;
+  };
+  const ending = own && !wasLocked ? [{ name: "end", text: "End the rule" }] : [];
   const pressed = await ask({
     title: folder === "" ? "Keep versions of all files" : `Keep versions in ${shownPath(folder)}`,
     content: [
@@ -67,14 +95,23 @@ export async function changeRule({ kept }, folder, rules) {
       element("label", { for: versions.id }, "Versions of each file"),
       versions,
       element("p", { class: "hint" }, "Versions beyond these limits are removed for good. Ending a rule removes none."),
+      element("label", { class: "choice" }, lock, "Lock the rule, so that not even admins can remove versions"),
     ],
-    buttons: [...(own ? [{ name: "end", text: "End the rule" }] : []), { name: "save", text: "Save", kind: "main" }],
-    check: () => (limitIn(days) === 0 ? "Give more than 0 days, or leave the field empty." : null),
+    buttons: [...ending, { name: "save", text: "Save", kind: "main" }],
+    check,
   });
   const limits = { days: limitIn(days), versions: limitIn(versions) };
-  if (!pressed || (pressed === "save" && !(await confirmLimits(limits, rules)))) return;
+  if (!pressed) return;
   await attempt(async () => {
-    await (pressed === "end" ? kept.endRule(folder) : kept.setRule(folder, limits.days, limits.versions));
-    notify(pressed === "end" ? "The rule has ended" : "The rule is saved");
+    if (pressed === "end") {
+      await kept.endRule(folder);
+      notify("The rule has ended");
+      return;
+    }
+    if (!(await confirmLimits(kept, folder, limits, rules))) return;
+    const extendsLock = wasLocked && (limits.days ?? Infinity) > (own.days ?? Infinity);
+    if ((locks() || extendsLock) && !(await confirmLock(limits))) return;
+    await kept.setRule(folder, limits, locks());
+    notify("The rule is saved");
   });
 }

@@ -58,6 +58,9 @@ _VERSION: Final = _object(
     age={**_WHOLE, "description": "seconds since the change, if only the history has it"},
     id={**_WHOLE, "description": "S3's version id, if that isn't the version"},
     null={"const": True, "description": "it is S3's null version"},
+    retention={"enum": ["governance", "compliance"], "description": "its mode under S3 Object Lock"},
+    retain_until={**_DATE, "description": "when that retention ends"},
+    legal_hold={"const": True, "description": "it has a legal hold"},
 )
 _USAGE: Final[Json] = {
     "type": ["integer", "null"],
@@ -72,6 +75,9 @@ _RULE: Final = _object(
         "known_since": {**_INSTANT, "type": ["object", "null"], "description": "no earlier state is known"},
         "kept_versions": _USAGE,
         "kept_bytes": _USAGE,
+        "locked": {"type": "boolean", "description": "whether each version is protected for the rule's days"},
+        "object_lock": {"type": "boolean", "description": "whether the prefix is a bucket with S3 Object Lock"},
+        "unlocked": {"type": "array", "items": _TEXT, "description": "longer prefixes that the operator has unlocked"},
     }
 )
 _LINK: Final = _object({"url": {**_TEXT, "format": "uri"}, "expires_in": _SECONDS})
@@ -121,7 +127,7 @@ _PROBLEMS: Final[Json] = {
     "403": _problem("The user has no permission, a page of another site is asking, or the Host header isn't allowed."),
     "404": _problem("There is no such file or version."),
     "408": _problem("The content stopped arriving."),
-    "409": _problem("The current version can't be purged, a file is locked, or a file and a folder would clash."),
+    "409": _problem("A version is current or protected, a rule or file is locked, or a file and a folder would clash."),
     "410": _problem("That version, or the state at that instant, is no longer known."),
     "412": _problem("A condition isn't met.", "ETag"),
     "413": _problem("The file would become too large."),
@@ -203,6 +209,8 @@ _PARAMETERS: Final[Json] = {
     "before": _query("before", "Only versions below this one, such as the last `next`.", _WHOLE),
     "page_limit": _query("limit", f"How many to return; by default and at most {LISTED_MAX}.", _WHOLE),
     "rule_prefix": _required("prefix", "The beginning of the paths; empty for all.", {**_PATH, "minLength": 0}),
+    "lock": _query("lock", "Protect versions for `days`, even from admins. Excludes `versions`.", {"type": "boolean"}),
+    "dry_run": _query("dry_run", "Only count the kept versions that would be removed.", {"type": "boolean"}),
     "days": _query(
         "days",
         "How long a version stays after it was replaced; 0 or missing: for ever.",
@@ -308,6 +316,7 @@ _DELETED: Final = _list_of(
 _RULES: Final = _list_of(
     "rules", "Rule", {"is_admin": {"type": "boolean", "description": "whether you may change rules with this prefix"}}
 )
+_REMOVALS: Final = _object({"removed_versions": _WHOLE, "removed_bytes": _WHOLE})
 _TRUNCATED_AT: Final = {**_WHOLE, "description": "without from: changes before this version have left the history"}
 _REVERTED: Final = _object(
     {
@@ -369,7 +378,7 @@ _OPERATIONS: Final[Json] = {
     "MOVE /files/{name}": _transfer("Rename a file, or a folder if the path ends in /", "ETag", "File-Count"),
     "COPY /files/{name}": _transfer("Copy a file", "ETag"),
     "DELETE /versions": _operation(
-        "Remove all kept versions in a folder, in steps", _PURGED, "504", parameters=("purged_prefix",)
+        "Remove all kept versions in a folder, in steps", _PURGED, "409", "504", parameters=("purged_prefix",)
     ),
     "GET /versions/{name}": _operation(
         "List the versions of a file that can be read, and its deletions, newest first",
@@ -408,10 +417,13 @@ _OPERATIONS: Final[Json] = {
         parameters=("prefix",),
     ),
     "PUT /rules": _operation(
-        "Add or replace a rule", {"204": _empty("Set.")}, "504", parameters=("rule_prefix", "days", "versions")
+        "Add or replace a rule",
+        {"200": _ok("The result of a dry run.", _REMOVALS), "204": _empty("Set.")},
+        *("409", "504"),
+        parameters=("rule_prefix", "days", "versions", "lock", "dry_run"),
     ),
     "DELETE /rules": _operation(
-        "End a rule; its versions stay", {"204": _empty("Ended.")}, "404", "504", parameters=("rule_prefix",)
+        "End a rule; its versions stay", {"204": _empty("Ended.")}, "404", "409", "504", parameters=("rule_prefix",)
     ),
     "GET /log": _operation(
         "List changes, oldest first",

@@ -9,20 +9,20 @@ from http import HTTPStatus
 from typing import Any, Final
 
 from fileserver.client.errors import DeniedError, NoSuchFileError
-from fileserver.client.session import rule_set_in
+from fileserver.client.history import rules as client_rules
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest.arguments import Prefix, author, checked_name, number, parameters, refuse_body
+from fileserver.gateway.rest.arguments import Prefix, author, checked_name, flag, number, parameters, refuse_body
 from fileserver.gateway.rest.instants import describe
 from fileserver.gateway.rest.preconditions import refuse_conditions
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.answers import Users
-from fileserver.model.commands import SetRule
+from fileserver.model.commands import LockRule, SetRule
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, KeepRule, RuleState
 from fileserver.model.names import name_of, path_of
-from fileserver.model.queries import ListRules, ListUsers
+from fileserver.model.queries import ListUsers
 from fileserver.model.users import ADMIN
 
 DAYS_MAX: Final = AGE_US_MAX // DAY_US
@@ -33,7 +33,7 @@ _is_decimal: Final = re.compile(rb"(\d+(\.\d+)?|\.\d+)([eE][-+]?\d+)?").fullmatc
 async def list_rules(request: Request, upstream: Upstream) -> Response:
     """List the rules that apply to any file with a prefix."""
     prefix = Prefix.parse(parameters(request, "prefix"))
-    rules = rule_set_in(await upstream.call(ListRules(prefix.stem))).rules
+    rules = (await client_rules.list_rules(upstream, prefix.stem)).rules
     own = [rule for rule in rules if prefix.selects(rule.prefix) or prefix.path.startswith(path_of(rule.prefix))]
     is_admin = await _is_admin(upstream, name_of(prefix.path))
     return json_response({"rules": [_item(rule, prefix) for rule in own], "is_admin": is_admin}, "no-cache")
@@ -49,6 +49,9 @@ def _item(rule: KeepRule, prefix: Prefix) -> dict[str, Any]:
         "known_since": None if rule.state is RuleState.ENDED else describe(rule.known_since),
         "kept_versions": rule.kept_versions if is_counted else None,
         "kept_bytes": rule.kept_bytes if is_counted else None,
+        "locked": rule.lock.is_locked,
+        "object_lock": rule.lock.has_object_lock,
+        "unlocked": [path_of(each).decode() for each in rule.lock.unlocked],
     }
 
 
@@ -64,12 +67,21 @@ async def _is_admin(upstream: Upstream, prefix: Name) -> bool:
 
 async def set_rule(request: Request, upstream: Upstream) -> Response:
     """Add or replace a rule. A limit that is left out doesn't apply."""
-    given = parameters(request, "prefix", "days", "versions")
+    given = parameters(request, "prefix", "days", "versions", "lock", "dry_run")
     refuse_body(request, "a rule takes no content; put prefix, days and versions into the URL")
     versions = number(given, "versions") or 0
     if versions > VERSIONS_MAX:
         raise Problem(HTTPStatus.BAD_REQUEST, f"versions is more than {VERSIONS_MAX}; leave it out for no limit")
-    return await _change(request, upstream, SetRule(_prefix(given), RuleState.KEEPING, _age_us(given), versions))
+    rule = SetRule(_prefix(given), RuleState.KEEPING, _age_us(given), versions)
+    locks = flag(given, "lock")
+    if locks and (versions or not rule.age_us):
+        raise Problem(HTTPStatus.BAD_REQUEST, "lock needs days, and can't be combined with versions")
+    if flag(given, "dry_run"):
+        refuse_conditions(request.headers)
+        removals = await client_rules.preview_rule(upstream, rule, locks=locks)
+        return json_response({"removed_versions": removals.versions, "removed_bytes": removals.size_bytes}, "no-store")
+    command = LockRule(rule.name, rule.age_us) if locks else rule
+    return await _change(request, upstream, command)
 
 
 async def end_rule(request: Request, upstream: Upstream) -> Response:
@@ -80,7 +92,7 @@ async def end_rule(request: Request, upstream: Upstream) -> Response:
         raise Problem(HTTPStatus.NOT_FOUND, "no rule has exactly this prefix; GET /rules lists them") from None
 
 
-async def _change(request: Request, upstream: Upstream, command: SetRule) -> Response:
+async def _change(request: Request, upstream: Upstream, command: SetRule | LockRule) -> Response:
     refuse_conditions(request.headers)
     upstream.author = author(request)
     await upstream.change(command)

@@ -133,7 +133,8 @@ def test_rules_and_purging(web: Web, folder: str) -> None:
     (rule,) = web("GET", url).json["rules"]
     del rule["known_since"]
     costs = {"kept_versions": 1, "kept_bytes": 5}
-    assert rule == {"prefix": folder, "state": "keeping", "days": 0.5, "versions": 900, **costs}
+    locks = {"locked": False, "object_lock": False, "unlocked": []}
+    assert rule == {"prefix": folder, "state": "keeping", "days": 0.5, "versions": 900, **costs, **locks}
     web.write(*[f"{folder}b"] * 3, *[f"{folder}c"] * (PURGED_AT_ONCE + 2))
     assert (web("DELETE", url).status, web("DELETE", url).status) == (204, 404)
     assert web("GET", url).json["rules"][0]["state"] == "ended"
@@ -143,6 +144,24 @@ def test_rules_and_purging(web: Web, folder: str) -> None:
     assert web("DELETE", f"/versions/{folder}b?version=all").headers["version-count"] == "2"
     assert web("DELETE", f"/versions?prefix={folder}").headers["version-count"] == str(PURGED_AT_ONCE + 1)
     assert web.paths(folder) == ["a", "b", "c"]
+
+
+def test_a_dry_run_and_a_locked_rule(web: Web, folder: str) -> None:
+    url = f"/rules?prefix={folder}"
+    old, *_ = (put(web, f"{folder}a", b"12345") for _ in range(4))
+    assert web("PUT", f"{url}&versions=1&dry_run=true").json == {"removed_versions": 2, "removed_bytes": 10}
+    assert web("PUT", f"{url}&days=90&lock=true&dry_run=true").status == 200
+    for wrong in ("lock=true", "lock=true&days=1&versions=1", "lock=yes&days=1", "versions=1&dry_run="):
+        assert web("PUT", f"{url}&{wrong}").status == 400
+    assert web("PUT", f"{url}&days=30&lock=true").status == 204
+    for weaker in ("&days=29", "&days=29&dry_run=true", "&days=30&versions=9", "a&days=1"):
+        assert web("PUT", url + weaker).status == 409
+    for target in (url, f"/versions?prefix={folder}", f"/versions/{folder}a?version={old}"):
+        assert web("DELETE", target).status == 409
+    assert web("PUT", f"{url}&days=31&lock=false").status == 204
+    (rule,) = web("GET", url).json["rules"]
+    assert rule["locked"]
+    assert rule["kept_versions"] == 3
 
 
 def test_a_slip_changes_nothing(web: Web, folder: str) -> None:
