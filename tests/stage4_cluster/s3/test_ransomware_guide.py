@@ -1,0 +1,84 @@
+"""Follow docs/ransomware.md with the real restic, and let an admin of all files try to destroy the repository."""
+
+import re
+from datetime import UTC, datetime
+
+import pytest
+from botocore.exceptions import ClientError
+
+from fileserver.client import BadRequestError, Client, DeniedError
+from fileserver.testing import cluster
+from tests.stage4_cluster.s3.test_s3_recipes import Reader, needs
+from tests.support.clusters import ROOT, eventually, noise
+from tests.support.s3_clients import s3_client
+
+GUIDE = (ROOT / "docs" / "ransomware.md").read_text().replace("quintet-fs", "bin/fs")
+BUCKET = {"Bucket": "backups"}
+
+
+async def destroy_everything(admin, s3):
+    names = [each.name for each in admin.list("backups/") if each.size_bytes]
+    for name in names[0::3]:
+        admin.delete(name)
+    for name in names[1::3]:
+        admin.write(name, "encrypted")
+    for name in names[2::3]:
+        admin.touch(name, expires_in_seconds=1)
+
+    async def have_expired():
+        return not any(map(admin.exists, names[2::3]))
+
+    await eventually("the files have expired", have_expired)
+    for attempt in (
+        lambda: admin.unlock("backups/"),
+        lambda: admin.stop_keeping("backups/"),
+        lambda: admin.keep("backups/data/", versions=1),
+        lambda: admin.purge_all("backups/"),
+    ):
+        with pytest.raises((BadRequestError, DeniedError)):
+            attempt()
+    listed = s3.list_object_versions(**BUCKET)
+    for version in listed["Versions"]:
+        with pytest.raises(ClientError):
+            s3.delete_object(**BUCKET, Key=version["Key"], VersionId=version["VersionId"])
+    # Removing the markers of restic's own deletions brings its old locks back, and makes their past unknown.
+    for marker in listed["DeleteMarkers"]:
+        if marker["Key"].startswith("locks/"):
+            s3.delete_object(**BUCKET, Key=marker["Key"], VersionId=marker["VersionId"])
+    admin.write("backups/snapshots/ransom-note", "pay")
+    admin.users.new_token("admin")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(280)
+@needs("restic")
+async def test_a_restic_repository_survives_a_stolen_admin_token(tmp_path):
+    lock, back_up, contain, download, revert, unlock = re.findall(r"```sh\n(.*?)```", GUIDE, re.DOTALL)
+    with cluster() as servers, Client(servers.servers, auth=servers.operator) as operator:
+        token = operator.users.add("admin", admin=[""])
+        operator.users.remove("anyone")
+        reader = Reader(servers, tmp_path)
+        data = noise(1, 5 << 20)
+        (tmp_path / "docs" / "data").write_bytes(data)
+        settings = f"{reader.restic_settings()}\n"
+
+        key = reader.run(f"export QUINTET_USER=admin QUINTET_TOKEN={token}\n{lock}").split()[-1]
+        reader.run(settings + back_up.replace("THE-KEY", key).replace("/srv/data", "docs"))
+        before = datetime.now(UTC).isoformat()
+        with (
+            s3_client(servers.address(port="s3").port, "admin", operator.users.new_key("admin")) as s3,
+            Client(servers.servers, auth=("admin", token)) as admin,
+        ):
+            await destroy_everything(admin, s3)
+
+        recovery = (contain + download + revert).replace("2026-05-04 09:00", before)
+        key = reader.run(settings + recovery).split()[-1]
+        assert (tmp_path / "restored" / "docs" / "data").read_bytes() == data
+        check = f"{settings}AWS_ACCESS_KEY_ID=restic AWS_SECRET_ACCESS_KEY={key} restic check --read-data"
+        assert "no errors were found" in reader.run(check)
+        assert not any(each.expires_in_seconds for each in operator.list("backups/"))
+
+        reader.run(unlock)
+        (rule,) = operator.rules()
+        assert rule.locked
+        assert rule.kept_versions == 0
