@@ -99,6 +99,8 @@ class Load:
     """The number of clients that make multipart uploads."""
     keepers: int = 0
     """The number of clients that make rules for keeping versions, bring versions back, and read the past."""
+    protectors: int = 0
+    """The number of clients that lock rules, and set retentions and legal holds. They need `keepers`."""
     publishers: int = 0
     """The number of clients that change tags and the settings of buckets, and read public files as strangers."""
     mounts: int = 0

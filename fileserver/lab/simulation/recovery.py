@@ -105,7 +105,7 @@ class _Recovery:
         if not self._loop.run_while(lambda: not self._is_settled(), self._loop.now_us + bound_us):
             if busy := [each.name for each in self._clients if isinstance(each, Program) and not each.is_idle]:
                 raise Violation(f"{busy} still wait after {bound_us / 1e6:g} s without faults: {self._describe()}")
-            if self._environment.consistency.model.kept.awaits_removal():
+            if self._awaits_removal():
                 raise Violation(f"kept versions or ended rules are overdue: {self._describe()}")
             raise Violation(f"the servers were not equal within {bound_us / 1e6:g} s: {self._describe()}")
         running = [server for server in self._servers if server.up]
@@ -194,8 +194,12 @@ class _Recovery:
                 for server in running
             )
             and leader.store.next_deadline_us() is None
-            and not self._environment.consistency.model.kept.awaits_removal()
+            and not self._awaits_removal()
         )
+
+    def _awaits_removal(self) -> bool:
+        environment = self._environment
+        return environment.consistency.model.kept.awaits_removal(environment.wall_clocks.true_us())
 
     def _describe(self) -> str:
         return "; ".join(f"server {server.server_id}: {_describe(server)}" for server in self._servers)

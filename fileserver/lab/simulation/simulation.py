@@ -21,6 +21,7 @@ from fileserver.lab.simulation.clients.careless_client import CarelessClient
 from fileserver.lab.simulation.clients.keeping_client import KeepingClient
 from fileserver.lab.simulation.clients.line_client import SimulatedClient
 from fileserver.lab.simulation.clients.memcached_client import MemcachedClient
+from fileserver.lab.simulation.clients.protecting_client import ProtectingClient
 from fileserver.lab.simulation.clients.publishing_client import PublishingClient
 from fileserver.lab.simulation.clients.racing_client import RacingClient
 from fileserver.lab.simulation.clients.stray_client import StrayClient
@@ -115,6 +116,7 @@ class Simulation:
             (VerifyingClient, "verifier", load.verifiers),
             (UploadingClient, "uploader", load.uploaders),
             (KeepingClient, "keeper", load.keepers),
+            (ProtectingClient, "protector", load.protectors if load.keepers else 0),
             (PublishingClient, "publisher", load.publishers),
         ):
             self.clients += [kind(self.environment, self.servers, f"{name}-{number}") for number in range(count)]

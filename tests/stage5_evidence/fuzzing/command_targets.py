@@ -28,6 +28,7 @@ from fileserver.model.commands import (
     CopyStaging,
     CopyVersion,
     DeleteAll,
+    DeleteGovernedVersion,
     DeleteVersion,
     Extend,
     Fetch,
@@ -36,6 +37,7 @@ from fileserver.model.commands import (
     ImportVersion,
     ImportVersionWithOrigin,
     Increment,
+    LockRule,
     MarkDeleted,
     NoteBackup,
     NoteErased,
@@ -43,6 +45,7 @@ from fileserver.model.commands import (
     Patch,
     Prepend,
     Proposal,
+    ProtectNew,
     Purge,
     PutPart,
     RefuseOverQuota,
@@ -63,14 +66,18 @@ from fileserver.model.commands import (
     SetAttributes,
     SetBucket,
     SetLease,
+    SetLegalHold,
     SetLifecycle,
     SetLocks,
+    SetObjectLock,
+    SetRetention,
     SetRule,
     SetTags,
     SetUser,
     StageBlob,
     TouchVersion,
     Truncate,
+    Unlock,
     Unseal,
     Write,
     WriteKeepingExpiry,
@@ -91,6 +98,7 @@ from fileserver.store.commands import (
     kept_handlers,
     lock_handlers,
     memcached_handlers,
+    protection_handlers,
     shortcut,
     upload_handlers,
 )
@@ -98,12 +106,12 @@ from fileserver.store.formats import batches, columns, fields, writes
 from fileserver.store.formats.batches import BadBatch
 from fileserver.store.formats.released import legacy
 from fileserver.store.invariants.check import check_invariants
-from fileserver.store.queries import due, past
+from fileserver.store.queries import due, past, protected, rule_changes
 from fileserver.store.store import Store
 from fileserver.store.tables import lock_table
 from fileserver.store.tables import staging_table as uploads
 from fileserver.store.tables.files import file_table
-from fileserver.store.tables.kept import file_change, rule_table, version_table
+from fileserver.store.tables.kept import file_change, protection, rule_table, version_table
 from raftnode.sessions import entries, replica
 from raftnode.sessions.entries import BadEntry
 from raftnode.sessions.replica import Replica
@@ -225,12 +233,20 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
         propose(ImportVersionWithOrigin(b"old", b"x", 2, NAMED_DETAILS, origin=b'{"renamed_us":7}')),
         end_import(b"backup", NAMED_SETTINGS),
     ),
+    (propose(LockRule(b"", 5)), write(b"a"), *map(propose, (Purge(b"a"), SetRule(b"a", 2), Unlock(b"a")))),
+    (
+        *map(propose, (SetRule(b"d/", 1), SetObjectLock(b"d/", 1, 1))),
+        together(write(b"d/a"), propose(ProtectNew(b"d/a", 0, 0, True))),
+        *map(propose, (SetRetention(b"d/a", 4, 1, 9, True), SetLegalHold(b"d/a", 4, False))),
+        propose(DeleteGovernedVersion(b"d/a", 4)),
+    ),
     (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
 )
 
 _HANDLERS: Final = (handlers, admin_handlers, file_handlers, memcached_handlers, upload_handlers)
 _STORE: Final = (store, executor, shortcut, *_HANDLERS, changes, commit, writes, uploads, file_table)
-_KEPT: Final = (kept_handlers, due, past, file_change, rule_table, version_table)
+_PROTECTION: Final = (protection_handlers, protected, rule_changes, protection)
+_KEPT: Final = (*_PROTECTION, kept_handlers, due, past, file_change, rule_table, version_table)
 
 # ------------------------------------------------------------------------------------------- commands
 

@@ -177,6 +177,16 @@ KEEPERS = (
 )
 
 
+@pytest.mark.parametrize("faults", ["full-disk,kill", "clock-jump,kill-all"])
+def test_protected_versions_survive_faults(faults: str) -> None:
+    protecting = f"servers=3 protectors=2 keepers=2 think-us=300000 released-only=no faults={faults}"
+    scenario = settings.changed(settings.draw(1), settings.parse(KEEPERS) | settings.parse(protecting))
+    simulation = Simulation(1, scenario.options, scenario.load)
+    simulation.run(20 * SECOND_US)
+    simulation.drop()
+    assert {"lock-rule", "object-lock"} & set(+simulation.environment.events)
+
+
 def test_keepers_succeed_with_every_kind_of_change() -> None:
     scenario = settings.changed(settings.draw(1), settings.parse(KEEPERS))
     simulation = Simulation(1, scenario.options, scenario.load)

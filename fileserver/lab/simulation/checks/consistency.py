@@ -38,6 +38,7 @@ from fileserver.lab.simulation.checks.requests import (
     ANY_IDENTITY,
     FolderCommand,
     KeptCommand,
+    ProtectingCommand,
     Request,
     UploadCommand,
     Violation,
@@ -304,7 +305,7 @@ class ConsistencyChecker:
             return
         if proposal.author and proposal.author.name in self.updaters | self.services:
             return
-        if isinstance(commands[-1], UploadCommand | KeptCommand | SetBucket | SetTags):
+        if isinstance(commands[-1], UploadCommand | KeptCommand | ProtectingCommand | SetBucket | SetTags):
             if self.scripted_changes.setdefault(proposal.once, applied) is not applied:
                 raise Violation(f"a change was made twice: {applied}")
             return

@@ -13,10 +13,15 @@ from typing import NamedTuple
 import attrs
 
 from fileserver.lab.simulation.checks.file_state import FileState
-from fileserver.lab.simulation.checks.requests import unescaped
+from fileserver.lab.simulation.checks.protection import Locks, Times
+from fileserver.lab.simulation.checks.requests import Violation, unescaped
 from fileserver.model.commands import SAME_LIMIT, SetRule
 from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState, VersionKind
+from fileserver.model.keeping.locking import NO_LOCK, VersionLock
 from fileserver.model.lock_marks import LOCK_MARK
+
+SOON_US = 10_000_000
+"""Longer than any period for which simulated clients protect a version, apart from defaults."""
 
 
 class Rule(NamedTuple):
@@ -60,6 +65,9 @@ class Entry(NamedTuple):
     """Whether the file was deleted with the content that a rename had brought."""
     began_expiring: bool = False
     """Whether it is on record that the version had a deadline from its start."""
+    lock: VersionLock = NO_LOCK
+    until_us: int = 0
+    """The date at which a kept version was replaced."""
 
     @property
     def charged_bytes(self) -> int:
@@ -135,6 +143,8 @@ class KeptModel:
     """The versions that the past lacks without any gap, because they were locks."""
     omitted: frozenset[tuple[bytes, int, int]] = frozenset()
     """Like `gaps`, for the times in which the past has no file in place of a temporary one."""
+    locks: Locks = attrs.Factory(Locks)
+    times: Times = attrs.field(factory=Times, eq=False)
 
     def copy(self) -> KeptModel:
         """Return the present state, which later changes don't affect."""
@@ -216,6 +226,20 @@ class KeptModel:
         gaps = [range(*gap) for each, *gap in self.gaps if each == name or (is_prefix and each.startswith(name))]
         return gaps + [range(self.rules[each].known_since) for each in rules]
 
+    def is_protected(self, name: bytes, entry: Entry, later_us: int = 0) -> bool:
+        """Return whether nothing may remove or alter an entry, now or some time later."""
+        if entry.kind is VersionKind.TOMBSTONE:
+            return False
+        date_us = self.times.guarded_us + later_us
+        clock_us = self.times.clock_us + later_us
+        for prefix in self.locks.locked_rules(name):
+            age_us = self.rules[prefix].age_us
+            if entry.kind is VersionKind.CURRENT or not age_us:
+                return True
+            if date_us < entry.until_us + age_us or clock_us < entry.until_clock_us + age_us:
+                return True
+        return entry.lock.is_held or date_us < entry.lock.until_us
+
     def is_due(self, name: bytes, entry: Entry, clock_us: float) -> bool:
         """Return whether the limits of its rule allow removing an entry."""
         prefix = self._limiting(name, entry.until if entry.file else entry.version)
@@ -227,10 +251,18 @@ class KeptModel:
         newer = sum(each.id > entry.id for each in self._kept_of(name)) if rule.versions else 0
         return 0 < rule.age_us <= clock_us - entry.until_clock_us or 0 < rule.versions <= newer
 
-    def awaits_removal(self) -> bool:
-        """Return whether the leader has to remove anything, now or later, even if no client does anything."""
+    def awaits_removal(self, true_date_us: int) -> bool:
+        """Return whether the leader has to remove anything, now or later, even if no client does anything.
+
+        Protection counts only if it ends soon. Faults of clocks can prolong it by minutes.
+        """
+        ahead_us = max(int(self.times.guarded_us) - true_date_us, 0)
+        later_us = SOON_US - ahead_us
         entries = ((name, entry) for name, own in self.entries.items() for entry in own)
-        return any(self.is_due(*each, float("inf")) for each in entries) or any(map(self._is_unused, self.rules))
+        due = (each for each in entries if self.is_due(*each, float("inf")))
+        return any(not self.is_protected(*each, later_us=later_us) for each in due) or any(
+            map(self._is_unused, self.rules)
+        )
 
     def _covering(self, name: bytes) -> list[bytes]:
         return sorted(filter(name.startswith, self.rules), key=len, reverse=True)
@@ -246,7 +278,7 @@ class KeptModel:
     def _kept_of(self, name: bytes) -> list[Entry]:
         return [entry for entry in self.of(name) if entry.file]
 
-    def _entry_for(self, name: bytes, file: FileState) -> Entry:
+    def entry_for(self, name: bytes, file: FileState) -> Entry:
         """Return the entry of a file. One that was written without a rule has none yet, and is the null version."""
         if (entries := self.of(name)) and entries[-1].version == file.version:
             return entries[-1]
@@ -257,7 +289,7 @@ class KeptModel:
         state = self.state_for(effect.name)
         if not effect.old.version or state is RuleState.ENDED:
             return False
-        return state is RuleState.KEEPING or not self._entry_for(effect.name, effect.old).is_null
+        return state is RuleState.KEEPING or not self.entry_for(effect.name, effect.old).is_null
 
     def _surplus(self, name: bytes, added: int) -> Entry | None:
         """Return the oldest version of a file if it has too many with ``added`` more."""
@@ -299,7 +331,13 @@ class KeptModel:
             self.entries[name] = (
                 *entries,
                 Entry(
-                    VersionKind.CURRENT, lock.version, lock.version, lock.version, is_null=False, began_expiring=True
+                    VersionKind.CURRENT,
+                    lock.version,
+                    lock.version,
+                    lock.version,
+                    is_null=False,
+                    began_expiring=True,
+                    lock=self.locks.default_for(name, lock.content, max(lock.modified_us, lock.renamed_us)),
                 ),
             )
 
@@ -320,7 +358,7 @@ class KeptModel:
             return
         state = self.state_for(name)
         is_kept = self._keeps(effect)
-        replaced = self._entry_for(name, old)
+        replaced = self.entry_for(name, old)
         if only_times and state in (RuleState.KEEPING, RuleState.SUSPENDED):
             self.entries[name] = *(it for it in self.of(name) if it is not replaced), replaced._replace(version=version)
             self._remove_surplus(name)
@@ -331,6 +369,7 @@ class KeptModel:
                 if is_replaced:
                     self.remove(name, entry)
         if old.version and not is_kept:
+            self._demand_unprotected(name, replaced)
             self.charge_old_name(old)
         if state is RuleState.ENDED:
             self.add_gap(name, 0, version)
@@ -341,7 +380,7 @@ class KeptModel:
             if effect.ttl and not replaced.began_expiring and old.touched == (0, 0):
                 old = attrs.evolve(old, is_undated=True)
             kept = replaced._replace(kind=VersionKind.KEPT, file=old, is_free=is_append, is_renamed=is_renamed)
-            kept = kept._replace(is_discarded=effect.is_discarded and not effect.has_moved)
+            kept = kept._replace(is_discarded=effect.is_discarded and not effect.has_moved, until_us=self.times.date_us)
             entries.append(kept._replace(ttl=effect.ttl, has_moved=effect.has_moved, has_saved=effect.has_saved))
         if entries and not entries[-1].until:
             entries[-1] = entries[-1]._replace(until=since, until_clock_us=clock_us)
@@ -349,6 +388,8 @@ class KeptModel:
             kind = VersionKind.CURRENT if new.version else VersionKind.TOMBSTONE
             is_null = state is RuleState.SUSPENDED
             entry = Entry(kind, version, version, since, is_null, client, is_bare=effect.is_bare)
+            if new.version:
+                entry = entry._replace(lock=self.locks.default_for(name, new.content, self.times.date_us))
             entries.append(entry._replace(began_expiring=bool(new.deadline_us) and effect.ttl is not None))
         self.entries[name] = tuple(entries)
         self._remove_surplus(name)
@@ -440,7 +481,7 @@ class KeptModel:
             doomed.append((former, own))
         doomed += [(backup, self._as_temporary(backup, last, prefix)) for backup, last in self._backups(name, saved)]
         for former, own in doomed:
-            if own:
+            if own and not any(self.is_protected(former, it) for it in own):
                 self._omit(former, own)
 
     def _omit(self, name: bytes, own: list[Entry]) -> None:
@@ -473,6 +514,7 @@ class KeptModel:
         entries = [*self.of(name)]
         place = [each.id for each in entries].index(entry.id)
         entry = entries.pop(place)
+        self._demand_unprotected(name, entry)
         if is_taken_over := not entry.is_free and place and entries[place - 1].is_free:
             entries[place - 1] = entries[place - 1]._replace(is_free=False)
         self.entries[name] = tuple(entries)
@@ -480,6 +522,11 @@ class KeptModel:
             self.charge_old_name(entry.file)
         if entry.file:
             self.add_gap(name, entry.since, entry.until)
+
+    def _demand_unprotected(self, name: bytes, entry: Entry) -> None:
+        """Catch a path that the store and the model have both forgotten."""
+        if self.is_protected(name, entry):
+            raise Violation(f"version {entry.version} of {name!r} is destroyed, although it is protected")
 
     def purge(self, name: bytes, entry: Entry) -> None:
         """Remove an entry for an admin."""
@@ -491,7 +538,7 @@ class KeptModel:
         *earlier, last = self.of(name)
         if file := last.file:
             self.add_gap(name, last.until if last.id == last.version else last.since, version)
-            last = Entry(VersionKind.CURRENT, last.id, version, last.since, last.is_null, last.client)
+            last = Entry(VersionKind.CURRENT, last.id, version, last.since, last.is_null, last.client, lock=last.lock)
         self.entries[name] = *earlier, last._replace(until=0, until_clock_us=0)
         if file:
             self.charge_old_name(file)

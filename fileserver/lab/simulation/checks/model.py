@@ -22,8 +22,10 @@ import attrs
 from fileserver.lab.simulation.checks.file_state import COUNTER_RANGE, FileState
 from fileserver.lab.simulation.checks.kept import Effect, Entry, KeptModel
 from fileserver.lab.simulation.checks.leases import LeasesModel
+from fileserver.lab.simulation.checks.protecting import Protecting
 from fileserver.lab.simulation.checks.requests import (
     KeptCommand,
+    ProtectingCommand,
     UploadCommand,
     Violation,
     attributes_in,
@@ -55,7 +57,7 @@ from fileserver.model.files import Attributes, flags_of
 from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import LifecycleRule, parse_lifecycle
 from fileserver.model.lock_marks import LOCK_MARK
-from fileserver.model.users import ANONYMOUS
+from fileserver.model.users import ANONYMOUS, BY_SERVER
 from fileserver.model.values import replace
 from fileserver.model.versions import (
     KEPT_DEADLINES_SINCE,
@@ -241,6 +243,7 @@ class FilesModel:
         self._quotas: dict[bytes, tuple[int, int]] = {}
         """The most bytes and files for each prefix, 0 for any number."""
         self._keeps_access = False
+        self._credential = 0
         self._client = b""
         """Who makes the current change."""
         self._date_us = 0
@@ -318,6 +321,14 @@ class FilesModel:
             self._date_us = max(self._date_us, proposed_us or clock_us + self.date_offset_us)
         if proposed_us:
             self.date_offset_us = proposed_us - clock_us
+            self.kept.times.note_offset(self.date_offset_us)
+        self.kept.times.clock_us = clock_us
+        self.kept.times.date_us = self._date_us
+
+    @property
+    def _protecting(self) -> Protecting:
+        is_admin = self.users.may_administer(self._credential)
+        return Protecting(self.kept, self.present, self.version, is_admin, self._credential == BY_SERVER)
 
     def _ends_lifecycle(self, name: bytes) -> bool:
         """Return whether a rule's date has come for a file. No run lasts long enough for the days of a rule."""
@@ -384,6 +395,7 @@ class FilesModel:
         author = proposal.author or ANONYMOUS
         once = proposal.once
         self._keeps_access = proposal.keeps_access
+        self._credential = author.credential
         self._client = client = author.name if author.credential or not self.users.credentials else b""
         user = author.name if author.credential else b""
         key = (user, once.client if once else b"")
@@ -410,6 +422,7 @@ class FilesModel:
         """Return the outcome if the client lacks a permission. Valid clients may read; the operator administers."""
         for position, command in enumerate(proposal.commands):
             needs_admin = isinstance(command, c.SetRule | c.SetLifecycle | c.Purge | c.DeleteVersion | c.SetBucket)
+            needs_admin |= isinstance(command, c.LockRule | c.SetObjectLock)
             if isinstance(command, c.SetTags):
                 current = self.past[command.name][-1]
                 tagged = self.kept.version_of(command.name, command.version, current)
@@ -452,6 +465,9 @@ class FilesModel:
                 self.kept.adopt(name, lock, self.clock_us)
             for effect in effects:
                 self._keep(effect, version + 1, self.clock_us)
+            for command in proposal.commands:
+                if isinstance(command, c.ProtectNew):
+                    self._protecting.protect_new(command)
             if versions := range(version + 1, self.version + 1):
                 self.transactions.append(versions)
             if not proposal.is_transaction:
@@ -575,6 +591,8 @@ class FilesModel:
             return self._change_upload(index, command)
         if isinstance(command, KeptCommand | c.RemoveDue):
             return self._run_kept(index, command)
+        if isinstance(command, ProtectingCommand):
+            return self._protecting.run(command) or 0
         if isinstance(command, c.RemoveDueVersions):
             for name, version in map(bytes.split, command.versions.splitlines()):
                 self._remove_if_due(name, int(version))
@@ -743,8 +761,9 @@ class FilesModel:
             return 0 if file.identity == command.identity else WrongVersion(file.version)
         new = attrs.evolve(file, attributes=_merged(file.attributes, command.attributes), made_by=file.identity)
         version = self._link(index, command.name, new, is_moved=True)
+        is_locked = self.kept.locks.applying_to(command.name)
         only_times = all(key in ("atime", "ctime", "mtime") for key, _ in {*file.attributes} ^ {*new.attributes})
-        self._effects[-1] = self._effects[-1]._replace(is_append=True, only_times=only_times)
+        self._effects[-1] = self._effects[-1]._replace(is_append=True, only_times=only_times and not is_locked)
         return version
 
     def _run_locking(self, command: _Locking) -> int | Error:
@@ -803,6 +822,11 @@ class FilesModel:
             del merged[TAGS]
         attributes = tuple(sorted(merged.items()))
         entry = self.kept.find(name, file.version)
+        is_locked = self.kept.locks.locked_rules(name)
+        if is_locked and file is current and not self.kept.is_unkept_lock(name, file):
+            return self._use_identity(index, c.SetAttributes(name, ((TAGS, tags),)))
+        if is_locked and file is not current and entry and (error := self._protecting.refusal([(name, entry)])):
+            return error
         self._has_new_tags = True
         if file is current:
             self._become(index, name, attrs.evolve(file, attributes=attributes), file.version)
@@ -902,7 +926,7 @@ class FilesModel:
         name = command.name
         match command:
             case c.SetRule():
-                return 0 if kept.set_rule(command, self.version) else NOT_FOUND
+                return self._protecting.set_rule(command) or 0
             case c.SetLifecycle():
                 self.lifecycles[name] = parse_lifecycle(bytes_in(command))
                 return 0
@@ -920,7 +944,7 @@ class FilesModel:
                 return self._purge(command)
             case c.DeleteVersion():
                 entry = kept.find(name, command.id)
-                outcome = self._delete_version(index, command)
+                outcome = self._protecting.clear_for_deletion(command) or self._delete_version(index, command)
                 if outcome == 0:
                     self._erase_one(name, entry, command.id)
                 return outcome
@@ -935,7 +959,7 @@ class FilesModel:
 
     def _remove_if_due(self, name: bytes, version: int) -> None:
         entry = self.kept.find(name, version)
-        if entry and self.kept.is_due(name, entry, self.clock_us):
+        if entry and self.kept.is_due(name, entry, self.clock_us) and not self.kept.is_protected(name, entry):
             self.kept.remove_temporary_files(name, entry)
             self.kept.remove(name, entry)
 
@@ -1079,7 +1103,10 @@ class FilesModel:
             else:
                 names = [name]
                 found = [(name, entry) for entry in kept.of(name)]
-            found = [(owner, entry) for owner, entry in found if entry.kind is not VersionKind.CURRENT][:PURGED_AT_ONCE]
+            found = [(owner, entry) for owner, entry in found if entry.kind is not VersionKind.CURRENT]
+            if error := self._protecting.refusal(found):
+                return error
+            del found[PURGED_AT_ONCE:]
             if len(found) < PURGED_AT_ONCE:
                 self._erase(names, 1, self.version)
         else:
@@ -1090,6 +1117,8 @@ class FilesModel:
             if entry is None and not 0 < command.version < self.version:
                 return NOT_FOUND
             found = [(name, entry)] if entry else []
+            if error := self._protecting.refusal(found):
+                return error
             self._erase_one(name, entry, command.version)
         for each in found:
             kept.purge(*each)
@@ -1234,6 +1263,8 @@ def _written_by(command: Command) -> tuple[bytes, ...]:
     if isinstance(command, (c.Rename, c.RenameAll)):
         return command.name, command.target
     if isinstance(command, c.SetAttributes | c.Patch | c.Truncate | c.AddToCounter):
+        return (command.name,)
+    if isinstance(command, c.ProtectNew | c.SetRetention | c.SetLegalHold):
         return (command.name,)
     if isinstance(command, c.Copy | c.CopyPart | c.CopyVersion):
         return (command.target,)

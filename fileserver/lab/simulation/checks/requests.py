@@ -17,7 +17,9 @@ from fileserver.model.commands import (
     CopyVersion,
     DeleteAll,
     DeleteVersion,
+    LockRule,
     MarkDeleted,
+    ProtectNew,
     Purge,
     PutPart,
     Rename,
@@ -25,9 +27,13 @@ from fileserver.model.commands import (
     RequestId,
     Revert,
     RevertAll,
+    SetLegalHold,
     SetLifecycle,
+    SetObjectLock,
+    SetRetention,
     SetRule,
     TransactionCommand,
+    Unlock,
     content_in,
 )
 from fileserver.model.contents import loaded_pieces
@@ -43,6 +49,7 @@ _ESCAPE = re.compile(rb"%([01][0-9A-F]|20|7F|25(?=(?:25)*(?:[01][0-9A-F]|20|7F))
 FolderCommand: TypeAlias = Copy | Rename | RenameAll | DeleteAll
 UploadCommand: TypeAlias = BeginUpload | PutPart | CopyPart | CompleteUpload | AbortUpload
 KeptCommand: TypeAlias = SetRule | SetLifecycle | Revert | RevertAll | CopyVersion | MarkDeleted | Purge | DeleteVersion
+ProtectingCommand: TypeAlias = LockRule | SetObjectLock | ProtectNew | SetRetention | SetLegalHold | Unlock
 Operation: TypeAlias = (
     TransactionCommand | tuple[TransactionCommand, ...] | Read | ReadRange | Stat | Info | ListFiles | Log | ReadEntry
 )

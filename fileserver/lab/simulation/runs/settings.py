@@ -62,6 +62,9 @@ FIRST_SEED_WITH_SITES: Final = 100
 PACKING: Final = 0.8
 FIRST_SEED_WITH_PACKING: Final = 100
 """In this share of the runs from this seed on, servers pack even a few files."""
+PROTECTION: Final = 0.5
+FIRST_SEED_WITH_PROTECTION: Final = 100
+"""In this share of the runs with rules, from this seed on, a client protects versions."""
 RELEASED_ONLY: Final = 0.25
 """In this share of the runs, the servers don't opt in to the open cluster version."""
 SHARED_NAMES: Final = 0.75
@@ -282,6 +285,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("careless", _Part.LOAD, "careless", _Whole(0, 1_000)),
         Setting("uploaders", _Part.LOAD, "uploaders", _Whole(0, 1_000)),
         Setting("keepers", _Part.LOAD, "keepers", _Whole(0, 1_000)),
+        Setting("protectors", _Part.LOAD, "protectors", _Whole(0, 1_000)),
         Setting("publishers", _Part.LOAD, "publishers", _Whole(0, 1_000)),
         Setting("mounts", _Part.LOAD, "mounts", _Whole(0, 1_000)),
         Setting("cached-mounts", _Part.LOAD, "cached_mounts", _Whole(0, 1_000)),
@@ -339,6 +343,7 @@ def draw(seed: int) -> Scenario:
         load = attrs.evolve(load, updaters=3)
     if seed >= FIRST_SEED_WITH_SERVICES and Random(f"services {seed}").random() < SERVICES and not load.initial_files:
         load = attrs.evolve(load, services=3)
+    load = _with_protection(load, seed)
     options, load = _with_sites(options, load, seed)
     rng = Random(f"blobs {seed}")
     options = options.with_tiny_blobs(rng)
@@ -352,6 +357,12 @@ def draw(seed: int) -> Scenario:
     if (load.big or load.medium) and rng.random() < 0.5:
         options = attrs.evolve(options, faults=(*options.faults, FaultKind.CONTENT_ROT))
     return Scenario(options.with_large_state(load.initial_files) if load.has_large_state else options, load)
+
+
+def _with_protection(load: Load, seed: int) -> Load:
+    if seed < FIRST_SEED_WITH_PROTECTION or not load.keepers or Random(f"protection {seed}").random() >= PROTECTION:
+        return load
+    return attrs.evolve(load, protectors=1)
 
 
 def _with_sites(options: RunOptions, load: Load, seed: int) -> tuple[RunOptions, Load]:

@@ -42,6 +42,7 @@ CALM: Mapping[str, Value] = {
     "careless": 0,
     "verifiers": 0,
     "uploaders": 0,
+    "protectors": 0,
     "keepers": 0,
     "publishers": 0,
     "mounts": 0,

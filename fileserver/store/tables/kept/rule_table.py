@@ -153,6 +153,8 @@ class RuleTable:
 
     def protecting_within(self, prefix: Name) -> list[KeepRule]:
         """Return the rules with longer prefixes that have a lock."""
+        if not self.locked:
+            return []
         return [rule for rule in self.within(prefix) if rule.prefix in self.locked]
 
     def is_locked(self, name: Name) -> bool:
