@@ -54,6 +54,8 @@ _VALUES: dict[fields.Field, st.SearchStrategy[Any]] = {
     fields.ID_OR_LATEST: _NUMBERS | st.just(LATEST_ID),
     fields.LIMIT_OR_SAME: _NUMBERS | st.just(commands.SAME_LIMIT),
     fields.RULE_STATE: st.integers(0, 2),
+    fields.RETENTION_MODE: st.integers(0, 2),
+    fields.PERIOD: _NUMBERS,
 }
 
 
