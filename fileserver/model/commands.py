@@ -419,7 +419,7 @@ class SetObjectLock:
 
     name: Name
     mode: int = 0
-    """A `Mode`."""
+    """A `RetentionMode`."""
     days: int = 0
     is_in_years: bool = False
 
@@ -430,7 +430,7 @@ class ProtectNew:
 
     name: Name
     mode: int
-    """A `Mode`. Without one, the bucket's default applies."""
+    """A `RetentionMode`. Without one, the bucket's default applies."""
     until_us: int
     is_held: bool
 

@@ -21,7 +21,7 @@ from fileserver.model.files import (
     attributes_bytes,
 )
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Version, VersionKind, exptime_for
-from fileserver.model.keeping.locking import NO_LOCK, Mode, VersionLock
+from fileserver.model.keeping.locking import NO_LOCK, RetentionMode, VersionLock
 from fileserver.model.metadata_table import FIELDS, HIDDEN_ATTRIBUTES, SERVER_SET_ATTRIBUTES, Origin
 from fileserver.model.names import path_of
 from fileserver.model.schema import encode_json, schema_of
@@ -218,7 +218,7 @@ def parse_version(line: bytes) -> Version:
             ttl_seconds = int(values["ttl"]) or FOREVER
         lock = NO_LOCK
         if "retention" in values:
-            lock = VersionLock(Mode[values["retention"].upper()], _microseconds(values["retain_until"]))
+            lock = VersionLock(RetentionMode[values["retention"].upper()], _microseconds(values["retain_until"]))
         if "legal_hold" in values:
             lock = lock._replace(is_held=True)
         return Version(

@@ -22,7 +22,7 @@ from fileserver.model.files import (
     parse_counter,
 )
 from fileserver.model.keeping.kept import LATEST_ID, At, Partly, RuleState
-from fileserver.model.keeping.locking import Mode
+from fileserver.model.keeping.locking import RetentionMode
 from fileserver.model.metadata_table import Origin
 from fileserver.model.names import is_forbidden, is_too_long
 from fileserver.model.users import USER_BYTES_MAX
@@ -191,7 +191,7 @@ WHEN: Final = Field(
 ID_OR_LATEST: Final = _or_star(VERSION, LATEST_ID)
 LIMIT_OR_SAME: Final = _or_star(_number("the limit"), SAME_LIMIT)
 RULE_STATE: Final = _number_between(0, int(max(RuleState)), "the state is not a whole number")
-RETENTION_MODE: Final = _number_between(0, int(max(Mode)), "the mode is not a whole number")
+RETENTION_MODE: Final = _number_between(0, int(max(RetentionMode)), "the mode is not a whole number")
 PERIOD: Final = _number("the period")
 COUNT: Final = _number("the first byte or the count")
 OFFSET: Final = _number("the offset")

@@ -13,7 +13,7 @@ from fileserver.gateway.http.conditions import parse_date
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.files import CHECKSUM_PREFIX, DATE_US_MAX, MICROSECONDS, Attributes
-from fileserver.model.keeping.locking import NO_LOCK, RETENTION_DAYS_MAX, Mode, RuleLock, VersionLock
+from fileserver.model.keeping.locking import NO_LOCK, RETENTION_DAYS_MAX, RetentionMode, RuleLock, VersionLock
 
 BUCKET_HEADER: Final = "x-amz-bucket-object-lock-enabled"
 BYPASS_HEADER: Final = "x-amz-bypass-governance-retention"
@@ -26,7 +26,7 @@ HEADERS: Final = (_MODE_HEADER, _UNTIL_HEADER, _HOLD_HEADER)
 UPLOAD_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}lock"
 """Holds the lock of a multipart upload until its version exists."""
 _match_attribute: Final = re.compile(r"([012]) ([0-9]{1,18}) ([01])").fullmatch
-_MODES: Final = {mode.name: mode for mode in (Mode.GOVERNANCE, Mode.COMPLIANCE)}
+_MODES: Final = {mode.name: mode for mode in (RetentionMode.GOVERNANCE, RetentionMode.COMPLIANCE)}
 _DAYS_PER_YEAR: Final = 365
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
@@ -35,7 +35,7 @@ _MILLISECOND: Final = timedelta(milliseconds=1)
 class DefaultRetention(NamedTuple):
     """The retention that a bucket gives each new version."""
 
-    mode: Mode = Mode.NONE
+    mode: RetentionMode = RetentionMode.NONE
     days: int = 0
     is_in_years: bool = False
 
@@ -117,7 +117,7 @@ def from_upload(attributes: Attributes) -> VersionLock | None:
     if match is None:
         return None
     mode, until_us, is_held = map(int, match.groups())
-    return VersionLock(Mode(mode), until_us, bool(is_held))
+    return VersionLock(RetentionMode(mode), until_us, bool(is_held))
 
 
 # Documents
@@ -135,7 +135,7 @@ def _fields_of(element: Element | None, *names: str) -> dict[str, str]:
     return fields
 
 
-def _mode_in(fields: Mapping[str, str]) -> Mode:
+def _mode_in(fields: Mapping[str, str]) -> RetentionMode:
     if fields.get("Mode") not in _MODES:
         raise S3Error("MalformedXML", "Mode must be GOVERNANCE or COMPLIANCE.")
     return _MODES[fields["Mode"]]

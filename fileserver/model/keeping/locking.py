@@ -14,7 +14,7 @@ RETENTION_DAYS_MAX: Final = 36_500
 """The longest default retention of a bucket."""
 
 
-class Mode(IntEnum):
+class RetentionMode(IntEnum):
     """Who can shorten a retention, besides the operator. The log and snapshots contain the numbers."""
 
     NONE = 0
@@ -27,7 +27,7 @@ class Mode(IntEnum):
 class VersionLock(NamedTuple):
     """The retention and the legal hold of one version. No copy, rename, edit or revert inherits them."""
 
-    mode: Mode = Mode.NONE
+    mode: RetentionMode = RetentionMode.NONE
     until_us: int = 0
     """The date at which the retention ends; 0 without one."""
     is_held: bool = False
@@ -42,7 +42,7 @@ class RuleLock(NamedTuple):
     """The longer prefixes that the operator has exempted from `is_locked`."""
     has_object_lock: bool = False
     """Whether versions can have a `VersionLock`. The rule is then that of a bucket."""
-    default_mode: Mode = Mode.NONE
+    default_mode: RetentionMode = RetentionMode.NONE
     """With `default_days`, the retention that each new version gets."""
     default_days: int = 0
     is_in_years: bool = False

@@ -18,7 +18,7 @@ from fileserver.model.contents import bytes_of, is_loose
 from fileserver.model.errors import DENIED, Busy, Denied, Reason
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.keeping.locking import Mode
+from fileserver.model.keeping.locking import RetentionMode
 from fileserver.model.queries import SignIn
 from fileserver.model.users import ANYONE, BY_SERVER, NO_RIGHTS, OPERATOR, WITHOUT_USERS, Author, Rights, Settings
 from fileserver.protocol.details import format_date
@@ -91,9 +91,9 @@ def _protection_details(command: Command) -> dict[str, bytes]:
         case commands.LockRule():
             return {"limits": b"%d 0" % command.age_us}
         case commands.SetObjectLock():
-            return {"mode": Mode(command.mode).name.lower().encode(), "days": b"%d" % command.days}
+            return {"mode": RetentionMode(command.mode).name.lower().encode(), "days": b"%d" % command.days}
         case commands.SetRetention():
-            mode = Mode(command.mode).name.lower()
+            mode = RetentionMode(command.mode).name.lower()
             until = format_date(command.until_us) or ""
             return {"version": b"%d" % command.id, "mode": mode.encode(), "until": until.encode()}
         case commands.SetLegalHold() | commands.DeleteVersion():

@@ -17,7 +17,7 @@ from fileserver.model.keeping.kept import (
     exptime_for,
 )
 from fileserver.model.keeping.lifecycle import parse_lifecycle, text_bytes
-from fileserver.model.keeping.locking import Mode, VersionLock
+from fileserver.model.keeping.locking import RetentionMode, VersionLock
 from fileserver.model.keeping.tombstones import recorded_ttl
 from fileserver.model.lock_marks import as_data, is_live_lock
 from fileserver.model.metadata_table import Origin
@@ -257,7 +257,7 @@ def _clear_for_deletion(command: commands.DeleteVersion, state: State, changes: 
             state.refuse_if_protected(uncovered)
     if row is None or may_destroy(kept.rules, row, state.guarded_time()):
         return
-    if isinstance(command, commands.DeleteGovernedVersion) and row.lock.mode is Mode.GOVERNANCE:
+    if isinstance(command, commands.DeleteGovernedVersion) and row.lock.mode is RetentionMode.GOVERNANCE:
         row = row._replace(lock=VersionLock(is_held=row.lock.is_held))
     state.refuse_if_protected(row)
     kept.put(row)

@@ -8,7 +8,7 @@ from fileserver.model import commands
 from fileserver.model.errors import NOT_FOUND, Denied, Invalid, Reason
 from fileserver.model.files import DATE_US_MAX, Name
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.keeping.locking import RETENTION_DAYS_MAX, UNLOCKED, Mode, RuleLock, VersionLock
+from fileserver.model.keeping.locking import RETENTION_DAYS_MAX, UNLOCKED, RetentionMode, RuleLock, VersionLock
 from fileserver.model.lock_marks import was_written_as_lock
 from fileserver.model.s3.buckets import bucket_of, is_bucket
 from fileserver.model.users import BY_SERVER
@@ -20,7 +20,7 @@ from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.tables.kept.row import TOMBSTONE, Row
 
-_MODES: Final = frozenset(map(int, Mode))
+_MODES: Final = frozenset(map(int, RetentionMode))
 _STEPS_PER_VERSION: Final = 250
 
 # Rules
@@ -115,7 +115,7 @@ def set_new_locks(state: State, changes: Changes) -> Work[None]:
         lock = changes.new_locks[name]
         row = state.kept.index.last_of(name)
         assert row is not None, "Object Lock gives each new version a row"
-        if lock.mode is Mode.NONE:
+        if lock.mode is RetentionMode.NONE:
             lock = row.lock._replace(is_held=lock.is_held)
         state.kept.put(row._replace(lock=lock))
 
@@ -132,7 +132,7 @@ def set_retention(command: commands.SetRetention, changes: Changes) -> None:
     has_ended = old.until_us <= state.guarded_time().date_us
     if is_extension or has_ended:
         changes.is_routine = True
-    elif old.mode is Mode.GOVERNANCE and command.bypasses:
+    elif old.mode is RetentionMode.GOVERNANCE and command.bypasses:
         changes.state_as(Role.ADMIN, command.name)
         state.kept.rules.revision += 1
     else:
@@ -163,11 +163,11 @@ def _state_with_object_lock(name: Name, changes: Changes) -> State:
     return state
 
 
-def _mode_of(number: int, period: int, period_max: int) -> Mode:
-    """Return a mode if it comes with its days or its date. `Mode.NONE` has neither."""
+def _mode_of(number: int, period: int, period_max: int) -> RetentionMode:
+    """Return a mode if it comes with its days or its date. `RetentionMode.NONE` has neither."""
     if number not in _MODES or bool(number) != bool(period) or not 0 <= period <= period_max:
         raise Refused(Invalid(Reason.BAD_RETENTION))
-    return Mode(number)
+    return RetentionMode(number)
 
 
 def _version_named(command: commands.SetRetention | commands.SetLegalHold, state: State) -> Row:

@@ -8,7 +8,7 @@ from fileserver.model import commands as c
 from fileserver.model.errors import NOT_FOUND, Reason, WrongVersion
 from fileserver.model.keeping.kept import DAY_US, PURGED_AT_ONCE, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
-from fileserver.model.keeping.locking import NO_LOCK, Mode, RuleLock, VersionLock
+from fileserver.model.keeping.locking import NO_LOCK, RetentionMode, RuleLock, VersionLock
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.users import BY_SERVER, OPERATOR, Author
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.covered
 START_US = 20_000 * DAY_US
 TOMORROW_US = START_US + DAY_US
 ENDED, KEEPING, SUSPENDED = map(int, RuleState)
-_, GOVERNANCE, COMPLIANCE = map(int, Mode)
+_, GOVERNANCE, COMPLIANCE = map(int, RetentionMode)
 NAME = b"b/f"
 WRITE = c.Write(NAME, b"data")
 LOCK_FILE = c.Write(NAME, b"", 60, (LOCK_MARK,))
@@ -241,8 +241,8 @@ def test_each_version_has_its_own_lock_or_the_default_of_its_time() -> None:
     held = c.ProtectNew(NAME, 0, 0, is_held=True)
     vault = Vault(WRITE, *WITH_DEFAULT, [own, WRITE], [WRITE, held], *OBJECT_LOCK, c.Append(NAME, b"x", 99))
     assert vault.lock_of(1) == NO_LOCK
-    assert vault.lock_of(2) == VersionLock(Mode.GOVERNANCE, 5)
-    assert vault.lock_of(3) == VersionLock(Mode.COMPLIANCE, TOMORROW_US, is_held=True)
+    assert vault.lock_of(2) == VersionLock(RetentionMode.GOVERNANCE, 5)
+    assert vault.lock_of(3) == VersionLock(RetentionMode.COMPLIANCE, TOMORROW_US, is_held=True)
     assert vault.lock_of(4) == NO_LOCK
 
 

@@ -10,7 +10,7 @@ import pytest
 from fileserver.client import Client
 from fileserver.client.session import run
 from fileserver.model.commands import DeleteGovernedVersion, Proposal, SetLegalHold, SetObjectLock
-from fileserver.model.keeping.locking import Mode
+from fileserver.model.keeping.locking import RetentionMode
 from tests.support.clusters import Cluster, MakeCluster, eventually, noise, run_program
 
 
@@ -126,7 +126,7 @@ async def test_every_server_keeps_the_lines_about_locks_and_purges(make_cluster:
 
     with operator_of(1) as client:
         client.keep("vault/")
-        run(client.session.call(Proposal((SetObjectLock(b"vault/", int(Mode.GOVERNANCE), 1),))))
+        run(client.session.call(Proposal((SetObjectLock(b"vault/", int(RetentionMode.GOVERNANCE), 1),))))
         version = client.write("vault/a", "x")
         for is_held in (True, False):
             run(client.session.call(Proposal((SetLegalHold(b"vault/a", version, is_held),))))

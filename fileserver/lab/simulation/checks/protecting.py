@@ -13,7 +13,7 @@ from fileserver.lab.simulation.checks.requests import ProtectingCommand
 from fileserver.model import commands as c
 from fileserver.model.errors import DENIED, NOT_FOUND, Denied, Error, Invalid, Reason
 from fileserver.model.keeping.kept import RuleState, VersionKind
-from fileserver.model.keeping.locking import NO_LOCK, UNLOCKED, Mode, VersionLock
+from fileserver.model.keeping.locking import NO_LOCK, UNLOCKED, RetentionMode, VersionLock
 
 
 def _about_rule(reason: Reason, prefix: bytes) -> Invalid:
@@ -46,7 +46,7 @@ class Protecting:
     def protect_new(self, command: c.ProtectNew) -> None:
         """Lock the version that a transaction has written."""
         entry = self._kept.of(command.name)[-1]
-        retention = VersionLock(Mode(command.mode), command.until_us) if command.mode else entry.lock
+        retention = VersionLock(RetentionMode(command.mode), command.until_us) if command.mode else entry.lock
         self._put(command.name, entry, retention._replace(is_held=command.is_held))
 
     def set_rule(self, command: c.SetRule) -> Error | None:
@@ -87,7 +87,7 @@ class Protecting:
                 return error
         if entry is None or not kept.is_protected(name, entry):
             return None
-        if isinstance(command, c.DeleteGovernedVersion) and entry.lock.mode is Mode.GOVERNANCE:
+        if isinstance(command, c.DeleteGovernedVersion) and entry.lock.mode is RetentionMode.GOVERNANCE:
             entry = entry._replace(lock=NO_LOCK._replace(is_held=entry.lock.is_held))
         if error := self.refusal([(name, entry)]):
             return error
@@ -126,7 +126,7 @@ class Protecting:
             return _about_rule(Reason.LOCK_NEEDS_RULE, name)
         if error := self._weak_rule_within(name):
             return error
-        lock = kept.locks.of(name)._replace(default_mode=Mode(command.mode), default_days=command.days)
+        lock = kept.locks.of(name)._replace(default_mode=RetentionMode(command.mode), default_days=command.days)
         kept.locks = kept.locks.replaced(name, lock._replace(has_object_lock=True))
         return None
 
@@ -163,10 +163,10 @@ class Protecting:
             new = old._replace(is_held=command.is_held)
             weakens = old.is_held and not new.is_held
         else:
-            new = old._replace(mode=Mode(command.mode), until_us=command.until_us)
+            new = old._replace(mode=RetentionMode(command.mode), until_us=command.until_us)
             is_running = old.until_us > self._kept.times.guarded_us
             weakens = is_running and (new.mode != old.mode or new.until_us < old.until_us)
-            if weakens and (old.mode is Mode.COMPLIANCE or not command.bypasses):
+            if weakens and (old.mode is RetentionMode.COMPLIANCE or not command.bypasses):
                 return Invalid(Reason.RETENTION_LOCKED)
         if weakens and not self._is_admin:
             return DENIED

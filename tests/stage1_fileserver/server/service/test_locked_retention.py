@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.model.keeping.locking import UNLOCKED, Mode, RuleLock, VersionLock
+from fileserver.model.keeping.locking import UNLOCKED, RetentionMode, RuleLock, VersionLock
 from fileserver.protocol.details import parse_version
 from fileserver.store.formats.listed_rules import parse_listed_lines
 from fileserver.store.formats.released.rule_lines import parse_rule_lines
@@ -32,7 +32,7 @@ def test_writers_add_protection_and_only_audited_admins_remove_it(anna: Client, 
     assert ask(anna, b"retain conf/b/c 3 1 %d 1" % FUTURE_US) == OK
     assert ask(anna, b"legal-hold conf/b/c 3 1") == OK
     version = parse_version(content_of(ask(anna, b"version conf/b/c 3")))
-    assert version.lock == VersionLock(Mode.GOVERNANCE, FUTURE_US, is_held=True)
+    assert version.lock == VersionLock(RetentionMode.GOVERNANCE, FUTURE_US, is_held=True)
     shortening = b"retain conf/b/c 3 1 %d 1" % (FUTURE_US - 1)
     for request in (b"legal-hold conf/b/c 3 0", shortening, b"delete-governed conf/b/c 3", b"delete-governed conf/a 2"):
         assert ask(anna, request) == DENIED
