@@ -1,4 +1,4 @@
-"""A multiset of blob ids that takes about 25 bytes for each. In a `set`, an id would take almost ten times as much."""
+"""A multiset of blob ids that takes about 17 bytes for each. In a `set`, an id would take over ten times as much."""
 
 from __future__ import annotations
 
@@ -7,16 +7,17 @@ from itertools import chain
 from struct import Struct
 from typing import Final
 
-from fileserver.model.blobs import PACKED_ID, BlobId, as_blob_id
+from fileserver.model.blobs import BlobId, as_blob_id
 
 SLICES: Final = 150
 """Tables are divided by the numbers of the blobs. Copying or enlarging one of a million would stall the server."""
-_NUMBERS_PER_BUCKET: Final = 64 * SLICES
+_ROWS: Final = 64
 _COUNT: Final = Struct("<I")
 _ONCE: Final = _COUNT.pack(1)
-_ITEM: Final = Struct(f"{PACKED_ID.format}{_COUNT.size}x")
-"""An id, followed by its count."""
-_RAW_ITEM: Final = Struct(f"{PACKED_ID.size}s{_COUNT.size}x")
+_SHORT_ID: Final = Struct("<BII")
+"""An id with only the *row* of its number within its bucket. The slice and the bucket's key imply the rest."""
+_ITEM: Final = Struct(f"{_SHORT_ID.size}s{_COUNT.size}x")
+"""A short id, followed by its count."""
 
 
 class BlobCounts:
@@ -36,9 +37,9 @@ class BlobCounts:
 
     def __contains__(self, blob_id: BlobId) -> bool:
         """Return whether an id was added more often than removed."""
-        number = blob_id.number
-        bucket = self._slices[number % SLICES].get(number // _NUMBERS_PER_BUCKET)
-        return bucket is not None and _find(bucket, PACKED_ID.pack(*blob_id)) >= 0
+        number, key, short_id = _split(blob_id)
+        bucket = self._slices[number].get(key)
+        return bucket is not None and _find(bucket, short_id) >= 0
 
     def __iter__(self) -> Iterator[BlobId]:
         """Yield each id once. An id that is added or removed meanwhile may or may not appear."""
@@ -46,8 +47,7 @@ class BlobCounts:
 
     def in_slice(self, number: int) -> Iterator[BlobId]:
         """Iterate over one of the `SLICES`."""
-        for bucket in [*self._slices[number].values()]:
-            yield from map(as_blob_id, _ITEM.iter_unpack(bytes(bucket)))
+        return self.difference_in(number, ())
 
     def has_any_in(self, number: int) -> bool:
         """Return whether one of the `SLICES` has an id."""
@@ -56,38 +56,35 @@ class BlobCounts:
     def difference_in(self, number: int, others: Sequence[BlobCounts]) -> Iterator[BlobId]:
         """Yield the ids of a slice that none of the others has. This is far cheaper than looking up each."""
         for key in [*self._slices[number]]:
-            items = {*self._packed_ids(number, key)}
+            items = {*self._short_ids(number, key)}
             for other in others:
-                items.difference_update(other._packed_ids(number, key))  # noqa: SLF001 - the same class
-            for (packed,) in sorted(items):
-                yield as_blob_id(PACKED_ID.unpack(packed))
+                items.difference_update(other._short_ids(number, key))  # noqa: SLF001 - the same class
+            for (short_id,) in sorted(items):
+                yield _join(number, key, short_id)
 
-    def _packed_ids(self, number: int, key: int) -> Iterator[tuple[bytes]]:
-        return _RAW_ITEM.iter_unpack(self._slices[number].get(key, b""))
+    def _short_ids(self, number: int, key: int) -> Iterator[tuple[bytes]]:
+        return _ITEM.iter_unpack(self._slices[number].get(key, b""))
 
     def add(self, blob_id: BlobId, *, only_once: bool = False) -> None:
         """Count an id once more, unless it is there and should count ``only_once``."""
-        number, size, checksum = blob_id
-        buckets = self._slices[number % SLICES]
-        key = number // _NUMBERS_PER_BUCKET
-        bucket = buckets.get(key)
+        number, key, short_id = _split(blob_id)
+        bucket = self._slices[number].get(key)
         if bucket is None:
-            bucket = buckets[key] = bytearray()
-        packed = PACKED_ID.pack(number, size, checksum)
-        offset = _find(bucket, packed)
+            bucket = self._slices[number][key] = bytearray()
+        offset = _find(bucket, short_id)
         if offset < 0:
-            bucket += packed + _ONCE
+            bucket += short_id + _ONCE
             self._distinct += 1
-            self.size_bytes += size
+            self.size_bytes += blob_id.size
         elif not only_once:
             _add_to_count(bucket, offset, 1)
 
     def remove(self, blob_id: BlobId) -> None:
         """Count an id once less. It must be there."""
-        buckets = self._slices[blob_id.number % SLICES]
-        key = blob_id.number // _NUMBERS_PER_BUCKET
+        number, key, short_id = _split(blob_id)
+        buckets = self._slices[number]
         bucket = buckets[key]
-        offset = _find(bucket, PACKED_ID.pack(*blob_id))
+        offset = _find(bucket, short_id)
         assert offset >= 0, "only an id that was added is removed"
         if _add_to_count(bucket, offset, -1) == 0:
             del bucket[offset : offset + _ITEM.size]
@@ -98,9 +95,9 @@ class BlobCounts:
 
     def pop_some(self) -> list[BlobId]:
         """Remove a few ids, whatever their counts, and return them. The multiset must not be empty."""
-        buckets = next(filter(None, self._slices))
-        _, bucket = buckets.popitem()
-        ids = [*map(as_blob_id, _ITEM.iter_unpack(bucket))]
+        number = next(filter(self.has_any_in, range(SLICES)))
+        key, bucket = self._slices[number].popitem()
+        ids = [_join(number, key, short_id) for (short_id,) in _ITEM.iter_unpack(bucket)]
         self._distinct -= len(ids)
         self.size_bytes -= sum(blob_id.size for blob_id in ids)
         return ids
@@ -109,20 +106,35 @@ class BlobCounts:
         """Return how often an id is there."""
         if blob_id not in self:
             return 0
-        bucket = self._slices[blob_id.number % SLICES][blob_id.number // _NUMBERS_PER_BUCKET]
-        return _add_to_count(bucket, _find(bucket, PACKED_ID.pack(*blob_id)), 0)
+        number, key, short_id = _split(blob_id)
+        bucket = self._slices[number][key]
+        return _add_to_count(bucket, _find(bucket, short_id), 0)
 
 
-def _find(bucket: bytearray, packed_id: bytes) -> int:
+def _split(blob_id: BlobId) -> tuple[int, int, bytes]:
+    """Return the number of an id's slice, the key of its bucket, and its short form."""
+    number, size, checksum = blob_id
+    row = number // SLICES
+    return number % SLICES, row // _ROWS, _SHORT_ID.pack(row % _ROWS, size, checksum)
+
+
+def _join(slice_number: int, key: int, short_id: bytes) -> BlobId:
+    """Undo `_split`."""
+    row, size, checksum = _SHORT_ID.unpack(short_id)
+    number = (key * _ROWS + row) * SLICES + slice_number
+    return as_blob_id((number, size, checksum))
+
+
+def _find(bucket: bytearray, short_id: bytes) -> int:
     """Return the offset of an item, or -1."""
-    offset = bucket.find(packed_id)
+    offset = bucket.find(short_id)
     while offset > 0 and offset % _ITEM.size:  # A match can straddle two items.
-        offset = bucket.find(packed_id, offset + 1)
+        offset = bucket.find(short_id, offset + 1)
     return offset
 
 
 def _add_to_count(bucket: bytearray, offset: int, amount: int) -> int:
     """Change the count of the item at an offset, and return the result."""
-    count: int = _COUNT.unpack_from(bucket, offset + PACKED_ID.size)[0] + amount
-    _COUNT.pack_into(bucket, offset + PACKED_ID.size, count)
+    count: int = _COUNT.unpack_from(bucket, offset + _SHORT_ID.size)[0] + amount
+    _COUNT.pack_into(bucket, offset + _SHORT_ID.size, count)
     return count

@@ -318,7 +318,7 @@ class TestBlobs:
 
 
 def test_blob_counts_ignore_a_match_across_two_ids():
-    first, second = BlobId(1, 151, 0), BlobId(151, 9, 9)
-    straddling = BlobId(151, 1, 151)
+    first, second = BlobId(1, 5 << 8, 0), BlobId(151, 9, 9)
+    straddling = BlobId(1, 5, 1 << 24)
     counts = BlobCounts([first, second, second])
     assert [counts.count(each) for each in (first, second, straddling)] == [1, 2, 0]
