@@ -25,8 +25,8 @@ class DiskUsage:
     free_bytes: int | None = attrs.field(default=None, init=False)
     inodes: int | None = attrs.field(default=None, init=False)
     """Stays None on a file system without a limit, such as btrfs."""
-    _inodes_for_blobs: int = attrs.field(default=0, init=False)
-    """How many were free or used by blobs at the last look."""
+    _free_inodes_at_look: int = attrs.field(default=0, init=False)
+    _blobs_at_look: int = attrs.field(default=0, init=False)
     _blobs: Sized = attrs.field(default=(), init=False)
     _directory: Path | None = attrs.field(default=None, init=False)
 
@@ -35,7 +35,8 @@ class DiskUsage:
         """How many more files fit. A burst of small blobs can use thousands between two looks, so those count too."""
         if self.inodes is None:
             return None
-        return max(self._inodes_for_blobs - len(self._blobs), 0)
+        new_blobs = max(len(self._blobs) - self._blobs_at_look, 0)  # A blob that is being replaced keeps its inode.
+        return max(self._free_inodes_at_look - new_blobs, 0)
 
     async def watch(self, directory: Path, blobs: Sized = ()) -> None:
         """Look regularly until cancelled, in a thread: a disk that hangs mustn't stop the server's event loop."""
@@ -56,5 +57,7 @@ class DiskUsage:
         with suppress(OSError):
             self.size_bytes, _, self.free_bytes = shutil.disk_usage(self._directory)
             found = os.statvfs(self._directory)
-            self._inodes_for_blobs = found.f_favail + len(self._blobs)
-            self.inodes = found.f_files if found.f_files > 0 else None
+            self._blobs_at_look = len(self._blobs)
+            self._free_inodes_at_look = found.f_favail
+            is_limited = found.f_files > 0 and 0 <= found.f_favail <= found.f_files
+            self.inodes = found.f_files if is_limited else None

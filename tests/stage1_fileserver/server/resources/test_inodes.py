@@ -19,3 +19,5 @@ async def test_new_blobs_count_before_the_next_look(tmp_path, nursery, monkeypat
         await trio.sleep(0.001)
     blobs.append("new")
     assert usage.free_inodes == 79
+    blobs.clear()
+    assert usage.free_inodes == 80
