@@ -418,7 +418,7 @@ _OPERATIONS: Final[Json] = {
     ),
     "PUT /rules": _operation(
         "Add or replace a rule",
-        {"200": _ok("The result of a dry run.", _REMOVALS), "204": _empty("Set.")},
+        {"200": _ok("The result of a dry run.", _json(_REMOVALS)), "204": _empty("Set.")},
         *("409", "504"),
         parameters=("rule_prefix", "days", "versions", "lock", "dry_run"),
     ),
