@@ -49,7 +49,8 @@ class ProtectingClient(KeepingClient):
             case "lock-rule":
                 requests = [b"lock-rule %d %b" % (rng.choice(PERIODS_US), rng.choice(RULE_PREFIXES))]
             case "object-lock":
-                yield from self._change([b"keep 1 %d 0 %b" % (rng.choice(PERIODS_US), bucket)])
+                if rng.random() < 0.8:
+                    yield from self._change([b"keep 1 %d 0 %b" % (rng.choice(PERIODS_US), bucket)])
                 requests = [b"object-lock %b %d %d" % (bucket, mode, 2 if mode else 0)]
             case "keep":
                 requests = [b"keep %d 300000 %d %ba" % (rng.randrange(3), switch, bucket)]
