@@ -20,6 +20,7 @@ import attrs
 from fileserver.model.contents import Content
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Instant
+from fileserver.model.keeping.locking import NO_LOCK, VersionLock
 from fileserver.model.schema import INT64_MAX
 from fileserver.store.tables.kept.file_change import FileChange
 from fileserver.store.tables.kept.outline import Ends, Outline
@@ -44,7 +45,6 @@ OTHERS_WIDTH: Final = len(_OTHER_COLUMNS)
 CONTENT: Final = _OTHER_COLUMNS.index("content")
 ATTRIBUTES: Final = _OTHER_COLUMNS.index("attributes")
 ORIGIN: Final = _OTHER_COLUMNS.index("origin")
-LOCK: Final = _OTHER_COLUMNS.index("lock")
 PERCENT: Final = ord("%")
 
 _NUMBER_BYTES: Final = 8
@@ -70,7 +70,9 @@ class Leaf:
     flags: bytearray = attrs.Factory(bytearray)
     numbers: array[int] = attrs.Factory(lambda: array("q"))
     others: list[Any] = attrs.Factory(list)
-    """The content, attributes, client, origin and lock of one row after the other."""
+    """The content, attributes, client and origin of one row after the other."""
+    locks: list[VersionLock] = attrs.Factory(list)
+    """The lock of each row. The list stays empty until a row has one."""
     kept: int = 0
     """How many of the rows are kept versions."""
     charged_bytes: int = 0
@@ -82,9 +84,11 @@ class Leaf:
     cached_outline: Outline | None = None
 
     @classmethod
-    def of(cls, names: list[Name], flags: bytearray, numbers: array[int], others: list[Any]) -> Leaf:
+    def of(
+        cls, names: list[Name], flags: bytearray, numbers: array[int], others: list[Any], locks: list[VersionLock]
+    ) -> Leaf:
         """Return a leaf with these columns."""
-        leaf = cls(names, flags, numbers, others)
+        leaf = cls(names, flags, numbers, others, locks)
         leaf.is_plain = PERCENT not in b"".join(names)
         leaf.kept = leaf.count_with(KEPT)
         leaf.charged_bytes = sum(leaf.column("charged_bytes"))
@@ -95,13 +99,14 @@ class Leaf:
         """Return a copy of some of the rows."""
         numbers = self.numbers[start * WIDTH : end * WIDTH]
         others = self.others[start * OTHERS_WIDTH : end * OTHERS_WIDTH]
-        return Leaf.of(self.names[start:end], self.flags[start:end], numbers, others)
+        return Leaf.of(self.names[start:end], self.flags[start:end], numbers, others, self.locks[start:end])
 
     def joined(self, right: Leaf) -> Leaf:
         """Return a copy of the rows, followed by those of the next leaf."""
         numbers = self.numbers + right.numbers
         others = self.others + right.others
-        return Leaf.of(self.names + right.names, self.flags + right.flags, numbers, others)
+        locks = self.all_locks() + right.all_locks() if self.locks or right.locks else []
+        return Leaf.of(self.names + right.names, self.flags + right.flags, numbers, others, locks)
 
     # Reading
 
@@ -109,7 +114,12 @@ class Leaf:
         """Return a row."""
         numbers = _ALL_NUMBERS.unpack_from(self.numbers, at * _ROW_BYTES)
         others = self.others[at * OTHERS_WIDTH : (at + 1) * OTHERS_WIDTH]
-        return as_row((self.names[at], self.flags[at], *numbers, *others))
+        lock = self.locks[at] if self.locks else NO_LOCK
+        return as_row((self.names[at], self.flags[at], *numbers, *others, lock))
+
+    def all_locks(self) -> list[VersionLock]:
+        """Return the lock of each row."""
+        return self.locks or [NO_LOCK] * len(self.names)
 
     def numbers_of(self, at: int) -> tuple[int, ...]:
         """Return the `NUMBERS` of a row."""
@@ -137,7 +147,7 @@ class Leaf:
         if self.cached_outline is None:
             names = self.names
             are_kept = self.flags.translate(selector(KEPT))
-            retained = [INT64_MAX if lock.is_held else lock.until_us for lock in self.others[LOCK::OTHERS_WIDTH]]
+            retained = [INT64_MAX if lock.is_held else lock.until_us for lock in self.all_locks()]
             columns = self.column("until_us"), self.column("until_clock_us"), retained
             of_kept = [[*compress(column, are_kept)] for column in columns]
             tombstones = [*self.positions_with(TOMBSTONE)]
@@ -182,8 +192,13 @@ class Leaf:
 
     # Changes. Only the owner of the leaf may make them.
 
-    def insert(self, at: int, name: Name, flags: int, numbers: tuple[int, ...], others: tuple[Any, ...]) -> None:
+    def insert(
+        self, at: int, name: Name, flags: int, numbers: tuple[int, ...], others: tuple[Any, ...], lock: VersionLock
+    ) -> None:
         """Insert a row, given its `NUMBERS` and its `OTHERS`."""
+        if self.locks or lock is not NO_LOCK:
+            self.locks = self.all_locks()
+            self.locks.insert(at, lock)
         self.names.insert(at, name)
         self.flags.insert(at, flags)
         start = at * WIDTH
@@ -221,6 +236,8 @@ class Leaf:
     def delete(self, at: int) -> None:
         """Remove a row."""
         del self.names[at]
+        if self.locks:
+            del self.locks[at]
         start = at * WIDTH
         if self.flags.pop(at) & KEPT:
             self.kept -= 1

@@ -91,7 +91,7 @@ class Row(NamedTuple):
 
 NUMBERS: Final = slice(Row._fields.index("id"), Row._fields.index("content"))
 """The fields of a row that take eight bytes each."""
-OTHERS: Final = slice(NUMBERS.stop, None)
-"""The fields after them, which are objects."""
+OTHERS: Final = slice(NUMBERS.stop, Row._fields.index("lock"))
+"""The fields after them, which are objects. The lock comes last, and has its own column, since few rows have one."""
 as_row: Final[Callable[[tuple[Any, ...]], Row]] = partial(tuple.__new__, Row)
 """Make a row of all its fields, twice as fast as ``Row(*fields)``."""

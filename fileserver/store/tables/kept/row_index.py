@@ -25,7 +25,7 @@ from fileserver.model.contents import Content
 from fileserver.model.files import VERSION_MAX, File, Name
 from fileserver.model.keeping.locking import NO_LOCK
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges, stem_of
-from fileserver.store.tables.kept.leaf import ID, LOCK, OTHERS_WIDTH, PERCENT, WIDTH, Leaf, selector
+from fileserver.store.tables.kept.leaf import ID, PERCENT, WIDTH, Leaf, selector
 from fileserver.store.tables.kept.row import ANY_ROW, CURRENT, KEPT, NULL, TOMBSTONE, Row
 
 LEAF_ROWS_MAX: Final = 96
@@ -85,8 +85,8 @@ class RowIndex:
             for count, number in enumerate(range(first, last + 1), 1):
                 leaf = self.writable(number)
                 for at, name in enumerate(leaf.names):
-                    if name.startswith(prefix):
-                        leaf.others[at * OTHERS_WIDTH + LOCK] = NO_LOCK
+                    if leaf.locks and name.startswith(prefix):
+                        leaf.locks[at] = NO_LOCK
                 if not count % _LEAVES_AT_ONCE:
                     yield
 

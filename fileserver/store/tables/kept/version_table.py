@@ -405,7 +405,7 @@ class VersionTable:
         if state is not _KEEPING:
             flags |= NULL
         numbers = (version, version, change.since, change.date_us, 0, 0, 0, size) + LATER_NUMBERS  # noqa: RUF005 - faster
-        leaf.insert(at, name, flags, numbers, (content, attributes, change.client, (), lock))
+        leaf.insert(at, name, flags, numbers, (content, attributes, change.client, ()), lock)
         if new is not None and new.deadline_us and self.records_ttls:
             leaf.numbers[at * WIDTH + TTL_SECONDS] = new.exptime(change.clock_us)
         self.rows += 1
@@ -582,7 +582,7 @@ class VersionTable:
     def _insert(self, leaf: Leaf, at: int, row: Row) -> None:
         fields: tuple[Any, ...] = row
         numbers = fields[NUMBERS]
-        leaf.insert(at, row.name, row.flags, numbers, fields[OTHERS])
+        leaf.insert(at, row.name, row.flags, numbers, fields[OTHERS], row.lock)
         self._count(leaf, at, numbers, 1)
 
     def _replace(self, leaf: Leaf, at: int, row: Row) -> None:
