@@ -56,6 +56,7 @@ _VALUES: dict[fields.Field, st.SearchStrategy[Any]] = {
     fields.RULE_STATE: st.integers(0, 2),
     fields.RETENTION_MODE: st.integers(0, 2),
     fields.PERIOD: _NUMBERS,
+    fields.DATE: st.integers(0, fields.DATE_US_MAX),
 }
 
 
