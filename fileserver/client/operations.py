@@ -52,7 +52,7 @@ from fileserver.client.history.past import (
     list_known,
     version_at,
 )
-from fileserver.client.history.rules import blame_rule, list_rules, preview_rule
+from fileserver.client.history.rules import blame_rule, preview_rule
 from fileserver.client.results import (
     File,
     FileInfo,
@@ -397,6 +397,8 @@ class Operations:
 
     async def rules(self, prefix: AnyName = b"") -> tuple[Rule, ...]:
         """Return the rules that apply to any name with a prefix, including ended ones that still have versions."""
+        from fileserver.client.history.rules import list_rules  # noqa: PLC0415 - few programs need it
+
         rule_set = await list_rules(self.session, encode_prefix(prefix))
         return tuple(map(ruled, rule_set.rules))
 

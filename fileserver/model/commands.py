@@ -402,7 +402,7 @@ class DeleteVersion:
     id: int
 
 
-# Locked retention (:mod:`fileserver.model.keeping.locking`)
+# Locked retention (:mod:`fileserver.store.tables.kept.protection`)
 
 
 @command(110, "lock-rule", since=8, needs_memory=False, needs_disk=False, event="rule locked")

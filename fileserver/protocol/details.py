@@ -20,8 +20,16 @@ from fileserver.model.files import (
     PackedOrigin,
     attributes_bytes,
 )
-from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Version, VersionKind, exptime_for
-from fileserver.model.keeping.locking import NO_LOCK, RetentionMode, VersionLock
+from fileserver.model.keeping.kept import (
+    FOREVER,
+    NO_LOCK,
+    UNRECORDED,
+    RetentionMode,
+    Version,
+    VersionKind,
+    VersionLock,
+    exptime_for,
+)
 from fileserver.model.metadata_table import FIELDS, HIDDEN_ATTRIBUTES, SERVER_SET_ATTRIBUTES, Origin
 from fileserver.model.names import path_of
 from fileserver.model.schema import encode_json, schema_of

@@ -21,8 +21,7 @@ from fileserver.model.files import (
     PackedOrigin,
     parse_counter,
 )
-from fileserver.model.keeping.kept import LATEST_ID, At, Partly, RuleState
-from fileserver.model.keeping.locking import RetentionMode
+from fileserver.model.keeping.kept import LATEST_ID, At, Partly, RetentionMode, RuleState
 from fileserver.model.metadata_table import Origin
 from fileserver.model.names import is_forbidden, is_too_long
 from fileserver.model.users import USER_BYTES_MAX

@@ -13,7 +13,7 @@ from fileserver.gateway.http.conditions import parse_date
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.files import CHECKSUM_PREFIX, DATE_US_MAX, MICROSECONDS, Attributes
-from fileserver.model.keeping.locking import NO_LOCK, RETENTION_DAYS_MAX, RetentionMode, RuleLock, VersionLock
+from fileserver.model.keeping.kept import NO_LOCK, RETENTION_DAYS_MAX, RetentionMode, RuleLock, VersionLock
 
 BUCKET_HEADER: Final = "x-amz-bucket-object-lock-enabled"
 BYPASS_HEADER: Final = "x-amz-bypass-governance-retention"

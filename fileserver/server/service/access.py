@@ -17,8 +17,7 @@ from fileserver.model.commands import DECLARATIONS, Aborted, Command, Proposal, 
 from fileserver.model.contents import bytes_of, is_loose
 from fileserver.model.errors import DENIED, Busy, Denied, Reason
 from fileserver.model.files import MICROSECONDS, Name
-from fileserver.model.keeping.kept import RuleState
-from fileserver.model.keeping.locking import RetentionMode
+from fileserver.model.keeping.kept import RetentionMode, RuleState
 from fileserver.model.queries import SignIn
 from fileserver.model.users import ANYONE, BY_SERVER, NO_RIGHTS, OPERATOR, WITHOUT_USERS, Author, Rights, Settings
 from fileserver.protocol.details import format_date

@@ -44,8 +44,7 @@ from fileserver.model.files import (
     deadline_after,
 )
 from fileserver.model.keeping import tombstones
-from fileserver.model.keeping.kept import FOREVER, UNRECORDED, RuleState
-from fileserver.model.keeping.locking import VersionLock
+from fileserver.model.keeping.kept import FOREVER, UNRECORDED, RuleState, VersionLock
 from fileserver.model.keeping.ttls import Chosen, was_permanent
 from fileserver.model.lock_marks import after_revert, as_data, is_live_lock, was_lock
 from fileserver.model.metadata import after_overwrite

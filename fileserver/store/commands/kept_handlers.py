@@ -14,10 +14,11 @@ from fileserver.model.keeping.kept import (
     RULES_MAX,
     UNRECORDED,
     Instant,
+    RetentionMode,
+    VersionLock,
     exptime_for,
 )
 from fileserver.model.keeping.lifecycle import parse_lifecycle, text_bytes
-from fileserver.model.keeping.locking import RetentionMode, VersionLock
 from fileserver.model.keeping.tombstones import recorded_ttl
 from fileserver.model.lock_marks import as_data, is_live_lock
 from fileserver.model.metadata_table import Origin

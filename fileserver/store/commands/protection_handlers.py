@@ -7,8 +7,7 @@ from typing import Final
 from fileserver.model import commands
 from fileserver.model.errors import NOT_FOUND, Denied, Invalid, Reason
 from fileserver.model.files import DATE_US_MAX, Name
-from fileserver.model.keeping.kept import RuleState
-from fileserver.model.keeping.locking import RETENTION_DAYS_MAX, UNLOCKED, RetentionMode, RuleLock, VersionLock
+from fileserver.model.keeping.kept import RETENTION_DAYS_MAX, UNLOCKED, RetentionMode, RuleLock, RuleState, VersionLock
 from fileserver.model.lock_marks import was_written_as_lock
 from fileserver.model.s3.buckets import bucket_of, is_bucket
 from fileserver.model.users import BY_SERVER

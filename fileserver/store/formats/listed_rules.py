@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import attrs
 
-from fileserver.model.keeping.locking import UNLOCKED, RuleLock
+from fileserver.model.keeping.kept import UNLOCKED, RuleLock
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.schema import encode_json_word, from_json, schema_of
 from fileserver.store.formats.released.rule_lines import parse_rule_lines, rule_lines

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from os.path import commonprefix
 
 from fileserver.model.files import Name
-from fileserver.model.keeping.locking import VersionLock
+from fileserver.model.keeping.kept import VersionLock
 from fileserver.store.meter import Work
 from fileserver.store.state import State
 from fileserver.store.tables.kept.leaf import Leaf

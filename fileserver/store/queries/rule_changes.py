@@ -9,8 +9,7 @@ from typing import Final
 from fileserver.model.commands import SAME_LIMIT, SetRule
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason
 from fileserver.model.files import Name
-from fileserver.model.keeping.kept import AGE_US_MAX, KeepRule, RuleState
-from fileserver.model.keeping.locking import UNLOCKED
+from fileserver.model.keeping.kept import AGE_US_MAX, UNLOCKED, KeepRule, RuleState
 from fileserver.model.names import path_ranges
 from fileserver.store.queries.due import Due
 from fileserver.store.refused import Refused

@@ -6,9 +6,17 @@ import pytest
 
 from fileserver.model import commands as c
 from fileserver.model.errors import NOT_FOUND, Reason, WrongVersion
-from fileserver.model.keeping.kept import DAY_US, PURGED_AT_ONCE, KeepRule, RuleState
+from fileserver.model.keeping.kept import (
+    DAY_US,
+    NO_LOCK,
+    PURGED_AT_ONCE,
+    KeepRule,
+    RetentionMode,
+    RuleLock,
+    RuleState,
+    VersionLock,
+)
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
-from fileserver.model.keeping.locking import NO_LOCK, RetentionMode, RuleLock, VersionLock
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.users import BY_SERVER, OPERATOR, Author

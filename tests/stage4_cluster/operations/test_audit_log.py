@@ -10,7 +10,7 @@ import pytest
 from fileserver.client import Client
 from fileserver.client.session import run
 from fileserver.model.commands import DeleteGovernedVersion, Proposal, SetLegalHold, SetObjectLock
-from fileserver.model.keeping.locking import RetentionMode
+from fileserver.model.keeping.kept import RetentionMode
 from tests.support.clusters import Cluster, MakeCluster, eventually, noise, run_program
 
 

@@ -11,8 +11,7 @@ from typing import Any
 from unittest.mock import patch
 
 from fileserver.model.commands import SetRule
-from fileserver.model.keeping.kept import RuleState
-from fileserver.model.keeping.locking import NO_LOCK
+from fileserver.model.keeping.kept import NO_LOCK, RuleState
 from fileserver.store.commands import kept_handlers, shortcut
 from fileserver.store.commands.commit import Commit
 from fileserver.store.formats import dumped_rows

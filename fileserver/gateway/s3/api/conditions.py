@@ -22,8 +22,7 @@ from fileserver.gateway.s3.api.subresources import object_lock
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import Cas, Check, CheckPrefix, ProtectNew
 from fileserver.model.files import DATE_US_MAX, File, Name
-from fileserver.model.keeping.kept import Version, VersionKind
-from fileserver.model.keeping.locking import VersionLock
+from fileserver.model.keeping.kept import Version, VersionKind, VersionLock
 
 T = TypeVar("T")
 Checks: TypeAlias = tuple[Check | CheckPrefix | ProtectNew, ...]

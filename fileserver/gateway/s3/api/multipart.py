@@ -40,7 +40,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import Reason
 from fileserver.model.files import CHECKSUM_PREFIX, ETAG_ATTRIBUTE, Attributes, File, merged_attributes
-from fileserver.model.keeping.locking import VersionLock
+from fileserver.model.keeping.kept import VersionLock
 from fileserver.model.multipart import (
     LISTED_MAX,
     PART_BYTES_MIN,

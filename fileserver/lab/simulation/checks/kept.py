@@ -16,8 +16,7 @@ from fileserver.lab.simulation.checks.file_state import FileState
 from fileserver.lab.simulation.checks.protection import Locks, Times
 from fileserver.lab.simulation.checks.requests import Violation, unescaped
 from fileserver.model.commands import SAME_LIMIT, SetRule
-from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState, VersionKind
-from fileserver.model.keeping.locking import NO_LOCK, VersionLock
+from fileserver.model.keeping.kept import NO_LOCK, PURGED_AT_ONCE, RuleState, VersionKind, VersionLock
 from fileserver.model.lock_marks import LOCK_MARK
 
 SOON_US = 10_000_000

@@ -12,8 +12,7 @@ from fileserver.lab.simulation.checks.kept import Entry, KeptModel
 from fileserver.lab.simulation.checks.requests import ProtectingCommand
 from fileserver.model import commands as c
 from fileserver.model.errors import DENIED, NOT_FOUND, Denied, Error, Invalid, Reason
-from fileserver.model.keeping.kept import RuleState, VersionKind
-from fileserver.model.keeping.locking import NO_LOCK, UNLOCKED, RetentionMode, VersionLock
+from fileserver.model.keeping.kept import NO_LOCK, UNLOCKED, RetentionMode, RuleState, VersionKind, VersionLock
 
 
 def _about_rule(reason: Reason, prefix: bytes) -> Invalid:

@@ -7,8 +7,7 @@ from collections.abc import Mapping
 
 import attrs
 
-from fileserver.model.keeping.kept import DAY_US
-from fileserver.model.keeping.locking import NO_LOCK, UNLOCKED, RuleLock, VersionLock
+from fileserver.model.keeping.kept import DAY_US, NO_LOCK, UNLOCKED, RuleLock, VersionLock
 from fileserver.model.skew import TOLERANCE_US
 
 

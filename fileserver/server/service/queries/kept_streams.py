@@ -13,8 +13,7 @@ from fileserver.model.answers import FilePage, FoundInstant, Removals, RulePage,
 from fileserver.model.commands import SetRule
 from fileserver.model.errors import NOT_FOUND, Error, Gone
 from fileserver.model.files import VERSION_MAX, Name
-from fileserver.model.keeping.kept import BEGINNING, Instant, KeepRule, Partly, Version, VersionKind
-from fileserver.model.keeping.locking import UNLOCKED
+from fileserver.model.keeping.kept import BEGINNING, UNLOCKED, Instant, KeepRule, Partly, Version, VersionKind
 from fileserver.model.names import path_of
 from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListRules, ListVersions, PreviewRule
 from fileserver.model.rule_set import RuleSet

@@ -19,8 +19,7 @@ import attrs
 
 from fileserver.model.contents import Content
 from fileserver.model.files import Name
-from fileserver.model.keeping.kept import Instant
-from fileserver.model.keeping.locking import NO_LOCK, VersionLock
+from fileserver.model.keeping.kept import NO_LOCK, Instant, VersionLock
 from fileserver.model.schema import INT64_MAX
 from fileserver.store.tables.kept.file_change import FileChange
 from fileserver.store.tables.kept.outline import Ends, Outline

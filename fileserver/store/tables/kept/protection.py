@@ -10,8 +10,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from fileserver.model.files import DATE_US_MAX, File, Name
-from fileserver.model.keeping.kept import DAY_US, KeepRule
-from fileserver.model.keeping.locking import NO_LOCK, VersionLock
+from fileserver.model.keeping.kept import DAY_US, NO_LOCK, KeepRule, VersionLock
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.schema import INT64_MAX
 from fileserver.store.tables.kept.row import CURRENT, TOMBSTONE, Row

@@ -8,8 +8,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from fileserver.model.contents import Content
 from fileserver.model.files import Attributes, File, Name, PackedOrigin
-from fileserver.model.keeping.kept import Instant
-from fileserver.model.keeping.locking import NO_LOCK, VersionLock
+from fileserver.model.keeping.kept import NO_LOCK, Instant, VersionLock
 from fileserver.model.schema import ClockUs, Since
 from fileserver.model.versions import KEPT_DEADLINES_SINCE, PROTECTION_SINCE, RENAMES_FOLLOWED_SINCE
 

@@ -23,7 +23,7 @@ from typing import Final, TypeAlias
 
 from fileserver.model.contents import Content
 from fileserver.model.files import VERSION_MAX, File, Name
-from fileserver.model.keeping.locking import NO_LOCK
+from fileserver.model.keeping.kept import NO_LOCK
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges, stem_of
 from fileserver.store.tables.kept.leaf import ID, PERCENT, WIDTH, Leaf, selector
 from fileserver.store.tables.kept.row import ANY_ROW, CURRENT, KEPT, NULL, TOMBSTONE, Row

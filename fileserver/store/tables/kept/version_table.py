@@ -39,6 +39,7 @@ from fileserver.model.files import VERSION_MAX, Attributes, File, Name
 from fileserver.model.keeping.kept import (
     BEGINNING,
     FOREVER,
+    NO_LOCK,
     PURGED_AT_ONCE,
     UNRECORDED,
     Instant,
@@ -46,7 +47,6 @@ from fileserver.model.keeping.kept import (
     RuleState,
     exptime_for,
 )
-from fileserver.model.keeping.locking import NO_LOCK
 from fileserver.model.keeping.tombstones import EXPIRED_MARK, recorded_ttl
 from fileserver.model.keeping.ttls import ttl_at_end, with_undated_deadline
 from fileserver.model.lock_marks import LOCK_MARK

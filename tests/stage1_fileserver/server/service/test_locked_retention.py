@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.model.keeping.locking import UNLOCKED, RetentionMode, RuleLock, VersionLock
+from fileserver.model.keeping.kept import UNLOCKED, RetentionMode, RuleLock, VersionLock
 from fileserver.protocol.details import parse_version
 from fileserver.store.formats.listed_rules import parse_listed_lines
 from fileserver.store.formats.released.rule_lines import parse_rule_lines

@@ -14,8 +14,7 @@ from fileserver.gateway.s3.api import versions
 from fileserver.gateway.s3.api.call import S3Call, xml_response
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import ProtectNew, SetLegalHold, SetObjectLock, SetRetention, SetRule
-from fileserver.model.keeping.kept import RuleState, Version
-from fileserver.model.keeping.locking import UNLOCKED, RuleLock, VersionLock
+from fileserver.model.keeping.kept import UNLOCKED, RuleLock, RuleState, Version, VersionLock
 from fileserver.model.lock_marks import is_live_lock
 from fileserver.model.queries import MayWrite
 from fileserver.model.versions import PROTECTION_SINCE
