@@ -52,7 +52,6 @@ from fileserver.client.history.past import (
     list_known,
     version_at,
 )
-from fileserver.client.history.rules import blame_rule, preview_rule
 from fileserver.client.results import (
     File,
     FileInfo,
@@ -370,6 +369,8 @@ class Operations:
         self, prefix: AnyName, *, days: float | timedelta | None = None, versions: int | None = None
     ) -> int:
         """Return how many kept versions `keep` would remove with these limits, and change nothing."""
+        from fileserver.client.history.rules import preview_rule  # noqa: PLC0415 - few programs need it
+
         removals = await preview_rule(self.session, keep_command(prefix, days, versions))
         return removals.versions
 
@@ -389,6 +390,8 @@ class Operations:
 
     async def stop_keeping(self, prefix: AnyName) -> None:
         """End the rule for a prefix. What it has kept stays within its limits. Raises NoSuchFileError."""
+        from fileserver.client.history.rules import blame_rule  # noqa: PLC0415 - few programs need it
+
         try:
             await self.session.call(Proposal((SetRule(encode_prefix(prefix), int(RuleState.ENDED)),)))
         except NoSuchFileError as error:
