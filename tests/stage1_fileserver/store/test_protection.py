@@ -207,6 +207,12 @@ def test_a_held_temporary_file_outlasts_its_save() -> None:
     assert vault.lock_of(2, b"b/f~").is_held
 
 
+def test_a_preview_leaves_out_protected_versions() -> None:
+    vault = Vault(*OBJECT_LOCK, WRITE, WRITE, WRITE, c.SetLegalHold(NAME, 1, is_held=True))
+    rule = rule_after(c.SetRule(b"b/", KEEPING, DAY_US), vault.store)
+    assert [row.id for row in removed_by(rule, vault.store, 2 * DAY_US) if row] == [2]
+
+
 def test_a_long_purge_is_refused_before_it_removes_anything() -> None:
     vault = Vault(*OBJECT_LOCK, *[WRITE] * (PURGED_AT_ONCE + 9), c.SetLegalHold(NAME, PURGED_AT_ONCE + 5, is_held=True))
     vault.store.meter.slice_files = 2
