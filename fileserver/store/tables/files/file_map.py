@@ -22,7 +22,7 @@ from fileserver.model.files import NO_FILE, File, Name, StoredFile, as_file, siz
 from fileserver.model.names import end_of_prefix, path_of
 from fileserver.store.content.blob_table import BlobTable, Pins
 from fileserver.store.tables.files.attributes import shared_attribute
-from fileserver.store.tables.files.packed.entries import Entry, blob_ids_in, decode_entry, encode_entry
+from fileserver.store.tables.files.packed.entries import PageEntry, blob_ids_in, decode_entry, encode_entry
 from fileserver.store.tables.files.packed.page_list import PageList
 from fileserver.store.tables.files.packed.pages import OpenPage
 from fileserver.store.tables.files.packing_limits import PackingLimits
@@ -90,7 +90,7 @@ class FileMap(Mapping[Name, StoredFile]):
         file = cached[name] = self.decode(entry)
         return file
 
-    def decode(self, entry: Entry) -> StoredFile:
+    def decode(self, entry: PageEntry) -> StoredFile:
         """Return the file of an entry, in a form that takes as little memory as one that was never packed."""
         version, deadline_us, size, content, attributes, modified_us, origin = decode_entry(entry, self._blobs)
         shared = tuple(map(shared_attribute, attributes))

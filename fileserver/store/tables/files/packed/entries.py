@@ -38,7 +38,7 @@ _SEPARATOR_BYTE: Final = ord(NAME_SEPARATOR)
 _HIGH_ESCAPE: Final = re.compile(rb"%(?:7F|C2|E[123])")
 
 
-class Entry(NamedTuple):
+class PageEntry(NamedTuple):
     """A packed file. What a start needs to know is outside the record, so that it needn't decode that."""
 
     name: Name
@@ -50,11 +50,11 @@ class Entry(NamedTuple):
     record: bytes
 
 
-as_entry: Final = partial(tuple.__new__, Entry)
-"""Convert the fields of an entry, twice as fast as ``Entry(*fields)``."""
+as_entry: Final = partial(tuple.__new__, PageEntry)
+"""Convert the fields of an entry, twice as fast as ``PageEntry(*fields)``."""
 
 
-def encode_entry(name: Name, file: StoredFile) -> Entry | None:
+def encode_entry(name: Name, file: StoredFile) -> PageEntry | None:
     """Pack a file; return None if it has to stay unpacked.
 
     Copies share long content and attributes, which packing would multiply. Locks are short-lived, and ``top`` has to
@@ -78,7 +78,7 @@ def encode_entry(name: Name, file: StoredFile) -> Entry | None:
     return as_entry((name, hash_of(name), size, bool(deadline_us or origin), blob_ids, record))
 
 
-def decode_entry(entry: Entry, blobs: BlobTable) -> StoredFile:
+def decode_entry(entry: PageEntry, blobs: BlobTable) -> StoredFile:
     """Return a file that equals the one that was packed."""
     record = entry.record
     version, deadline_us, modified_us, origin_bytes, attributes_bytes = _HEAD.unpack_from(record)

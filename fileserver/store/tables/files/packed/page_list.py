@@ -22,7 +22,7 @@ import attrs
 
 from fileserver.model.files import Name
 from fileserver.model.names import path_of
-from fileserver.store.tables.files.packed.entries import Entry
+from fileserver.store.tables.files.packed.entries import PageEntry
 from fileserver.store.tables.files.packed.pages import OpenPage, encode_page, may_contain, open_page, verify_page
 
 PAGE_BYTES: Final = 16 << 10
@@ -49,7 +49,7 @@ class ListedPage(NamedTuple):
             return column[places.start : places.stop]
         return [column[place] for place in places if not self.removed >> place & 1]
 
-    def entries(self) -> Sequence[Entry]:
+    def entries(self) -> Sequence[PageEntry]:
         """Return the remaining entries."""
         entries = OpenPage(self.data).entries()
         return self.remaining(entries, range(len(entries)))
@@ -90,7 +90,7 @@ class PageList:
         following = self.number_of(name) + 1
         return self.first_names[following] if following < len(self.pages) else None
 
-    def get(self, name: Name) -> Entry | None:
+    def get(self, name: Name) -> PageEntry | None:
         """Return an entry, or None if there is none."""
         number = bisect_right(self.first_names, name) - 1
         if number < 0:
@@ -109,7 +109,7 @@ class PageList:
         ranges = self._ranges(start, end, order)
         return chain.from_iterable(listed.remaining(page.names, places) for listed, page, places in ranges)
 
-    def entries_by_path(self, start: bytes, end: bytes) -> Iterator[Entry]:
+    def entries_by_path(self, start: bytes, end: bytes) -> Iterator[PageEntry]:
         """Iterate over the entries in a range of paths."""
         for listed, page, places in self._ranges(start, end, path_of):
             yield from map(page.entry, listed.remaining(range(len(page.names)), places))
@@ -129,7 +129,7 @@ class PageList:
 
     # Changes
 
-    def insert(self, new: Sequence[Entry]) -> list[Entry]:
+    def insert(self, new: Sequence[PageEntry]) -> list[PageEntry]:
         """Add sorted entries with new names that one page covers. Return those that fit into both orders."""
         if not new:
             return []
@@ -173,7 +173,7 @@ class PageList:
         self.pages[number] = ListedPage(b"")
         return listed
 
-    def _replace(self, number: int, entries: Sequence[Entry]) -> None:
+    def _replace(self, number: int, entries: Sequence[PageEntry]) -> None:
         """Replace a page by as many as the entries need."""
         groups = self._divide(entries) if entries else []
         pages = [ListedPage(encode_page(group)) for group in groups]
@@ -182,7 +182,7 @@ class PageList:
         self.pages[old] = pages
         self.first_names[old] = [group[0].name for group in groups]
 
-    def _divide(self, entries: Sequence[Entry]) -> list[Sequence[Entry]]:
+    def _divide(self, entries: Sequence[PageEntry]) -> list[Sequence[PageEntry]]:
         size_bytes = sum(map(len, map(_name_of, entries))) + sum(map(len, map(_record_of, entries)))
         count = ceil(max(len(entries) / self._page_files, size_bytes / PAGE_BYTES))
         bounds = [len(entries) * number // count for number in range(count + 1)]
@@ -198,7 +198,7 @@ def _precedes(name: Name, other: Name) -> bool:
     return name < other and path_of(name) < path_of(other)
 
 
-def _fitting_both_orders(new: Sequence[Entry], neighbours: list[Name]) -> list[Entry]:
+def _fitting_both_orders(new: Sequence[PageEntry], neighbours: list[Name]) -> list[PageEntry]:
     all_names = b"".join([*neighbours, *map(_name_of, new)])
     if b"%" not in all_names:
         return [*new]

@@ -22,7 +22,7 @@ import cramjam
 
 from fileserver.model.blob_checksums import add_to_checksum
 from fileserver.model.files import Name
-from fileserver.store.tables.files.packed.entries import HASH_BYTES, NAME_SEPARATOR, Entry, as_entry, hash_of
+from fileserver.store.tables.files.packed.entries import HASH_BYTES, NAME_SEPARATOR, PageEntry, as_entry, hash_of
 
 _WORD: Final = struct.Struct("<I")
 _COUNT_AT: Final = _WORD.size
@@ -35,7 +35,7 @@ class CorruptPage(ValueError):
     """A page doesn't match its checksum."""
 
 
-def encode_page(entries: Sequence[Entry]) -> bytes:
+def encode_page(entries: Sequence[PageEntry]) -> bytes:
     """Return the page with one or more sorted entries."""
     names, hashes, sizes, are_indexed, blob_ids, records = zip(*entries, strict=True)
     all_names = NAME_SEPARATOR.join(names)
@@ -83,7 +83,7 @@ class OpenPage:
         """The blob ids of all entries."""
         return self._parts[: sum(self._lengths[: len(self.names)])]
 
-    def entry(self, place: int) -> Entry:
+    def entry(self, place: int) -> PageEntry:
         """Return one entry."""
         if not self._offsets:
             self._offsets = [0, *accumulate(self._lengths)]
@@ -94,7 +94,7 @@ class OpenPage:
         record = self._parts[offsets[record_place] : offsets[record_place + 1]]
         return as_entry((self.names[place], name_hash, self.sizes[place], self.are_indexed[place], blob_ids, record))
 
-    def entries(self) -> list[Entry]:
+    def entries(self) -> list[PageEntry]:
         """Return all entries."""
         count = len(self.names)
         hashes = struct.unpack(f"{HASH_BYTES}s" * count, self._hashes)
