@@ -16,7 +16,7 @@ from fileserver.backup.restoring import check
 from fileserver.client import Client
 from fileserver.client.session import run as run_call
 from fileserver.model.commands import BeginImport, Checkpoint, EndImport
-from fileserver.model.keeping.kept import Gap, Instant, KeepRule, RuleState
+from fileserver.model.keeping.kept import UNLOCKED, Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
@@ -136,8 +136,9 @@ def test_a_backup_has_every_field(place, tmp_path):
 
 
 def test_a_released_program_gets_a_backup_in_its_own_format():
+    unlocked = [each._replace(lock=UNLOCKED) if isinstance(each, KeepRule) else each for each in IN_BACKUPS]
     with standalone_server() as address:
-        load(address, IN_BACKUPS)
+        load(address, unlocked)
         with socket.create_connection((address.host, address.port), 30) as connection:
             connection.sendall(b"salvage-all 1\r\nquit\r\n")
             with connection.makefile("rb") as replies:
