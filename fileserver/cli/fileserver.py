@@ -59,6 +59,7 @@ from fileserver.server.directory.quarantine import REPLACED_NAME, Replaced
 from fileserver.server.exposure import SILENCE
 from fileserver.server.server import Provision, serve
 from fileserver.setup.directory import CONFIG_NAME, UNFINISHED_NAME, SetupError, data_directory, own_server
+from fileserver.store.tables.files.packed.pages import CorruptPage
 from fileserver.systemd import notify
 from fileserver.systemd.ownership import handed_back
 from fileserver.systemd.starting import await_addresses, restarted_after_crash
@@ -461,6 +462,9 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
         advice = f"if other servers run a later release than {__version__}, upgrade this one to that release"
         why = f"stopped at an entry of the log, because {_first(group)}; {advice}"
         status = Exit.FAILED
+    except* CorruptPage:
+        why = "files were corrupted in memory: start the server again, and test this machine's memory"
+        status = Exit.TRY_AGAIN if notify.is_service() else Exit.FAILED
     except* (ConfigError, ReleaseTooOld) as group:
         why = str(_first(group))
     except* OSError as group:

@@ -30,7 +30,7 @@ from fileserver.server.directory.member_watch import has_moved, watch_members
 from fileserver.server.directory.members_file import Members, first_members
 from fileserver.server.directory.protections import Protections, declaration_of
 from fileserver.server.directory.quarantine import stop_if_different, stop_if_replaced, stop_if_superseded
-from fileserver.server.directory.recovery import recover
+from fileserver.server.directory.recovery import recover, stop_if_corrupt
 from fileserver.server.resources.eraser import Eraser
 from fileserver.server.resources.reclaimer import Reclaimer
 from fileserver.server.resources.sealing import sealing_job_for
@@ -89,6 +89,7 @@ class Member:
         await nursery.start(run_node, node, self.transport)
         nursery.start_soon(watch_members, directory, self.config, node, self.transport, stop_requested)
         nursery.start_soon(stop_if_different, directory, self.backend.comparison)
+        nursery.start_soon(stop_if_corrupt, store)
         nursery.start_soon(stop_if_superseded, directory, self.transport, node, store)
         nursery.start_soon(stop_if_replaced, directory, self.transport, stop_requested)
         nursery.start_soon(copy_marks.keep_saved, directory, self.transport.copies)

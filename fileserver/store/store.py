@@ -111,6 +111,8 @@ class Store(State):
     """Whether the files, kept versions, uploads and history are missing, so that no query may look at them."""
     on_unloaded: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
     """Has to end the queries in progress, which would keep the old files in memory or miss them."""
+    on_corrupt_page: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
+    """For code that catches all exceptions to report a `CorruptPage`, which only a restart repairs."""
     _summary_before_unloading: str = attrs.field(default="", init=False, repr=False)
     _packer: Packer = attrs.field(factory=Packer, init=False, repr=False)
     _is_just_restored: bool = attrs.field(default=False, init=False, repr=False)

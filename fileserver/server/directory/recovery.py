@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeAlias
 
+import trio
+
 from fileserver.config import ClusterConfig
 from fileserver.host.process import collector
 from fileserver.host.process.free_memory import usable_bytes
@@ -18,6 +20,7 @@ from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.quarantine import require_not_replaced, require_sound
 from fileserver.server.directory.replay import replay
 from fileserver.store.store import Store
+from fileserver.store.tables.files.packed.pages import CorruptPage
 from fileserver.store.tables.files.packing_limits import PackingLimits
 from fileserver.store.tables.history.history import History
 from raftnode.disk_tasks.snapshot_keeper import load_limit
@@ -66,6 +69,14 @@ async def recover(
         except BaseException:
             storage.close()
             raise
+
+
+async def stop_if_corrupt(store: Store) -> None:
+    """Raise CorruptPage once one is reported in memory. The next `recover` loads an intact copy from the disk."""
+    is_reported = trio.Event()
+    store.on_corrupt_page = is_reported.set
+    await is_reported.wait()
+    raise CorruptPage
 
 
 def _open(

@@ -47,6 +47,7 @@ from fileserver.server.service.scheduler import BUDGET_MAX, LIGHT_COST_MAX, QUER
 from fileserver.server.service.service import Service
 from fileserver.server.service.uploads.staging import Staging
 from fileserver.server.service.uploads.staging_memory import MEMORY_FULL
+from fileserver.store.tables.files.packed.pages import CorruptPage
 
 SIGN_IN_FIRST: Final = Denied(Reason.SIGN_IN_FIRST)
 _REFUSALS: Final = (Denied, Busy, NotApplied, Invalid)
@@ -363,7 +364,11 @@ class Conversation(Generic[RequestT]):
 
     def crashed(self, error: Exception) -> None:
         """Log a bug, and close this connection. Nobody knows which of its requests have had an effect."""
-        _log.error("a request has failed because of a bug", exc_info=error, extra={"address": self.address})
+        if isinstance(error, CorruptPage):
+            _log.error("a request has found corrupt memory", extra={"why": str(error)})
+            self._service.store.on_corrupt_page()
+        else:
+            _log.error("a request has failed because of a bug", exc_info=error, extra={"address": self.address})
         self._close_after(self._encode_error(OutcomeUnknown(Reason.BUG)))
 
     # The end

@@ -22,9 +22,11 @@ from fileserver.store.formats.survey import SnapshotSurvey
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.lock_files import held_locks
 from fileserver.store.store import Store
-from fileserver.store.tables.files.packed.pages import OpenPage, open_page
+from fileserver.store.tables.files.packed import entries
+from fileserver.store.tables.files.packed.pages import CorruptPage, OpenPage, open_page
 from fileserver.store.tables.files.packing_limits import PackingLimits
 from fileserver.store.tables.history.history import History
+from raftnode.versions import ReleaseTooOld
 from tests.stage1_fileserver.store import store_commands as do
 from tests.stage1_fileserver.store.store_commands import SECOND_US, propose, run, write
 
@@ -246,6 +248,28 @@ def test_corrupt_pages_are_refused(damage, why):
     damaged = [cbor2.dumps((PAGES, page)) for page in damage(pages_in(chunks))]
     with pytest.raises(BadSnapshot, match=why):
         load(store_with(NEVER), [header, *damaged, *others])
+
+
+def test_any_byte_that_is_corrupted_in_memory_is_detected():
+    store = filled(4)
+    pages = store.table.files.packed.pages
+    (intact,) = pages
+    for offset in range(len(intact.data)):
+        data = bytearray(intact.data)
+        data[offset] ^= 4
+        pages[0] = intact._replace(data=bytes(data))
+        with pytest.raises(CorruptPage):
+            store.lookup(b"0002")
+        with pytest.raises(CorruptPage):
+            [*store.snapshot()]
+
+
+def test_a_packed_field_of_a_later_release_is_refused_by_name(monkeypatch):
+    store = filled(4)
+    monkeypatch.setattr(entries, "to_json", lambda _origin: b'{"colour":1}')
+    run(store, do.rename(b"0002", b"renamed"))
+    with pytest.raises(ReleaseTooOld, match="colour"):
+        load(store_with(NEVER), store.snapshot())
 
 
 def test_pages_without_their_totals_are_refused():

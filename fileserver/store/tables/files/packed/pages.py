@@ -47,8 +47,11 @@ def encode_page(entries: Sequence[PageEntry]) -> bytes:
 
 
 def may_contain(page: bytes, name: Name) -> bool:
-    """Return whether a page may have a name. Creating a file thus rarely decompresses a page."""
-    return page.find(hash_of(name), _HASHES_AT, _HASHES_AT + HASH_BYTES * page[_COUNT_AT]) >= 0
+    """Return whether a page may have a name. Creating a file thus rarely decompresses a page. Raises CorruptPage."""
+    if page.find(hash_of(name), _HASHES_AT, _HASHES_AT + HASH_BYTES * page[_COUNT_AT]) >= 0:
+        return True
+    verify_page(page)  # A corrupt hash would make a file vanish.
+    return False
 
 
 def verify_page(page: bytes) -> None:
