@@ -474,6 +474,11 @@ class Store(State):
         self.purges.finish(self.history)
         return StoreSnapshot(self)
 
+    def shrink(self) -> bool:
+        """Free some memory of deleted and cached files, and return whether that is all for now. Raises CorruptPage."""
+        # A paused batch may be iterating over the pages, and a snapshot holds on to the old ones.
+        return self.is_halfway or self.table.is_being_saved or self.table.files.shrink()
+
     def unload(self) -> Iterator[None]:
         """Give up the large tables, and return the steps that free them. Only a restore makes the store usable again.
 

@@ -31,6 +31,7 @@ from fileserver.server.blobs.states import BlobState
 from fileserver.store.commands.changes import LOOSE_PARTS_BYTES_MAX
 from fileserver.store.content.medium import LOOSE_BYTES_MAX
 from fileserver.store.store import Store
+from fileserver.store.tables.files.packed.pages import CorruptPage
 from raftnode.eventloop.ticks import sleep_roughly
 
 RESERVE_FRACTION: Final = 8
@@ -56,6 +57,8 @@ CACHE_SHRINK_BYTES_MAX: Final = 256 << 20
 """How much it gives up between two checks."""
 RETURNED_BYTES_MIN: Final = 64 << 20
 """Unless memory is short, the cache has to shrink by this much before the memory goes back to the system."""
+SHRINK_STEPS_MAX: Final = 50
+"""How many calls of `Store.shrink` may delay the next check."""
 CHECK_SECONDS_MIN: Final = 0.1
 CHECK_SECONDS_MAX: Final = 1.0
 SECONDS_PER_RESERVE: Final = 0.05
@@ -106,6 +109,8 @@ class MemoryWatch:
                 memory, reserves = measure()
                 if blobs is not None:
                     await self._resize_cache(blobs, memory)
+            if self.refusal is not None:
+                await _shrink(store)
             await sleep_roughly(min(max(SECONDS_PER_RESERVE * reserves, CHECK_SECONDS_MIN), CHECK_SECONDS_MAX))
 
     def check(self) -> None:
@@ -147,6 +152,17 @@ class MemoryWatch:
             _log.warning("memory is short" if is_full else "there is memory again", extra={"free": memory.free_bytes})
             self.refusal = NotApplied(Reason.MEMORY_FULL) if is_full else None
         return memory.free_bytes / reserve_bytes
+
+
+async def _shrink(store: Store) -> None:
+    """Let deletes of packed files free memory, and keep reads and touches from using up the reserve."""
+    try:
+        for _ in range(SHRINK_STEPS_MAX):
+            if store.shrink():
+                return
+            await trio.lowlevel.checkpoint()
+    except CorruptPage:
+        store.on_corrupt_page()
 
 
 def _leaving_bytes(blobs: BlobStore) -> int:

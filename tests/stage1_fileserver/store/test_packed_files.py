@@ -128,6 +128,8 @@ def test_a_store_that_packs_behaves_like_one_that_does_not(seed):
             proposals = random_changes(rng, names)
             clock_us = plain.clock_us + SECOND_US
             assert run(packing, *proposals, clock_us=clock_us) == run(plain, *proposals, clock_us=clock_us)
+            if rng.random() < 0.1:
+                packing.shrink()
             name = rng.choice(names)
             assert observations(packing, name) == observations(plain, name)
 
@@ -208,6 +210,22 @@ def test_deleting_all_files_frees_all_pages():
     store = filled(40)
     run(store, do.delete_all(b"0"))
     assert store.table.files.packed.memory_bytes == 0
+
+
+def test_deleted_files_do_not_count_as_a_working_set():
+    store = filled(400, PackingLimits(unpacked_min=0, page_files=4))
+    run(store, do.delete_all(b"0"))
+    run(store, *(write(b"new%d" % number) for number in range(400)))
+    assert store.table.files.packed.files > 350
+
+
+def test_shrinking_frees_the_files_that_reads_have_cached():
+    store = filled(40)
+    content = store.lookup(b"0007").content
+    assert store.lookup(b"0007").content is content
+    while not store.shrink():
+        pass
+    assert store.lookup(b"0007").content is not content
 
 
 def test_pages_of_long_entries_fit_into_a_chunk():

@@ -29,6 +29,8 @@ from fileserver.store.tables.files.packing_limits import PackingLimits
 from fileserver.store.tables.files.unpacked_files import UnpackedFiles
 from fileserver.store.tables.sharded_dict import SHARDS
 
+_COMPACTED_AT_ONCE: Final = 32
+
 
 def path_of_item(item: tuple[Name, File]) -> bytes:
     """Return the key by which listings are sorted."""
@@ -46,7 +48,7 @@ class FileMap(Mapping[Name, StoredFile]):
         self.packed: Final = PageList(limits.page_files)
         self.pins: Final = Pins()
         self.reused = 0
-        """How many files have been unpacked again, which estimates the working set."""
+        """How many files have been unpacked other than to delete them, which estimates the working set."""
         self._blobs: Final = blobs
         self._cache: Final[dict[int, dict[Name, StoredFile]]] = {}
         """Copies of the packed files that were read recently, in shards."""
@@ -153,7 +155,7 @@ class FileMap(Mapping[Name, StoredFile]):
                 self._blobs.pin(self.pins, blob_ids_in(entry.blob_ids))
             self.unpacked.pop(entry.name)
 
-    def unpack(self, name: Name) -> StoredFile:
+    def unpack(self, name: Name, *, is_reused: bool) -> StoredFile:
         """Unpack a file, and return it; `NO_FILE` if no packed file has this name."""
         entry = self.packed.get(name)
         if entry is None:
@@ -162,8 +164,16 @@ class FileMap(Mapping[Name, StoredFile]):
         self.packed.remove(name)
         self._blobs.unpin(self.pins, blob_ids_in(entry.blob_ids))
         self.unpacked.add(name, file)
-        self.reused += 1
+        if is_reused:
+            self.reused += 1
         return file
+
+    def shrink(self) -> bool:
+        """Give up some memory that only saves time, and return whether that was all. This counts as a change."""
+        self.reused = 0
+        if self._cache:
+            self._cache.popitem()
+        return self.packed.compact(_COMPACTED_AT_ONCE) and not self._cache
 
     def load_page(self, data: bytes) -> OpenPage:
         """Add a page from a snapshot, and return it. Raises ValueError."""

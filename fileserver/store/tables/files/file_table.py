@@ -192,11 +192,11 @@ class FileTable:
             self._replace_origin(name, old_origin, origin)
         files[name] = (version, deadline_us, size, content, attributes, modified_us, origin)
 
-    def _unpack(self, name: Name) -> StoredFile:
+    def _unpack(self, name: Name, *, is_reused: bool = True) -> StoredFile:
         """Unpack a file that is about to change, and return it; `NO_FILE` if it doesn't exist."""
         if not self.files.packed.files:
             return NO_FILE
-        file = self.files.unpack(name)
+        file = self.files.unpack(name, is_reused=is_reused)
         for view in self.views:
             view.name_unpacked(name)
         return file
@@ -334,7 +334,7 @@ class FileTable:
     def _take_out(self, name: Name) -> StoredFile:
         """Remove a file from everything but `deadlines`, and return it."""
         if self.files.packed.files and name not in self.files.unpacked.by_name:
-            self._unpack(name)
+            self._unpack(name, is_reused=False)
         file = self.files.unpacked.pop(name)
         version, deadline_us, size, content, attributes, _, origin = file
         for view in self.views:

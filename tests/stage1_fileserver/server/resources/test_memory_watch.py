@@ -6,6 +6,7 @@ import re
 import resource
 from functools import partial
 from pathlib import Path
+from random import Random
 
 import pytest
 import trio
@@ -16,12 +17,15 @@ from fileserver.host.process.free_memory import FreeMemory, Memory
 from fileserver.model.commands import Append, BeginUpload, Proposal, PutPart, Write
 from fileserver.model.contents import cut
 from fileserver.model.errors import NotApplied, Reason
+from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.alone import serve_alone
 from fileserver.server.resources import memory_watch
 from fileserver.server.resources.memory_watch import MemoryWatch, cache_bytes_max, resident_bytes
 from fileserver.store.commands.executor import execute
 from fileserver.store.meter import finish
 from fileserver.store.store import Store
+from fileserver.store.tables.files.packing_limits import PackingLimits
+from tests.stage1_fileserver.store import store_commands as do
 from tests.support.protocol_client import close_clients, connect
 
 MIB = 1 << 20
@@ -362,3 +366,22 @@ async def test_clients_can_still_read_touch_and_delete(nursery: trio.Nursery, mo
         assert (await client.ask(b"commit\r\n")).startswith(outcome)
     assert await client.ask(b"delete x\r\n") == b"OK\r\n"
     await close_clients()
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_changes_are_accepted_again_after_scattered_deletes_of_packed_files(
+    nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = Store(packing=PackingLimits(unpacked_min=0, unpacked_max=0))
+    store.upgrade(SUPPORTED_VERSION)
+    rng = Random(1)
+    names = sorted(b"%064x" % rng.getrandbits(256) for _ in range(640))
+    do.run(store, *(do.write(name, rng.randbytes(16)) for name in names))
+    monkeypatch.setattr(FreeMemory, "read", lambda _self: Memory(500 * MIB, 2 * GIB))
+    watch = MemoryWatch()
+    nursery.start_soon(watch.watch, store)
+    await trio.sleep(1)
+    assert watch.refusal == NotApplied(Reason.MEMORY_FULL)
+    do.run(store, *map(do.delete, names[::4]))
+    await trio.sleep(1)
+    assert watch.refusal is None

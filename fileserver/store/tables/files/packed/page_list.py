@@ -2,7 +2,8 @@
 
 Theory of operation
     A page covers the names from its first one up to the first one of the next page. Inserting entries rewrites their
-    page, and splits it if it is full. Removing one only sets a bit, until half of the page is gone.
+    page, and splits it if it is full. Removing one only sets a bit, until half of the page is gone or memory
+    runs out.
 
 Invariants
     The entries ascend both by name and by path, so one list serves both orders. The two orders rarely disagree, as
@@ -74,6 +75,8 @@ class PageList:
     files: int = 0
     memory_bytes: int = 0
     _last_appended: Name = b""
+    _compacted: int = 0
+    """No page before this number has removed entries."""
 
     def copy(self) -> PageList:
         """Return a copy that shares the pages."""
@@ -151,8 +154,20 @@ class PageList:
         listed = ListedPage(data, removed | 1 << bisect_left(names, name))
         self.pages[number] = listed
         self.files -= 1
+        self._compacted = min(self._compacted, number)
         if 2 * listed.removed.bit_count() > len(names):
             self._replace(number, listed.entries())
+
+    def compact(self, pages_max: int) -> bool:
+        """Rewrite some of the pages that have removed entries, and return whether none is left."""
+        rewritten = 0
+        while self._compacted < len(self.pages) and rewritten < pages_max:
+            listed = self.pages[self._compacted]
+            if listed.removed:
+                self._replace(self._compacted, listed.entries())
+                rewritten += 1
+            self._compacted += 1
+        return rewritten < pages_max
 
     def append(self, data: bytes) -> OpenPage:
         """Add a page from a snapshot, and return it. Raises ValueError."""
