@@ -25,9 +25,10 @@ from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
 class _ProtectionBug(BuggyServer):
     conditions = (
-        "protectors=1 keepers=2 users=0 watchers=0 clients=2 think-us=200000 expires=0.3 pipelined=0.3 "
-        "transactions=0.3 folders=0.4 faults=none servers=1 files=3 released-only=no old-servers=0"
+        "protectors=3 keepers=1 users=0 watchers=0 clients=2 think-us=200000 expires=0.3 pipelined=0.3 "
+        "transactions=0.3 folders=0.4 faults=none servers=1 files=2 released-only=no old-servers=0"
     )
+    seconds = 8
 
     @contextmanager
     def patched(self) -> Iterator[None]:
