@@ -23,6 +23,8 @@ EVENTS = {
 
 def event_of(words: tuple) -> str | None:
     """Return the event that a command causes if it succeeds."""
+    if words[0] == "keep" and "--lock" in words:
+        return "rule locked"
     changes = len(words) > 1 and not str(words[1]).startswith("-")
     return EVENTS.get(words[:2]) or (EVENTS.get(words[:1]) if changes else None)
 

@@ -2,12 +2,14 @@
 
 ``python -m tests.product.limits fs ...`` runs a program of ``bin/`` with them. There, the variable ``ROUTES`` can
 describe the user's network: with ``7:1 1:9``, connections to port 7 arrive at port 1, and those to port 1 at port 9.
+``DAYS_AHEAD`` moves the clock from which a server takes its dates.
 """
 
 import os
 import signal
 import socket
 import sys
+import time
 from collections.abc import Collection, Iterator
 from contextlib import ExitStack, contextmanager
 from unittest.mock import patch
@@ -65,9 +67,16 @@ def _reroute(routes: str) -> None:
     socket.socket.connect_ex = translating(socket.socket.connect_ex)
 
 
+def _advance_clock(days: int) -> None:
+    real_time_ns = time.time_ns
+    time.time_ns = lambda: real_time_ns() + days * 86_400 * 10**9
+
+
 if __name__ == "__main__":
     signal.signal(signal.SIGHUP, signal.SIG_DFL)  # A long search may run under nohup, but steps send this signal.
     if "ROUTES" in os.environ:
         _reroute(os.environ["ROUTES"])
+    if "DAYS_AHEAD" in os.environ:
+        _advance_clock(int(os.environ["DAYS_AHEAD"]))
     with small_limits(sys.argv):
         main()

@@ -7,6 +7,7 @@
 5. Nobody gains access, unless an admin was told.
 6. No change reaches a cluster that the user didn't name.
 7. If ``health`` exits with 0, the cluster can lose a server, or says that it can't.
+8. No protected version disappears or changes, until the operator lifts its protection.
 
 A step says what it has asked for (`Intent`), and `check_outcome` compares that with the files before and after.
 """
@@ -141,6 +142,34 @@ class Instant(NamedTuple):
     tree: Tree
 
 
+class Protected(NamedTuple):
+    content: bytes
+    metadata: tuple
+
+
+@attrs.define
+class Protection:
+    """What the steps have locked. No protection ends by itself during an example."""
+
+    folders: set[str] = attrs.Factory(set)
+    """Those with a locked rule."""
+    has_object_lock: bool = False
+    default_since: int | None = None
+    """The version after which the bucket's default retention applies."""
+    chosen: set[tuple[str, int]] = attrs.Factory(set)
+    """The name and id of each version with a retention or a legal hold of its own."""
+    versions: dict[tuple[str, int], Protected] = attrs.Factory(dict)
+    """All protected versions, as they were first seen."""
+
+    @property
+    def is_used(self) -> bool:
+        return bool(self.folders) or self.has_object_lock
+
+    def covers(self, name: str, number: int) -> bool:
+        has_default = self.default_since is not None and number > self.default_since
+        return has_default or name.startswith(tuple(self.folders)) or (name, number) in self.chosen
+
+
 @attrs.define
 class Model:
     """What one cluster has in the example's folder."""
@@ -160,6 +189,7 @@ class Model:
     """The maximum of ``--files`` or ``--bytes`` for some prefixes."""
     lacks_room: bool = False
     """Whether a disk was filled."""
+    protection: Protection = attrs.Factory(Protection)
 
     def may(self, user: str, level: str, name: str) -> bool:
         levels = ("read", "write", "admin")

@@ -31,6 +31,8 @@ class BroadBug(NamedTuple):
     function: str
     statement: str
     """What the function does first."""
+    also: tuple[str, str, str] | None = None
+    """The same three for a safeguard in another file, which would stop the server before the test sees the bug."""
 
     def edits(self) -> dict[str, str]:
         """Return the new source of each file that changes."""
@@ -39,7 +41,8 @@ class BroadBug(NamedTuple):
         functions = [it for it in definitions if it.name == self.function]
         assert len(functions) == 1, f"{self.file} has no single {self.function}: adapt planted_bugs.py to the new code"
         functions[0].body[:0] = ast.parse(self.statement).body
-        return {self.file: ast.unparse(tree)}
+        others = BroadBug(self.situation, self.subjects, *self.also).edits() if self.also else {}
+        return {self.file: ast.unparse(tree)} | others
 
 
 class Bug(NamedTuple):
@@ -76,8 +79,28 @@ _DELETE_LOCKS = """for path in self._remote.skipped.keys() - self._local.keys() 
             await transfer.client.delete(name_of(transfer.remote_path(path)))
         """
 _FILES = "store/commands/file_handlers.py"
+_VERSIONS = "store/tables/kept/version_table.py"
+_NO_ASSERTION = _VERSIONS, "remove_at", "now = None"
 # fmt: off
 BROAD_BUGS = {
+    "commits-alter-protected-versions": BroadBug("locked-rule", "files",
+        "store/commands/commit.py", "_may_share_row", "if self._state.kept.rules.locked: return True"),
+    "the-shortcut-drops-protected-versions": BroadBug("locked-rule", "files,protection",
+        "store/commands/shortcut.py", "_with_rules", "if state.kept.rules.locked: return"),
+    "expiry-drops-protected-versions": BroadBug("locked-rule", "files",
+        _VERSIONS, "record", "if self.rules.locked and not change.new and change.old.deadline_us: return"),
+    "purges-ignore-protection": BroadBug("locked-rule", "past",
+        "store/queries/protected.py", "first_protected", "return None", _NO_ASSERTION),
+    "deleting-a-version-ignores-protection": BroadBug("object-lock", "protection",
+        "store/commands/kept_handlers.py", "_clear_for_deletion", "return", _NO_ASSERTION),
+    "the-pruner-ignores-protection": BroadBug("object-lock", "protection",
+        "store/queries/due.py", "guarded_time", "return GuardedTime(1 << 62, 1 << 62)"),
+    "locked-rules-can-limit-versions": BroadBug("locked-rule", "protection",
+        "store/queries/rule_changes.py", "_refuse_weakening", "if new.versions: return"),
+    "locked-rules-can-be-turned-off": BroadBug("locked-rule", "protection",
+        "store/queries/rule_changes.py", "_refuse_weakening", "if new.state is not RuleState.KEEPING: return"),
+    "a-wrong-clock-ends-protection": BroadBug("protection-under-stress", "protection",
+        "store/tables/date_table.py", "passed_us", "return self.date_us + clock_us - self.clock_us"),
     "no-file-is-a-lock": BroadBug("held-lock", "folders",
         "model/lock_marks.py", "is_live_lock", "return False"),
     "reverts-ignore-the-locks-of-mounts": BroadBug("open-database", "past,routes",

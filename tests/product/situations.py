@@ -20,10 +20,10 @@ _WHOLE_FOLDER = {"back_up_into_directory", "insert_row", "check_mirror", "check_
 FILE_STEPS = _WHOLE_FOLDER | {
     name
     for name, step in STEPS.items()
-    if step.paths and not step.is_costly and step.subject != "mishaps" and name not in _INDIFFERENT
+    if step.paths and not step.is_costly and step.subject not in {"mishaps", "protection"} and name not in _INDIFFERENT
 }
 """The steps whose outcome depends on the state of a file."""
-CLUSTER_STEPS = STEPS.keys() - FILE_STEPS
+CLUSTER_STEPS = {name for name, step in STEPS.items() if step.subject != "protection"} - FILE_STEPS
 """The steps that configure, repair or break a cluster."""
 _CHEAP = {name for name, step in STEPS.items() if not step.is_costly}
 _FIRST_RULE = {"keep_through_http", "set_versioning"}
@@ -131,6 +131,22 @@ _NEED_THE_FILE = {"encrypt_in_place", "let_expire", "open_in_mount", "replace_ve
 _NEED_THE_ADMIN = {"insert_row", "open_in_mount", "queue_for_lock", "revert_through_http"}
 _NEED_A_BUCKET_ADMIN = {"delete_version", "expire_by_lifecycle", "publish"}
 _BULK = _steps_of("folders", "past", "backups", "copies") | {"delete_all", "rename_all", "revert_all"}
+_ATTACKS = {"try_to_destroy_versions", "try_to_weaken_rule", "set_versioning", "unlock"}
+_REMOVALS = {"delete_all", "delete_objects", "delete_version", "expire_by_lifecycle", "purge", "rename_all"}
+_EDITS = {"restore_some", "revert_file", "revert_folder", "tag"}
+_DESTRUCTIVE = _CHANGES | _ATTACKS | _REMOVALS | _EDITS
+_OBJECT_LOCK = {"enable_object_lock", "protect_version", "prune_unprotected_versions"}
+
+
+def _has_protected_past(world: World) -> object:
+    """Return whether the file is ordinary, and has a protected version besides the current one."""
+    return _file_is(_is_ordinary)(world) and sum(name == NAME for name, _ in world.model.protection.versions) > 1
+
+
+def _has_only_default(world: World) -> object:
+    protection = world.model.protection
+    return protection.default_since and not protection.folders and _has_protected_past(world)
+
 
 SITUATIONS = {
     "ordinary-file": Situation(
@@ -226,6 +242,42 @@ SITUATIONS = {
         varied=_CREATIONS,
         impossible={*_NEED_THE_FILE, "expire_by_lifecycle", "hold_election", "insert_row", "queue_for_lock"},
         expects_refusals=True,
+    ),
+    "locked-rule": Situation(
+        [write(NAME), call("lock_rule", folder=""), write(NAME, 5000)],
+        _has_protected_past,
+        steps=_DESTRUCTIVE,
+        varied=_ATTACKS | {"write", "delete"},
+        impossible={"purge without a rule"},
+    ),
+    "object-lock": Situation(
+        [call("enable_object_lock"), write(NAME), write(NAME, 5000)],
+        _has_only_default,
+        steps=_DESTRUCTIVE | _OBJECT_LOCK | {"lock_rule"},
+        varied=_ATTACKS | _OBJECT_LOCK | {"write", "upload"},
+        impossible={"purge without a rule"},
+    ),
+    "protection-under-stress": Situation(
+        [
+            call("switch_over"),  # Only the other cluster's disk and clock can be changed.
+            write("ab"),
+            write(ELSEWHERE),
+            call("lock_rule", folder="z/"),
+            write(ELSEWHERE),
+            call("enable_object_lock"),
+            call("protect_version", name="ab", how="legal hold"),
+            write(NAME, 140_000),
+            write(NAME),
+        ],
+        lambda world: world.here is world.other and not world.other.is_spoilt and _has_protected_past(world),
+        checks=[
+            write("ab"),
+            call("prune_unprotected_versions"),
+            *(call("try_to_destroy_versions", name=name) for name in (NAME, ELSEWHERE, "ab")),
+            call("unlock"),
+        ],
+        steps={"fill_disk", "restart_with_clock_ahead", "restore_everything"},
+        varied=(),
     ),
     "lost-server": Situation(
         [write(NAME)],

@@ -20,7 +20,8 @@ from fileserver.client import Client, ClientError
 from tests.product import audit, clusters
 from tests.product.clusters import PATIENCE_SECONDS, Cluster, Login, eventually
 from tests.product.limits import PROGRAM, small_limits
-from tests.product.model import NAMES, Broken, File, Instant, Intent, Model, Tree, check_outcome, require
+from tests.product.model import NAMES, Broken, File, Instant, Intent, Model, Protection, Tree, check_outcome, require
+from tests.product.protection import check_protected
 from tests.product.ways import REFUSALS, WAYS, Gateway, Way, listing
 from tests.support import ports
 from tests.support.mounts import Mounted, why_no_mounts
@@ -148,6 +149,8 @@ class World(ExitStack):
                 audit.check_everywhere(cluster)
             if cluster.is_spoilt:
                 continue
+            if cluster.model.protection.is_used:
+                self.unlock(cluster)
             admin = self.admin(cluster)
             admin.delete_all(self.top)
             for rule in admin.rules(self.top):
@@ -256,6 +259,18 @@ class World(ExitStack):
         result = self.fs(*words, user="admin", **options)
         require(result.status == 0, "the admin's command has failed")
         return result
+
+    def unlock(self, cluster: Cluster) -> None:
+        """Lift all protection in the example's folder, as the operator."""
+        machine = next(each for each in cluster.machines if each.serves)
+        options = "--servers", self.address_of(machine), "--ca", cluster.login().authority, "--user", "operator"
+        words = *options, "--timeout", PATIENCE_SECONDS, "keep", self.top, "--unlock"
+        self.note("plain_fs", *words)
+        before = audit.changes(cluster)
+        require(not self.run("fs", *words).status, "the operator can't lift protection")
+        if not cluster.model.lacks_room:
+            audit.check_recorded(cluster, "unlocked", before)
+        cluster.model.protection = Protection()
 
     def start_fs(self, *words: object, pause_seconds: float = 3) -> tuple[Process, Path]:
         """Start ``bin/fs`` in the background. Return the process and its output file.
@@ -425,6 +440,8 @@ class World(ExitStack):
                 except Broken as error:
                     raise Broken(f"{cluster.name} has changed unasked: {error}") from None
                 self._remember(cluster, now)
+            if cluster is not self.unchecked and cluster.model.protection.is_used:
+                check_protected(cluster.model, self.admin(cluster), self.top, reads_content=reads_content)
 
     def _has_changed(self, cluster: Cluster) -> bool:
         return {*map(_summary, self.admin(cluster).list(self.top))} != self._listings[cluster]

@@ -188,6 +188,9 @@ def _check_restored(world, cluster, saved: Model, damaged: str = ""):
     for name in filter(cluster.model.tree.has_lock, cluster.model.tree.files):
         note_lock(world, cluster, name)
     cluster.model.quotas = dict(saved.quotas)
+    cluster.model.protection = copy.deepcopy(saved.protection)
+    if damaged:  # Versions of any name may have shared the damaged content.
+        cluster.model.protection.versions.clear()
     users = {each["name"]: each for each in json_lines(world.manage("users", "--json", on=cluster))}
     require(users.keys() == {"admin", "anna", *saved.permissions}, f"the users are {[*users]}")
     for name, (level, folder) in saved.permissions.items():

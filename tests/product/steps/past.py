@@ -26,7 +26,12 @@ def keep_everything(world):
 @step("keep", weight=0.5, folder=FOLDERS, options=("--versions 1", "--days 1", "--off", "--leave-out"))
 def change_rule(world, folder, options):
     status = world.fs("keep", world.top + folder, *options.split(), user="admin").status
-    require(not status or world.model.lacks_room or options in {"--off", "--leave-out"}, "the rule is refused")
+    may_fail = world.model.lacks_room or world.model.protection.is_used or options in {"--off", "--leave-out"}
+    require(not status or may_fail, "the rule is refused")
+    protection = world.model.protection
+    if protection.has_object_lock and (status, folder, options) == (0, "", "--off"):
+        require(not world.model.tree.names(), "Object Lock has ended although its bucket has files")
+        protection.has_object_lock, protection.default_since = False, None
     world.model.known_since = None
 
 

@@ -19,7 +19,7 @@ _SETTINGS = {
 """The name of each setting's argument, and a value."""
 
 
-def _ask(world, operation, user="", **arguments):
+def ask(world, operation, user="", **arguments):
     check_way(world, "s3")
     text = json.dumps({"Bucket": world.top[:-1], **arguments})
     shown = shlex.quote(text)
@@ -29,9 +29,9 @@ def _ask(world, operation, user="", **arguments):
     return world.via("s3", "request", operation, Computed(text, shown), user=user)
 
 
-def _answer(world, operation, **arguments):
+def answer(world, operation, **arguments):
     """Ask as the admin, and return the answer."""
-    result = _ask(world, operation, "admin", **arguments)
+    result = ask(world, operation, "admin", **arguments)
     require(not result.status, f"{operation} has failed")
     return json.loads(result.output)
 
@@ -40,7 +40,7 @@ def _configure(world, operation, **arguments):
     """Change a setting of the bucket. That needs an admin of the bucket, so skip the rest of the step for others."""
     assume(not world.model.lacks_room)
     is_admin = world.model.may(world.user, "admin", "")
-    require(is_admin != bool(_ask(world, operation, **arguments).status), f"{operation} ignores the permissions")
+    require(is_admin != bool(ask(world, operation, **arguments).status), f"{operation} ignores the permissions")
     assume(is_admin)
 
 
@@ -53,7 +53,7 @@ def upload(world, how, name, size):
         world.expect(result, Intent(may_fail=not world.model.may(world.user, "write", name)))
     else:
         world.expect(result, Intent({name: File(data.content, is_private=old.is_private)}, needs_folder=False))
-    require(not _answer(world, "list_multipart_uploads").get("Uploads"), "an upload is left")
+    require(not answer(world, "list_multipart_uploads").get("Uploads"), "an upload is left")
 
 
 @step(weight=3, opens=True, name=NAMES, colour=("red", "blue", ""))
@@ -61,17 +61,17 @@ def tag(world, name, colour):
     assume(name in world.model.tree.files)
     tags = [{"Key": "colour", "Value": colour}] if colour else []
     if tags:
-        result = _ask(world, "put_object_tagging", Key=name, Tagging={"TagSet": tags})
+        result = ask(world, "put_object_tagging", Key=name, Tagging={"TagSet": tags})
     else:
-        result = _ask(world, "delete_object_tagging", Key=name)
+        result = ask(world, "delete_object_tagging", Key=name)
     new = world.model.tree.files[name]._replace(tags=colour and f"colour={colour}")
     world.expect(result, Intent({name: new}, needs_folder=False))
-    require(result.status or _answer(world, "get_object_tagging", Key=name)["TagSet"] == tags, "other tags are shown")
+    require(result.status or answer(world, "get_object_tagging", Key=name)["TagSet"] == tags, "other tags are shown")
 
 
 @step(weight=0.5, name=NAMES, target=NAMES)
 def delete_objects(world, name, target):
-    result = _ask(world, "delete_objects", Delete={"Objects": [{"Key": name}, {"Key": target}]})
+    result = ask(world, "delete_objects", Delete={"Objects": [{"Key": name}, {"Key": target}]})
     refused = () if result.status else {each["Key"] for each in json.loads(result.output).get("Errors", ())}
     may_refuse = world.model.may_refuse_content or world.user != "admin"
     require(may_refuse or not refused, f"{refused} weren't deleted")
@@ -80,16 +80,21 @@ def delete_objects(world, name, target):
 
 @step(opens=True, status=("Enabled", "Enabled", "Suspended"))
 def set_versioning(world, status):
+    protection = world.model.protection
+    if status == "Suspended" and (protection.has_object_lock or "" in protection.folders):
+        result = ask(world, "put_bucket_versioning", VersioningConfiguration={"Status": status})
+        require(result.status, "versioning can be suspended in spite of a lock")
+        return
     is_first_rule = not world.admin(world.here).rules(world.top)
     _configure(world, "put_bucket_versioning", VersioningConfiguration={"Status": status})
-    require(_answer(world, "get_bucket_versioning").get("Status") == status, "another status is shown")
+    require(answer(world, "get_bucket_versioning").get("Status") == status, "another status is shown")
     if status == "Suspended":
         world.model.known_since = None
     elif is_first_rule:
         world.model.known_since = world.observe(world.here).version
 
 
-def _id_at(world, name, place, version_id):
+def id_at(world, name, place, version_id):
     return Computed(version_id, f"$(via s3 {world.here.name} admin version_id '{world.top}{name}' {place})")
 
 
@@ -97,18 +102,18 @@ def _versions(world, name):
     """Return the id and the content of each version, newest first. A delete marker has no content."""
     versions, start = [], {}
     while True:
-        page = _answer(world, "list_object_versions", Prefix=name, MaxKeys=1, **start)  # Pages of one show the order.
+        page = answer(world, "list_object_versions", Prefix=name, MaxKeys=1, **start)  # Pages of one show the order.
         for each in page.get("DeleteMarkers", ()):
             versions += [(each["VersionId"], None)] * (each["Key"] == name)
         for each in page.get("Versions", ()):
             if each["Key"] == name:
-                version_id = _id_at(world, name, len(versions), each["VersionId"])
-                result = _ask(world, "get_object", "admin", Key=name, VersionId=version_id)
+                version_id = id_at(world, name, len(versions), each["VersionId"])
+                result = ask(world, "get_object", "admin", Key=name, VersionId=version_id)
                 require(not result.status, f"a listed version of {name} can't be read")
                 versions.append((each["VersionId"], result.output))
         if not page["IsTruncated"] or page["NextKeyMarker"] != name:
             return versions
-        marker = _id_at(world, name, len(versions) - 1, page["NextVersionIdMarker"])
+        marker = id_at(world, name, len(versions) - 1, page["NextVersionIdMarker"])
         start = {"KeyMarker": name, "VersionIdMarker": marker}
 
 
@@ -123,7 +128,11 @@ def delete_version(world, name, place):
     require(kept <= {content for _, content in versions}, f"versions of {name} are missing")
     assume(place < len(versions))
     version_id, _ = versions.pop(place)
-    _configure(world, "delete_object", Key=name, VersionId=_id_at(world, name, place, version_id))
+    target = {"Key": name, "VersionId": id_at(world, name, place, version_id)}
+    if not model.protection.is_used:
+        _configure(world, "delete_object", **target)
+    elif ask(world, "delete_object", **target).status:
+        return
     model.known_since = None
     require(_versions(world, name) == versions, "the other versions have changed")
     found, wanted = world.observe(world.here).tree.files.get(name), versions[0][1] if versions else None
@@ -137,12 +146,12 @@ def expire_by_lifecycle(world, folder, is_due):
     expiration = {"Date": "2020-01-01T00:00:00Z"} if is_due else {"Days": 1}
     rule = {"ID": "old", "Status": "Enabled", "Filter": {"Prefix": folder}, "Expiration": expiration}
     _configure(world, "put_bucket_lifecycle_configuration", LifecycleConfiguration={"Rules": [rule]})
-    (shown,) = _answer(world, "get_bucket_lifecycle_configuration")["Rules"]
+    (shown,) = answer(world, "get_bucket_lifecycle_configuration")["Rules"]
     require(shown["Filter"] == rule["Filter"], f"the rule is shown as {shown}")
     due = world.model.tree.data_under(folder) if is_due else {}
     world.note("sleep", 3)
     eventually(lambda: not due.keys() & world.observe(world.here).tree.files, "files outlive their lifecycle")
-    _answer(world, "delete_bucket_lifecycle")
+    answer(world, "delete_bucket_lifecycle")
     world.expect(Result(0), Intent(dict.fromkeys(due)))
 
 
@@ -166,7 +175,7 @@ def _check_policy(world, resource, opened, name, way):
     listed = world.via("http", "list", world.top, user="anyone")
     require(listed.status or listed.output == world.listing(usual.files), "a policy for reading allows listing")
     _check_hidden_from_neighbour(world)
-    _answer(world, "delete_bucket_policy")
+    answer(world, "delete_bucket_policy")
     check_read(world.via(way, method, world.top + name, user="anyone"), usual.files.get(name))
 
 
@@ -190,9 +199,9 @@ def _check_hidden_from_neighbour(world):
 def change_setting(world, setting):
     key, value = _SETTINGS[setting]
     _configure(world, f"put_{setting}", **{key: value})
-    shown = _answer(world, f"get_{setting}")
+    shown = answer(world, f"get_{setting}")
     require(value.items() <= shown.get(key, shown).items(), f"the setting is shown as {shown}")
-    _answer(world, f"delete_{setting}")
+    answer(world, f"delete_{setting}")
 
 
 @step(name=NAMES)
@@ -200,7 +209,7 @@ def encrypt_in_place(world, name):
     """AES256 works whichever members are down or new, and a copy onto itself changes neither content nor deadline."""
     file = world.model.tree.files.get(name)
     assume(file)
-    result = _ask(world, "copy_object", Key=name, CopySource=world.top + name, ServerSideEncryption="AES256")
+    result = ask(world, "copy_object", Key=name, CopySource=world.top + name, ServerSideEncryption="AES256")
     edit = Intent({name: file}, needs_folder=False, may_fail=bool(world.model.quotas))
     world.expect(result, Intent(obstacle=f"{name} is a lock") if file.is_lock else edit)
     require(result.status or json.loads(result.output)["ServerSideEncryption"] == "AES256", "AES256 isn't reported")
