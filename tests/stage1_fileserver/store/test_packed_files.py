@@ -9,10 +9,11 @@ import cbor2
 import pytest
 
 from fileserver.model.blobs import BlobId
-from fileserver.model.commands import ANY_VERSION, Patch, Seal, Write
+from fileserver.model.commands import ANY_VERSION, Patch, Purge, RevertAll, Seal, SetRule, Truncate, Write
 from fileserver.model.contents import PIECE_BYTES, bytes_of
+from fileserver.model.keeping.kept import RuleState
 from fileserver.model.lock_marks import LOCK_MARK
-from fileserver.model.names import name_of
+from fileserver.model.names import AFTER_ALL_PATHS, name_of, path_of
 from fileserver.model.users import BY_SERVER, Author
 from fileserver.model.versions import PACKED_FILES_SINCE, SUPPORTED_VERSION
 from fileserver.store.content.blob_counts import SLICES, BlobCounts
@@ -76,7 +77,7 @@ def filled(count, limits=EAGER, **options):
     return store
 
 
-def random_changes(rng, names):
+def random_changes(rng, names, version):
     name, other = rng.sample(names, 2)
     content = rng.choice(CONTENTS)
     written = propose(Write(name, content, rng.choice((0, 0, 0, 9)), rng.choice(ATTRIBUTES)))
@@ -95,6 +96,10 @@ def random_changes(rng, names):
             [propose(Patch(name, content=b"patch", offset=rng.choice((3, 300_000)), size_max=1 << 26))],
             [do.together(do.rename_all(name + b"/", other + b"/"), do.delete_all(other))],
             [do.quota(name[:2], files=rng.choice((0, 20, 900)))],
+            [propose(Truncate(name, rng.choice((0, 2, 5000, PIECE_BYTES)), size_max=1 << 26))],
+            [propose(SetRule(rng.choice((b"a", b"b", b"/")), int(RuleState.KEEPING)))],
+            [propose(RevertAll(rng.choice((b"a", b"b", b"/")), max(version - rng.randrange(40), 1)))],
+            [propose(Purge(name))],
         ]
     )
 
@@ -109,6 +114,7 @@ def observations(store, name):
         "count": store.count(prefix, 10),
         "folder": store.table.has_prefix(name),
         "entries": [*iter(lambda: folders.next_entries(3, prefix), [])],
+        "paths": [*store.table.files.names_by_path(path_of(name), AFTER_ALL_PATHS)],
         "quotas": [*store.quotas],
         "locks": [*held_locks(store.table, store.clock_us)],
         "memory": store.table.resident_bytes,
@@ -125,7 +131,7 @@ def test_a_store_that_packs_behaves_like_one_that_does_not(seed):
 
     def change(times):
         for _ in range(times):
-            proposals = random_changes(rng, names)
+            proposals = random_changes(rng, names, plain.version)
             clock_us = plain.clock_us + SECOND_US
             assert run(packing, *proposals, clock_us=clock_us) == run(plain, *proposals, clock_us=clock_us)
             if rng.random() < 0.1:
@@ -154,6 +160,7 @@ def test_a_store_that_packs_behaves_like_one_that_does_not(seed):
             load(packing, packing.snapshot())
         for store in plain, packing:
             store.sealer.table.forget_freed()
+    assert [*packing.table.files] == [*plain.table.files]
     assert packing.table.files.packed.files > 0
     for name, file in remaining(packing.view()):
         assert bytes_of(file.content) == bytes_of(plain.lookup(name).content)
@@ -188,6 +195,18 @@ def test_the_working_set_stays_unpacked_within_the_budget(budget, unpacked):
     for _ in range(3):
         run(store, *(write(b"%04d" % number) for number in range(0, 600, 3)))
     assert unpacked - 4 <= store.files - store.table.files.packed.files <= min(unpacked + 40, budget)
+
+
+def test_the_budget_grows_with_the_memory_but_never_packs_a_small_store():
+    assert PackingLimits.within(1 << 20).unpacked_max == PackingLimits().unpacked_min
+    assert PackingLimits.within(8 << 30).unpacked_max > 1_000_000
+
+
+def test_a_deleted_file_is_missing_although_its_page_still_has_it():
+    store = filled(4)
+    run(store, do.delete(b"0001"))
+    with pytest.raises(KeyError):
+        store.table.files[b"0001"]
 
 
 def test_reads_beyond_the_budget_are_right_and_unpack_nothing():
@@ -240,6 +259,12 @@ def test_long_content_is_not_packed_so_copies_go_on_sharing_it():
     run(store, write(b"a", bytes(2000)), *(do.copy(b"a", b"copy%d" % number) for number in range(9)))
     load(store, store.snapshot())
     assert store.lookup(b"copy8").content is store.lookup(b"a").content
+
+
+def test_files_that_stay_unpacked_keep_their_attributes_beside_the_pages():
+    store = filled(4)
+    run(store, *(propose(Write(b"long%d" % n, bytes(2000), 0, (("etag", str(n)),))) for n in range(40)))
+    assert remaining(load(store_with(NEVER), store.snapshot()).view()) == remaining(store.view())
 
 
 def test_released_cluster_versions_write_no_pages():

@@ -62,7 +62,8 @@ async def check_files(cluster: Cluster, server: int) -> None:
     await cluster.same_everywhere()
     async with connected(cluster.port(server)) as client:
         assert (await client.status())["files"] == len(SMALL) + len(LARGE)
-        for name, content in [*SMALL.items()][::499] + [*LARGE.items()]:
+        assert (await client.read("a/00000")).content == b"0"
+        for name, content in [*(LARGE | SMALL).items()][::499]:
             assert (await client.read(name)).content == content
 
 
