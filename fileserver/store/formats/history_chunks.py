@@ -9,7 +9,8 @@ Theory of operation
     ``IN_LINEAGES``       for each change whose replaced content is in a lineage: its version, the lineage and the size
     ``LINEAGE``           number, start, end and last version of an ended lineage, whose content is in the pieces
                           before. An edited lineage also has its successor and its cost
-    ``CURRENT_LINEAGES``  the lineages that files still have: the names, and the same four fields as columns
+    ``CURRENT_LINEAGES``  the lineages that files still have: the names, and the same four fields as columns. A
+                          snapshot with pages adds the contents: `SHARED`, a few bytes, or `IN_PLAIN` after a ``PLAIN``
     ``WRITES``            slots. A `WriteRun` has its fields in order. `OneChange` has kind, name, content or lineage,
                           start, end, deadline, clock and client. Earlier releases also wrote slots as ``CHANGES``
     ``REPLACED``          for consecutive changes of one slot: the first change, and a column for each field of
@@ -19,7 +20,8 @@ Theory of operation
     ====================  ============================================================================================
 
     Content isn't repeated. A slot has `SHARED` instead of content that a file still has, and ``REPLACED`` has null
-    instead of content that a slot has.
+    instead of content that a slot has. The exception is the lineages of files that may be packed: they aren't in order
+    of name, so a start would decompress a page for each.
 """
 
 from __future__ import annotations
@@ -47,7 +49,7 @@ from fileserver.model.files import File, Name, as_file
 from fileserver.store.formats import snapshot_chunks as chunks
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.released import history as released
-from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_small
+from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain, encode_small
 from fileserver.store.formats.snapshot_chunks import IN_PIECES, IN_PLAIN, SHARED, BadSnapshot, require_numbers
 from fileserver.store.state import State
 from fileserver.store.tables.history.history import History
@@ -59,6 +61,7 @@ _BOUNDS_PER_CHUNK: Final = 4096
 _IN_LINEAGES_PER_CHUNK: Final = 1024
 _LINEAGES_PER_CHUNK: Final = 64
 """Few enough for the longest names."""
+_REPEATED_BYTES_MAX: Final = 256
 _CHANGE_BYTES: Final = 60
 """The most that a change takes besides its name and content."""
 _NO_CONTENT: Final = -3
@@ -90,7 +93,9 @@ class _Group(NamedTuple):
     """Empty if no replaced version has attributes."""
 
 
-def history_chunks(history: History, current_versions: Container[int], writer: PieceWriter) -> Iterator[bytes]:
+def history_chunks(
+    history: History, current_versions: Container[int], writer: PieceWriter, *, has_pages: bool
+) -> Iterator[bytes]:
     """Encode a history. The changes with ``current_versions`` share their contents with files."""
     lineages = history.lineages
     replaced = history.replaced
@@ -110,23 +115,36 @@ def history_chunks(history: History, current_versions: Container[int], writer: P
     in_lineages = ((change, *place) for change, place in replaced.in_lineages.items())
     while some := [*islice(in_lineages, _IN_LINEAGES_PER_CHUNK)]:
         yield cbor2.dumps((chunks.IN_LINEAGES, *chain.from_iterable(some)))
-    yield from _lineage_chunks(lineages, writer)
+    yield from _lineage_chunks(lineages, writer, has_pages=has_pages)
     yield from _slot_chunks(history, current_versions)
     yield from _replaced_chunks(history, writer)
 
 
-def _lineage_chunks(lineages: LineageTable, writer: PieceWriter) -> Iterator[bytes]:
+def _lineage_chunks(lineages: LineageTable, writer: PieceWriter, *, has_pages: bool) -> Iterator[bytes]:
     for is_current, group in groupby(lineages.by_number.items(), lambda item: item[1].name is not None):
         if is_current:
-            current = ((each.name, number, each.start, each.end, each.last_version) for number, each in group)
+            current = ((it.name, it.content, number, it.start, it.end, it.last_version) for number, it in group)
             while some := [*islice(current, _LINEAGES_PER_CHUNK)]:
-                names, *columns = zip(*some, strict=True)
-                yield cbor2.dumps((chunks.CURRENT_LINEAGES, names, *map(pack_numbers, columns)))
+                names, contents, *columns = zip(*some, strict=True)
+                fields: list[Any] = [names, *map(pack_numbers, columns)]
+                ropes: list[Any] = []
+                if has_pages:
+                    repeated = [each if _is_cheap_to_repeat(each, writer) else SHARED for each in contents]
+                    fields.append(_without_ropes(repeated, ropes))
+                if ropes:
+                    yield cbor2.dumps((chunks.PLAIN, *encode_plain(ropes)))
+                yield cbor2.dumps((chunks.CURRENT_LINEAGES, *fields))
         else:
             for number, ended in group:
                 yield from chunks.piece_chunks(pieces_of(ended.content) if ended.content else (), writer)
                 edited = (ended.successor, ended.own_bytes) if ended.successor else ()
                 yield cbor2.dumps((chunks.LINEAGE, number, ended.start, ended.end, ended.last_version, *edited))
+
+
+def _is_cheap_to_repeat(content: Content, writer: PieceWriter) -> bool:
+    if isinstance(content, bytes):
+        return len(content) <= _REPEATED_BYTES_MAX
+    return writer.is_plain(content)
 
 
 def _rope_bytes(rope: Rope) -> int:
@@ -311,14 +329,21 @@ class HistoryRestore:
         self._add_lineage(*released.name_and_numbers(fields))
 
     def _read_current_lineages(self, fields: Sequence[Any]) -> None:
-        names, *columns = fields
-        for name, *numbers in zip(names, *(unpack_numbers(column, len(names)) for column in columns), strict=True):
-            self._add_lineage(name, numbers)
+        names, numbers, starts, ends, last_versions, *optional = fields
+        columns = [unpack_numbers(column, len(names)) for column in (numbers, starts, ends, last_versions)]
+        (contents,) = optional or [[SHARED] * len(names)]
+        if {*map(type, names)} != {bytes}:
+            raise BadSnapshot("a name in the history is not a byte string")
+        self._ropes += self._reader.take_plain()
+        for name, field, *row in zip(names, contents, *columns, strict=True):
+            content = self._ropes.popleft() if field == IN_PLAIN else field
+            self._add_lineage(name, row, content)
 
-    def _add_lineage(self, name: Name | None, numbers: Sequence[int]) -> None:
+    def _add_lineage(self, name: Name | None, numbers: Sequence[int], content: Any = SHARED) -> None:
         require_numbers(*numbers)
         number, start, end, last_version, *edited = numbers
-        content = self._take_pieces() if name is None else self._file(name).content
+        if content == SHARED:
+            content = self._take_pieces() if name is None else self._file(name).content
         lineage = Lineage(content, start, end, last_version, name, *edited)
         lineages = self._history.lineages
         _check_content(content, end)

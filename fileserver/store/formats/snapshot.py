@@ -170,7 +170,7 @@ class StoreSnapshot:
         if self._pages is not None:
             yield from self._pages.finish()
         yield from self._kept.chunks(self._writer)
-        yield from history_chunks(self._history, current_versions, self._writer)
+        yield from history_chunks(self._history, current_versions, self._writer, has_pages=self._pages is not None)
         yield from self._purge_chunks(to_rewrite)
         yield cbor2.dumps((chunks.END,))
 
