@@ -196,7 +196,7 @@ class Changes:
                 return file
         return next((file for name, file in overlay.items() if file and name.startswith(prefix)), None)
 
-    def select(self, prefix: Name) -> list[tuple[Name, File]]:
+    def select(self, prefix: Name) -> Work[list[tuple[Name, File]]]:
         """Return all files with a prefix as `scan` does, unless that is more work than a proposal may cause."""
         if not prefix:
             raise Refused(Invalid(Reason.EMPTY_PREFIX))
@@ -204,7 +204,8 @@ class Changes:
         self._selections += 1
         if self._selections > PREFIXES_MAX:
             raise Refused(Invalid(Reason.TOO_MANY_PREFIXES, (PREFIXES_MAX,)))
-        files = [*islice(self.scan(prefix), BY_PREFIX_FILES_MAX + 1)]
+        files: list[tuple[Name, File]] = []
+        yield from self.meter.for_each(islice(self.scan(prefix), BY_PREFIX_FILES_MAX + 1), files.append)
         self._selected += len(files)
         self.meter.charge(_STEPS_PER_NAME * len(files))
         if self._selected > BY_PREFIX_FILES_MAX:

@@ -191,7 +191,7 @@ def rename_all(command: commands.RenameAll, changes: Changes) -> Work[int]:
     if not command.target:
         raise Refused(Invalid(Reason.EMPTY_PREFIX))
     changes.open(command.target)
-    files = changes.select(command.name)
+    files = yield from changes.select(command.name)
     if files and not command.merges:
         existing = next(changes.scan(command.target), None)
         if existing is not None:
@@ -209,7 +209,7 @@ def rename_all(command: commands.RenameAll, changes: Changes) -> Work[int]:
 
 def delete_all(command: commands.DeleteAll, changes: Changes) -> Work[int]:
     """Delete all files with a prefix."""
-    files = changes.select(command.name)
+    files = yield from changes.select(command.name)
     yield from changes.meter.for_each((name for name, _ in files), changes.delete)
     return len(files)
 

@@ -14,6 +14,7 @@ from fileserver.model.users import ALL_RIGHTS
 from fileserver.store.commands import changes, executor, handlers
 from fileserver.store.commands.changes import Changes
 from fileserver.store.formats.batches import Payload
+from fileserver.store.meter import finish
 from fileserver.store.tables.files import views
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.transaction_bounds import TransactionBounds
@@ -34,7 +35,7 @@ class RenameAllOneByOne(BuggyServer):
         def handle(command: Any, pending: Changes) -> int | File:
             if not isinstance(command, RenameAll):
                 return handlers.handle(command, pending)
-            files = pending.select(command.name)
+            files = finish(pending.select(command.name))
             for name, _ in files:
                 handlers.handle(Rename(name, name.replace(command.name, command.target, 1)), pending)
             return len(files)
