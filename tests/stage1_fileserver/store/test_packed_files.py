@@ -67,6 +67,10 @@ def remaining(view):
     return [file for some in iter(lambda: view.next_slice(7), []) for file in some]
 
 
+def listed(files):
+    return [(name, file._replace(content=b"")) for name, file in files]
+
+
 def pages_in(chunks):
     return [page for kind, *fields in map(cbor2.loads, chunks) if kind == PAGES for page in fields]
 
@@ -113,8 +117,8 @@ def observations(store, name):
         "file": store.lookup(name),
         "count": store.count(prefix, 10),
         "folder": store.table.has_prefix(name),
-        "entries": [*iter(lambda: folders.next_entries(3, prefix), [])],
         "paths": [*store.table.files.names_by_path(path_of(name), AFTER_ALL_PATHS)],
+        "entries": [*map(listed, iter(lambda: folders.next_entries(3, prefix), []))],
         "quotas": [*store.quotas],
         "locks": [*held_locks(store.table, store.clock_us)],
         "memory": store.table.resident_bytes,
@@ -143,8 +147,8 @@ def test_a_store_that_packs_behaves_like_one_that_does_not(seed):
         start = rng.choice([b"", *names[:9]])
         views = [(each.view(b"", start), each.table.view_by_path((b"",), start)) for each in (plain, packing)]
         change(30)
-        for expected, actual in zip(*views, strict=True):
-            assert remaining(actual) == remaining(expected)
+        expected, actual = ((remaining(view), listed(remaining(listing))) for view, listing in views)
+        assert actual == expected
         check_invariants(packing)
 
         files = remaining(plain.view())

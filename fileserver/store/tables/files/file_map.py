@@ -89,10 +89,10 @@ class FileMap(Mapping[Name, StoredFile]):
             return None
         if 2 * SHARDS * len(cached) >= self.limits.unpacked_max:
             cached.clear()  # Tracking the use of each file would cost more than decoding the busy ones again.
-        file = cached[name] = self.decode(entry)
+        file = cached[name] = self._decode(entry)
         return file
 
-    def decode(self, entry: PageEntry) -> StoredFile:
+    def _decode(self, entry: PageEntry) -> StoredFile:
         """Return the file of an entry, in a form that takes as little memory as one that was never packed."""
         version, deadline_us, size, content, attributes, modified_us, origin = decode_entry(entry, self._blobs)
         shared = tuple(map(shared_attribute, attributes))
@@ -125,12 +125,12 @@ class FileMap(Mapping[Name, StoredFile]):
         return merge(unpacked, self.packed.names(start, end, path_of), key=path_of)
 
     def items_by_path(self, start: bytes, end: bytes) -> Iterator[tuple[Name, File]]:
-        """Iterate over the names of `names_by_path` with their files, which is faster than looking each one up."""
+        """Iterate over the names of `names_by_path` with their files, which may lack their content."""
         unpacked = self.unpacked.items_by_path(start, end)
         if not self.packed.files:
             return unpacked
         entries = self.packed.entries_by_path(start, end)
-        packed = ((entry.name, as_file(decode_entry(entry, self._blobs))) for entry in entries)
+        packed = ((entry.name, as_file(decode_entry(entry, None))) for entry in entries)
         return merge(unpacked, packed, key=path_of_item)
 
     def sizes_between(self, start: Name, end: Name) -> Iterator[int]:
@@ -160,7 +160,7 @@ class FileMap(Mapping[Name, StoredFile]):
         entry = self.packed.get(name)
         if entry is None:
             return NO_FILE
-        file = self._cache_shard(name).pop(name, None) or self.decode(entry)
+        file = self._cache_shard(name).pop(name, None) or self._decode(entry)
         self.packed.remove(name)
         self._blobs.unpin(self.pins, blob_ids_in(entry.blob_ids))
         self.unpacked.add(name, file)

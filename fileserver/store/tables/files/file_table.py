@@ -40,6 +40,7 @@ from fileserver.store.meter import Work
 from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES, shared_attribute
 from fileserver.store.tables.files.deadlines import Deadlines
 from fileserver.store.tables.files.file_map import FileMap
+from fileserver.store.tables.files.packed.entries import decode_entry
 from fileserver.store.tables.files.totals import Totals, fingerprint, fingerprint_of_details, total_of, total_of_origin
 from fileserver.store.tables.files.views import PathView, StoreView, UnpackedView
 from fileserver.store.tables.quota_table import QuotaTable
@@ -480,7 +481,7 @@ class FileTable:
         if not any(page.are_indexed):
             return
         for entry in compress(page.entries(), page.are_indexed):
-            file = as_file(self.files.decode(entry))
+            file = as_file(decode_entry(entry, None))
             self._index_identity(entry.name, file.origin)
             if file.deadline_us:
                 self.deadlines.add((file.deadline_us, file.version, entry.name))

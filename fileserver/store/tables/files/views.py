@@ -171,7 +171,10 @@ class UnpackedView(StoreView):
 
 @attrs.define(eq=False)
 class PathView(StoreView):
-    """A view in order of path, which can also show a folder in place of all files in it."""
+    """A view in order of path, which can also show a folder in place of all files in it.
+
+    It is for listings, so its files may lack their content.
+    """
 
     _next_path: bytes = attrs.field(default=b"", init=False)
     """The lowest path that is still to come."""

@@ -21,7 +21,7 @@ from zlib import crc32
 import cbor2
 
 from fileserver.model.blobs import PACKED_ID, ZEROS, BlobId, Extent, as_blob_id, pack_ids
-from fileserver.model.contents import SHARED_BYTES_MIN, SHARED_PIECES_MIN, Piece, Rope, extents_of
+from fileserver.model.contents import SHARED_BYTES_MIN, SHARED_PIECES_MIN, Content, Piece, Rope, extents_of
 from fileserver.model.files import PATH_BYTES_MAX, Attributes, Name, StoredFile
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.metadata_table import Origin
@@ -78,16 +78,19 @@ def encode_entry(name: Name, file: StoredFile) -> PageEntry | None:
     return as_entry((name, hash_of(name), size, bool(deadline_us or origin), blob_ids, record))
 
 
-def decode_entry(entry: PageEntry, blobs: BlobTable) -> StoredFile:
-    """Return a file that equals the one that was packed."""
+def decode_entry(entry: PageEntry, blobs: BlobTable | None) -> StoredFile:
+    """Return a file that equals the one that was packed. Without ``blobs``, content that has any is left out."""
     record = entry.record
     version, deadline_us, modified_us, origin_bytes, attributes_bytes = _HEAD.unpack_from(record)
     attributes_at = _HEAD.size + origin_bytes
     content_at = attributes_at + attributes_bytes
     origin = from_json(Origin, record[_HEAD.size : attributes_at]).packed if origin_bytes else ()
     attributes = _decode_attributes(record[attributes_at:content_at]) if attributes_bytes else ()
-    encoded = record[content_at:]
-    content = _decode_rope(encoded, blob_ids_in(entry.blob_ids), blobs) if entry.blob_ids else encoded
+    content: Content = b""
+    if not entry.blob_ids:
+        content = record[content_at:]
+    elif blobs is not None:
+        content = _decode_rope(record[content_at:], blob_ids_in(entry.blob_ids), blobs)
     return version, deadline_us, entry.size, content, attributes, modified_us, origin
 
 
