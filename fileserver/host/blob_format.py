@@ -15,12 +15,12 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import Final
 
 from fileserver.model.blob_checksums import add_to_checksum
-from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId, as_blob_id
+from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId, IdFields, as_blob_id
 
 FOLDERS: Final = tuple(f"{number:02x}" for number in range(256))
 RUN_BLOBS: Final = 8192
@@ -49,12 +49,16 @@ def places_of(blob_id: BlobId, run_blobs: int = RUN_BLOBS) -> list[str]:
 
 def id_in(name: str) -> BlobId | None:
     """Return the blob that a file is named after; None for other files."""
-    match = _match_name(name)
-    if match is None:
-        return None
-    number, size, checksum = match.groups()
-    blob_id = as_blob_id((int(number), int(size), int(checksum, 16)))
-    return blob_id if blob_id.size <= BLOB_BYTES_MAX else None
+    return next(map(as_blob_id, ids_among([name])), None)
+
+
+def ids_among(names: Iterable[str]) -> Iterator[IdFields]:
+    """Yield the blobs that files are named after, and skip other files."""
+    for match in filter(None, map(_match_name, names)):
+        number, size, checksum = match.groups()
+        size_bytes = int(size)
+        if size_bytes <= BLOB_BYTES_MAX:
+            yield int(number), size_bytes, int(checksum, 16)
 
 
 def footer_bytes(blob_id: BlobId) -> int:

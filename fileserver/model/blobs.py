@@ -47,6 +47,8 @@ class BlobId(NamedTuple):
 as_blob_id: Final[Callable[[Iterable[int]], BlobId]] = partial(tuple.__new__, BlobId)
 """Convert the fields of an id, twice as fast as ``BlobId(*fields)``."""
 BlobIds: TypeAlias = tuple[BlobId, ...]
+IdFields: TypeAlias = tuple[int, int, int]
+"""Equals the `BlobId` with these fields, and is cheaper to create by the million."""
 
 
 class Location(NamedTuple):

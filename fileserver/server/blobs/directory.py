@@ -18,7 +18,7 @@ from fileserver.host.blob_format import (
     check_blocks,
     encode_footer,
     footer_bytes,
-    id_in,
+    ids_among,
     places_of,
 )
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
@@ -80,11 +80,10 @@ class BlobDirectory:
     def _scan(self) -> tuple[BlobCounts, list[Path]]:
         """Return the blobs that have a file, and the folders."""
         names = self._list(self.path)
-        ids = BlobCounts(filter(None, map(id_in, names)))
+        ids = BlobCounts(ids_among(names))
         folders = [self.path / name for name in sorted({*FOLDERS}.intersection(names))]
         for folder in folders:
-            for blob_id in filter(None, map(id_in, self._list(folder))):
-                ids.add(blob_id, only_once=True)
+            ids.update(ids_among(self._list(folder)), only_once=True)
         return ids, folders
 
     def _list(self, path: Path) -> list[str]:

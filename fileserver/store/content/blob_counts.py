@@ -7,7 +7,7 @@ from itertools import chain
 from struct import Struct
 from typing import Final
 
-from fileserver.model.blobs import BlobId, as_blob_id
+from fileserver.model.blobs import BlobId, IdFields, as_blob_id
 
 SLICES: Final = 150
 """Tables are divided by the numbers of the blobs. Copying or enlarging one of a million would stall the server."""
@@ -23,13 +23,12 @@ _ITEM: Final = Struct(f"{_SHORT_ID.size}s{_COUNT.size}x")
 class BlobCounts:
     """Keeps the ids in *buckets*: byte arrays that are short enough to search from end to end."""
 
-    def __init__(self, ids: Iterable[BlobId] = ()) -> None:
+    def __init__(self, ids: Iterable[IdFields] = ()) -> None:
         self._slices: Final[list[dict[int, bytearray]]] = [{} for _ in range(SLICES)]
         self.size_bytes = 0
         """The total size of the distinct blobs."""
         self._distinct = 0
-        for blob_id in ids:
-            self.add(blob_id)
+        self.update(ids)
 
     def __len__(self) -> int:
         """Count the distinct ids."""
@@ -65,19 +64,27 @@ class BlobCounts:
     def _short_ids(self, number: int, key: int) -> Iterator[tuple[bytes]]:
         return _ITEM.iter_unpack(self._slices[number].get(key, b""))
 
-    def add(self, blob_id: BlobId, *, only_once: bool = False) -> None:
-        """Count an id once more, unless it is there and should count ``only_once``."""
-        number, key, short_id = _split(blob_id)
-        bucket = self._slices[number].get(key)
-        if bucket is None:
-            bucket = self._slices[number][key] = bytearray()
-        offset = _find(bucket, short_id)
-        if offset < 0:
-            bucket += short_id + _ONCE
-            self._distinct += 1
-            self.size_bytes += blob_id.size
-        elif not only_once:
-            _add_to_count(bucket, offset, 1)
+    def add(self, blob_id: BlobId) -> None:
+        """Count an id once more."""
+        self.update((blob_id,))
+
+    def update(self, ids: Iterable[IdFields], *, only_once: bool = False) -> None:
+        """Count each id once more, unless it is there and should count ``only_once``."""
+        for number, size, checksum in ids:
+            # A start comes here twice for every blob, so `_split` is inlined and new ids skip `_find`.
+            row = number // SLICES
+            buckets = self._slices[number % SLICES]
+            key = row // _ROWS
+            short_id = _SHORT_ID.pack(row % _ROWS, size, checksum)
+            bucket = buckets.get(key)
+            if bucket is None:
+                bucket = buckets[key] = bytearray()
+            if bucket.find(short_id) < 0 or (offset := _find(bucket, short_id)) < 0:
+                bucket += short_id + _ONCE
+                self._distinct += 1
+                self.size_bytes += size
+            elif not only_once:
+                _add_to_count(bucket, offset, 1)
 
     def remove(self, blob_id: BlobId) -> None:
         """Count an id once less. It must be there."""

@@ -17,7 +17,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.blob_checksums import checksum_of
-from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId, Extent, as_blocks
+from fileserver.model.blobs import BLOB_BYTES_MAX, PACKED_ID, Blob, BlobId, Extent, as_blob_id, as_blocks
 from fileserver.model.contents import PIECE_BYTES, Content, Piece, group_up_to, loaded_pieces, size_of
 from fileserver.store.content.blob_counts import SLICES, BlobCounts
 from fileserver.store.content.medium import digest_of
@@ -171,13 +171,15 @@ class BlobTable:
         """Undo `hold`."""
         self._held[blob_id.number % SLICES].pop(blob_id, None)
 
-    def pin(self, pins: Pins, ids: Iterable[BlobId]) -> None:
-        """Add a pin for each id."""
-        for blob_id in ids:
-            if not pins.is_registered:
-                self._register(pins)
-            blob = self._object_of(blob_id)
-            pins.counts.add(blob_id)
+    def pin(self, pins: Pins, packed_ids: bytes) -> None:
+        """Add a pin for each id that was given to `pack_ids`."""
+        ids = [*PACKED_ID.iter_unpack(packed_ids)]
+        if ids and not pins.is_registered:
+            self._register(pins)
+        with_objects = [fields for fields in ids if fields in self._slices[fields[0] % SLICES]]
+        blobs = [*map(self._object_of, map(as_blob_id, with_objects))]
+        pins.counts.update(ids)
+        for blob in blobs:
             if blob is not None and blob.blocks:
                 self.hold(blob)
 

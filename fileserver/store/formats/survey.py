@@ -15,7 +15,6 @@ from fileserver.store.content.blob_table import BlobTable, Pins, Sealer
 from fileserver.store.formats import snapshot_chunks
 from fileserver.store.formats.page_chunks import pages_in
 from fileserver.store.formats.shared_content import PieceReader
-from fileserver.store.tables.files.packed.entries import blob_ids_in
 from fileserver.store.tables.files.packed.pages import OpenPage
 
 
@@ -51,7 +50,7 @@ class SnapshotSurvey:
             self._sealer.next_number = fields[0]
         elif kind == snapshot_chunks.PAGES:
             for page in map(OpenPage, pages_in(fields)):
-                self._sealer.table.pin(self._in_pages, blob_ids_in(page.blob_ids))
+                self._sealer.table.pin(self._in_pages, page.blob_ids)
         elif kind == snapshot_chunks.PLAIN:
             reader.add_plain(*fields)
         elif kind == snapshot_chunks.PIECES:

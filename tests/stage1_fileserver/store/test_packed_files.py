@@ -370,7 +370,7 @@ class TestBlobs:
         assert [*filter(table.has_any_in, range(SLICES))] == [number]
         assert [*table.ids_in(number, without=[on_disk])] == [pinned]
         for _ in range(2):
-            on_disk.add(pinned, only_once=True)
+            on_disk.update([pinned], only_once=True)
         assert on_disk.count(pinned) == 1
         assert on_disk.size_bytes == 3 * pinned.size
         assert [*table.ids_in(number, without=[on_disk])] == []

@@ -152,7 +152,7 @@ class FileMap(Mapping[Name, StoredFile]):
         entries = [encode_entry(name, self.unpacked.by_name[name]) for name in names]
         for entry in self.packed.insert([*filter(None, entries)]):
             if entry.blob_ids:
-                self._blobs.pin(self.pins, blob_ids_in(entry.blob_ids))
+                self._blobs.pin(self.pins, entry.blob_ids)
             self.unpacked.pop(entry.name)
 
     def unpack(self, name: Name, *, is_reused: bool) -> StoredFile:
@@ -178,5 +178,5 @@ class FileMap(Mapping[Name, StoredFile]):
     def load_page(self, data: bytes) -> OpenPage:
         """Add a page from a snapshot, and return it. Raises ValueError."""
         page = self.packed.append(data)
-        self._blobs.pin(self.pins, blob_ids_in(page.blob_ids))
+        self._blobs.pin(self.pins, page.blob_ids)
         return page
