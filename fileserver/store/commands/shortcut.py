@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import repeat
+from typing import Final
 
 from fileserver.model.files import NO_FILE, File, Name, as_file, deadline_after
 from fileserver.model.metadata_table import HAS_LASTING_FIELDS, LASTING_ATTRIBUTES
@@ -18,6 +19,9 @@ from fileserver.store.meter import Work
 from fileserver.store.state import State
 from fileserver.store.tables.kept.file_change import FileChange
 
+_UNPACKED_AT_ONCE: Final = 200
+"""This many scattered files take about 20 ms, and their pages stay open between the steps of a run."""
+
 
 def write_all(state: State, writes: Writes) -> Work[range | None]:
     """Execute a run of writes and return their versions. If any might be refused, change nothing and return None."""
@@ -27,6 +31,9 @@ def write_all(state: State, writes: Writes) -> Work[range | None]:
     clock_us = state.clock_us
     if state.unfinished_import is not None:
         return None
+    if len(names) > _UNPACKED_AT_ONCE:
+        # The steps below can't pause, and each would decompress a page for every packed file.
+        yield from state.meter.for_each(state.table.files.maybe_packed(names), state.table.unpack)
     if writes.if_versions and not state.table.has_versions(names, writes.if_versions):
         return None
     if writes.keeps_access and _may_keep_access(state, writes):

@@ -79,6 +79,12 @@ class FileMap(Mapping[Name, StoredFile]):
             return self.unpacked.by_name.get_all(names, default)
         return (self._find(name) or default for name in names)
 
+    def maybe_packed(self, names: Iterable[Name]) -> Iterator[Name]:
+        """Filter out the names of unpacked files lazily, and all names if no file is packed."""
+        if not self.packed.files:
+            return iter(())
+        return (name for name in names if name not in self.shards[hash(name) % SHARDS])
+
     def read_packed(self, name: Name) -> StoredFile | None:
         """Return a packed file, and cache it; None if no packed file has this name."""
         cached = self._cache_shard(name)

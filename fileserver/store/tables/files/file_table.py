@@ -155,7 +155,7 @@ class FileTable:
     def put(self, name: Name, file: StoredFile, old: StoredFile | None = None) -> None:
         """Create or replace a file. A caller that has just unpacked it can pass ``old``, which saves a search."""
         files = self.files.shards[hash(name) % SHARDS]
-        old = old or files.get(name) or self._unpack(name)
+        old = old or files.get(name) or self.unpack(name)
         if self.views:
             for view in self.views:
                 view.save(name, old)
@@ -193,8 +193,11 @@ class FileTable:
             self._replace_origin(name, old_origin, origin)
         files[name] = (version, deadline_us, size, content, attributes, modified_us, origin)
 
-    def _unpack(self, name: Name, *, is_reused: bool = True) -> StoredFile:
-        """Unpack a file that is about to change, and return it; `NO_FILE` if it doesn't exist."""
+    def unpack(self, name: Name, *, is_reused: bool = True) -> StoredFile:
+        """Unpack a file that is about to change, and return it; `NO_FILE` if it doesn't exist.
+
+        It must not be unpacked already.
+        """
         if not self.files.packed.files:
             return NO_FILE
         file = self.files.unpack(name, is_reused=is_reused)
@@ -288,7 +291,7 @@ class FileTable:
         for files in self.files.unpacked.by_name.shards_of(names):
             place += 1  # `enumerate` and `zip` are slower.
             name = names[place]
-            old = files.get(name) or self._unpack(name)
+            old = files.get(name) or self.unpack(name)
             old_version, expiry, old_size, old_content, old_attributes, old_date_us, origin = old
             version += 1
             old_versions[place] = old_version
@@ -335,7 +338,7 @@ class FileTable:
     def _take_out(self, name: Name) -> StoredFile:
         """Remove a file from everything but `deadlines`, and return it."""
         if self.files.packed.files and name not in self.files.unpacked.by_name:
-            self._unpack(name, is_reused=False)
+            self.unpack(name, is_reused=False)
         file = self.files.unpacked.pop(name)
         version, deadline_us, size, content, attributes, _, origin = file
         for view in self.views:
