@@ -61,7 +61,8 @@ def encode_entry(name: Name, file: StoredFile) -> PageEntry | None:
     find them quickly.
     """
     version, deadline_us, size, content, attributes, modified_us, origin = file
-    if not _suits_pages(name):
+    is_long = size >= SHARED_BYTES_MIN and isinstance(content, bytes)  # The packer meets these again and again.
+    if is_long or not _suits_pages(name):
         return None
     blob_ids = b""
     if isinstance(content, tuple):
