@@ -48,11 +48,7 @@ def write_all(state: State, writes: Writes) -> Work[range | None]:
     if state.users.by_name:
         if not _are_permitted(state, writes):
             return None
-        # Record only authenticated names, as `execute` does.
-        if not credentials:
-            authors = ()
-        elif NOT_SIGNED_IN in credentials:
-            authors = tuple(name if proof else b"" for name, proof in zip(authors, credentials, strict=True))
+        authors = _authenticated(authors, credentials)
 
     last_version = state.version
     versions = range(last_version + 1, last_version + 1 + len(names))
@@ -71,6 +67,15 @@ def write_all(state: State, writes: Writes) -> Work[range | None]:
     state.version += len(names)
     state.history.add_writes((names, writes.contents, writes.sizes, clock_us, deadlines, authors), *replaced)
     return versions
+
+
+def _authenticated(authors: tuple[bytes, ...], credentials: Sequence[int]) -> tuple[bytes, ...]:
+    """Return the names to record. As in `execute`, these are only the authenticated ones."""
+    if not credentials:
+        return ()
+    if NOT_SIGNED_IN not in credentials:
+        return authors
+    return tuple(name if proof else b"" for name, proof in zip(authors, credentials, strict=True))
 
 
 def _with_rules(
