@@ -42,6 +42,7 @@ def store_with(users: int) -> Store:
     ids=["change", "expiry"],
 )
 def test_other_users_add_little_work(action: Callable[[Store], object], lines_per_user: float) -> None:
+    action(store_with(10))  # The first call in a process fills caches.
     small, large = store_with(10), store_with(210)
     assert lines_run(lambda: action(large)) - lines_run(lambda: action(small)) < 200 * lines_per_user
 
