@@ -11,7 +11,7 @@ import pytest
 from crc32c import crc32c
 
 from fileserver.gateway.blob_file import BlobFile
-from fileserver.host.blob_format import RUN_BLOBS, BlobDamaged, file_name
+from fileserver.host.blob_format import RUN_BLOBS, BlobDamaged, file_name, id_in
 from fileserver.model.blobs import BlobId
 from fileserver.model.versions import BLOB_FOLDERS_SINCE
 from fileserver.server.blobs.directory import BlobDirectory
@@ -90,3 +90,8 @@ def test_a_write_flushes_its_folder_and_the_parents_of_a_new_one(tmp_path, is_lo
     flushes.names.clear()
     directory.flush()
     assert flushes.names == ({tmp_path.name, "content", "01"} if is_lost else {"01"})
+
+
+def test_only_the_name_of_a_blob_has_an_id() -> None:
+    assert id_in(file_name(IDS[0])) == IDS[0]
+    assert id_in("next.tmp") is None
