@@ -3,7 +3,7 @@
 A rule of the target is never shortened or ended, because that would repeat the one mistake that can't be undone. A new
 rule for a longer prefix takes over the versions of its files, so it mustn't keep less either.
 
-Locks aren't copied. The target can have its own.
+Locks aren't copied. The target can have its own, and those aren't lengthened: only its operator could undo that.
 """
 
 from __future__ import annotations
@@ -18,8 +18,9 @@ from fileserver.client.session import rule_set_in
 from fileserver.model.commands import Proposal, SetRule
 from fileserver.model.errors import Reason
 from fileserver.model.files import Name
-from fileserver.model.keeping.kept import RuleState
+from fileserver.model.keeping.kept import UNLOCKED, RuleLock, RuleState
 from fileserver.model.queries import ListRules
+from fileserver.model.versions import PROTECTION_SINCE
 
 _TOLERATED: Final = (Reason.TOO_MANY_RULES, Reason.SETTINGS_FULL, Reason.RULE_LOCKED, Reason.LOCK_NEEDS_RULE)
 
@@ -33,6 +34,8 @@ class RuleCopier:
         self._pair: Final = pair
         self._warn: Final = warn
         self._copied: dict[Name, SetRule] = {}
+        self._locks: Final[dict[Side, dict[Name, RuleLock]]] = {}
+        """The locks in each cluster's latest listing of rules."""
 
     async def copy(self, *, looks_again: bool = False, is_dry_run: bool = False) -> list[Name]:
         """Add and extend rules in the target, and return their prefixes.
@@ -46,6 +49,8 @@ class RuleCopier:
             return changed
         theirs = await self._rules_of(self._pair.target)
         self._pair.require_same_source()
+        self._warn_of_missing_locks()
+        their_locks = self._locks[self._pair.target]
         # Narrow rules go first. After an interruption, they would otherwise seem to shorten the wide ones.
         for prefix, rule in reversed(ours.items()):
             covering = next((prefix[:end] for end in range(len(prefix), -1, -1) if prefix[:end] in theirs), prefix)
@@ -53,11 +58,17 @@ class RuleCopier:
             longer = _longer(rule, theirs.get(covering, rule))
             if longer != rule:
                 self._warn(f"the standby's rule for {shown!r} keeps more than ours: change it there with bin/fs keep")
+            if longer == theirs.get(prefix):
+                continue
+            if their_locks.get(prefix, UNLOCKED).is_locked:
+                self._warn(
+                    f"the standby's locked rule for {shown!r} keeps less than ours: lengthen it there with bin/fs keep"
+                )
+                continue
+            changed.append(prefix)
             try:
-                if longer != theirs.get(prefix):
-                    changed.append(prefix)
-                    if not is_dry_run:
-                        await self._pair.target.session.call(Proposal((longer,)))
+                if not is_dry_run:
+                    await self._pair.target.session.call(Proposal((longer,)))
             except DeniedError:
                 self._warn(f"the rule for {shown!r} isn't copied: make QUINTET_TO_USER an admin of that prefix")
             except BadRequestError as error:
@@ -69,9 +80,22 @@ class RuleCopier:
         self.prefixes = tuple(prefix for prefix, rule in ours.items() if rule.state == RuleState.KEEPING)
         return changed
 
+    def _warn_of_missing_locks(self) -> None:
+        theirs = self._locks[self._pair.target]
+        for rule_prefix, lock in self._locks[self._pair.source].items():
+            prefix = max(rule_prefix, self._pair.prefix, key=len)
+            shown = prefix.decode(errors="replace")
+            covering = (theirs.get(prefix[:end], UNLOCKED) for end in range(len(prefix) + 1))
+            if lock.locks(prefix) and not any(each.locks(prefix) for each in covering):
+                self._warn(f"the lock on {shown!r} isn't copied: run bin/fs keep --lock in the standby too")
+            if lock.has_object_lock:
+                self._warn(f"retentions and legal holds in {shown!r} aren't copied: only backup and restore move these")
+
     async def _rules_of(self, side: Side) -> dict[Name, SetRule]:
         """Return the rules in force. The one that covers the whole prefix is narrowed to that."""
-        rule_set = rule_set_in(await side.session.call(ListRules(self._pair.prefix)))
+        may_have_locks = side.status.cluster_version >= PROTECTION_SINCE
+        rule_set = rule_set_in(await side.session.call(ListRules(self._pair.prefix, with_locks=may_have_locks)))
+        self._locks[side] = {rule.prefix: rule.lock for rule in rule_set.rules if rule.lock != UNLOCKED}
         rules = {}
         if side is self._pair.source and (rule_set.lifecycles or rule_set.buckets):
             self._warn("lifecycle rules and the settings of buckets aren't copied: set them in the standby through S3")

@@ -15,7 +15,7 @@ from fileserver.backup.standby.comparing import Pair, WrongSource
 from fileserver.client import BadRequestError, Client, NoSuchFileError
 from fileserver.client.session import run
 from fileserver.client.watches.feed import Feed
-from fileserver.model.commands import ANY_VERSION, Proposal, SetQuota, SetRule, SetTags, Touch, Write
+from fileserver.model.commands import ANY_VERSION, Proposal, SetObjectLock, SetQuota, SetRule, SetTags, Touch, Write
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.events import Amendment, Event, EventKind
 from fileserver.model.files import flags_of, with_flags
@@ -185,6 +185,30 @@ def test_a_new_rule_for_a_subfolder_does_not_shorten_the_one_that_covers_it(sour
     rules = {rule.prefix.decode().removeprefix(top): rule.days for rule in target.rules(top)}
     assert rules == {"": 30, "drafts/": 2, "prices/": 30}
     assert ["keeps more than ours" in each for each in warnings] == [True]
+
+
+def test_a_lock_in_the_standby_is_not_lengthened(source, target, top):
+    source.keep(top), source.write(top + "a", "1")
+    target.keep(top, days=7, lock=True)
+    warnings = []
+    with following(source, target, top, warn=warnings.append) as standby:
+        catch_up(standby, source)
+    assert [rule.days for rule in target.rules(top)] == [7]
+    assert ["keeps less than ours" in each for each in warnings] == [True]
+    assert files_of(target, top) == files_of(source, top)
+
+
+def test_protection_that_stays_behind_is_reported(source, target, top):
+    source.keep(top), source.write(top + "a", "1")
+    run(source.session.call(Proposal((SetObjectLock(top.encode()),))))
+    source.keep(top + "ours/", days=7, lock=True)
+    source.keep(top + "both/in/", days=7, lock=True), target.keep(top + "both/", days=7, lock=True)
+    warnings = []
+    with following(source, target, top, warn=warnings.append) as standby:
+        catch_up(standby, source)
+    holds, lock = warnings
+    assert f"legal holds in '{top}'" in holds
+    assert f"the lock on '{top}ours/'" in lock
 
 
 @pytest.mark.parametrize("reason", [Reason.TOO_MANY_RULES, Reason.SETTINGS_FULL])
