@@ -72,6 +72,20 @@ def _format_date(date_us: int) -> str:
     return date.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
+def describe_protection(lock: VersionLock) -> str:
+    """Say what protects a version now, and how that ends. The text is empty if its own lock doesn't."""
+    sentences = []
+    if lock.is_held:
+        sentences.append("It has a legal hold, which an admin of the bucket can release.")
+    if lock.until_us > time.time_ns() // 1000:
+        sentences.append(f"It has a {lock.mode.name} retention until {_format_date(lock.until_us)}.")
+        if lock.mode is RetentionMode.GOVERNANCE:
+            sentences.append(f"An admin of the bucket can bypass that with {BYPASS_HEADER}: true.")
+        else:
+            sentences.append("Only the operator can lift that, with bin/fs keep --unlock.")
+    return " ".join(sentences)
+
+
 # Headers
 
 

@@ -24,7 +24,7 @@ from fileserver.client.errors import (
 )
 from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3 import xml
+from fileserver.gateway.s3 import lock_formats, xml
 from fileserver.gateway.s3.api import versions
 from fileserver.gateway.s3.api.call import Location, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed, required_date, tags_in
@@ -44,7 +44,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import Reason
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File
-from fileserver.model.keeping.kept import NULL_ID, RuleState
+from fileserver.model.keeping.kept import NULL_ID, RetentionMode, RuleState, VersionLock
 
 _Step: TypeAlias = Check | Delete | MarkDeleted
 IF_SIZE: Final = "x-amz-if-match-size"
@@ -218,11 +218,27 @@ async def _remove_version(call: S3Call, deletion: _Deletion) -> None:
         if deletion.conditions is not None:
             deletion.conditions = await deletion.conditions.for_object(call, name, version.file, version)
         deletion.check(version.dated_file)
-    removal = DeleteGovernedVersion if await object_lock.asks_for_bypass(call) else DeleteVersion
-    with suppress(NoSuchFileError):  # A missing version is no error, but only an admin is told that it is gone.
+    bypasses = await object_lock.asks_for_bypass(call)
+    removal = DeleteGovernedVersion if bypasses else DeleteVersion
+    try:
         await call.sender.upstream.change(removal(name, VERSION_MAX if version is None else version.id))
+    except NoSuchFileError:
+        pass  # A missing version is no error, but only an admin is told that it is gone.
+    except BadRequestError as error:
+        if version is not None and error.reason is Reason.PROTECTED:
+            raise _protected(error, version.lock, bypasses=bypasses) from None
+        raise
     if version is not None and version.is_deletion:
         deletion.marker_id = deletion.version_id
+
+
+def _protected(error: BadRequestError, lock: VersionLock, *, bypasses: bool) -> S3Error:
+    """Name the narrowest way out. The server's advice to unlock would lift the protection of a whole prefix."""
+    if bypasses and lock.mode is RetentionMode.GOVERNANCE:
+        lock = VersionLock(is_held=lock.is_held)
+    if description := lock_formats.describe_protection(lock):
+        return S3Error("AccessDenied", f"The version is protected by Object Lock. {description}")
+    return translated(error)
 
 
 async def delete_objects(call: S3Call) -> Response:

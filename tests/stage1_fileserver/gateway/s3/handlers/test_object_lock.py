@@ -426,3 +426,20 @@ def test_mc(server, s3, tmp_path):
     mc("cp --retention-mode compliance --retention-duration 1d --legal-hold on k q/vault/k")
     mc("rb --force q/vault", succeeds=False)
     assert bucket.lock_of()["ObjectLockMode"] == "COMPLIANCE"
+
+
+@pytest.mark.parametrize(
+    ("lock", "advice"),
+    [(HOLD, "can release"), (GOVERNANCE, "x-amz-bypass-governance-retention"), (COMPLIANCE, "until 2140-01-01")],
+)
+def test_a_refused_deletion_says_how_the_protection_ends(bucket, lock, advice):
+    version = bucket.put_object(Key="k", **lock)["VersionId"]
+    with pytest.raises(ClientError, match=f"AccessDenied.*{advice}"):
+        bucket.destroy(version)
+
+
+def test_a_bypass_under_a_locked_rule_is_not_advised_again(bucket, files):
+    files.keep(f"{bucket.name}/", days=1, lock=True)
+    version = bucket.put_object(Key="k", **GOVERNANCE)["VersionId"]
+    with pytest.raises(ClientError, match="locked rule"):
+        bucket.destroy(version, **BYPASS)
