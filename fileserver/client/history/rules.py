@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from fileserver.client.errors import BadRequestError, NoSuchFileError, UnsupportedError
+from fileserver.client.history.cluster_version import cluster_version_of
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import expect, rule_set_in
 from fileserver.model.answers import Removals
@@ -13,6 +14,7 @@ from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.queries import ListRules, PreviewRule
+from fileserver.model.versions import FIRST_RELEASES, PROTECTION_SINCE, RELEASED_VERSION
 
 if TYPE_CHECKING:
     from fileserver.model.rule_set import RuleSet
@@ -29,6 +31,7 @@ async def list_rules(session: AnySession, prefix: Name = b"") -> RuleSet:
 async def preview_rule(session: AnySession, change: SetRule, *, locks: bool = False) -> Removals:
     """Return what a change of a rule would remove, or raise the error that it would get."""
     if locks:
+        await _check_cluster_version(session, change.name)
         await _check_narrower_rules(session, change.name)
     query = PreviewRule(change.name, change.state, change.age_us, change.versions)
     try:
@@ -43,12 +46,26 @@ def blame_rule(error: NoSuchFileError) -> None:
     error.args = (f"there is no rule for the prefix {error.name!r}",)
 
 
+async def _check_cluster_version(session: AnySession, prefix: Name) -> None:
+    """Raise BadRequestError if the cluster can't lock rules yet."""
+    version = await cluster_version_of(session, PROTECTION_SINCE, ListRules(prefix))
+    if version >= PROTECTION_SINCE:
+        return
+    details = (PROTECTION_SINCE, version, "all servers")
+    if PROTECTION_SINCE > RELEASED_VERSION:
+        raise _refusal(Invalid(Reason.UNRELEASED, details))
+    raise _refusal(Invalid(Reason.NEEDS_UPGRADE, (*details, FIRST_RELEASES[PROTECTION_SINCE])))
+
+
 async def _check_narrower_rules(session: AnySession, prefix: Name) -> None:
     """Raise BadRequestError if a rule within a prefix prevents a lock. The server previews only the limits."""
     for rule in (await list_rules(session, prefix)).rules:
         is_narrower = len(rule.prefix) > len(prefix)
         if is_narrower and rule.state is not RuleState.ENDED and not rule.keeps_every_version:
-            refusal = Invalid(Reason.LOCK_NEEDS_RULE, (f"'{rule.prefix.decode(errors='replace')}'",))
-            error = BadRequestError(refusal.message)
-            error.error = refusal
-            raise error
+            raise _refusal(Invalid(Reason.LOCK_NEEDS_RULE, (f"'{rule.prefix.decode(errors='replace')}'",)))
+
+
+def _refusal(cause: Invalid) -> BadRequestError:
+    error = BadRequestError(cause.message)
+    error.error = cause
+    return error

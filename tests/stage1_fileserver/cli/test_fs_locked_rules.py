@@ -5,7 +5,8 @@ import json
 import pytest
 
 from fileserver.client import Client
-from tests.support.programs import one_line, typed
+from fileserver.testing import cluster
+from tests.support.programs import invoke, one_line, typed
 
 
 @pytest.fixture
@@ -51,6 +52,33 @@ def test_a_terminal_is_asked_before_each_irreversible_step(alone, client):
         status, _ = typed(b"y\n", *keep, *options.split())
         assert status == 0
         assert client.rules()[0].days != before.days
+
+
+@pytest.mark.full
+def test_a_terminal_is_asked_before_unlocking(alone, client):
+    client.keep("shop/", days=30, lock=True)
+    unlock = "fs", "--servers", str(alone), "keep", "shop/", "--unlock"
+    _, declined = typed(b"\n", *unlock)
+    assert "removed permanently" in declined
+    assert "nothing was changed" in declined
+    _, accepted = typed(b"y\n", *unlock)
+    assert "only the operator" in accepted
+
+
+def test_a_dry_run_says_that_it_would_lengthen_a_lock(fs, client):
+    client.keep("shop/", days=30, lock=True)
+    assert b"would protect" not in fs("keep", "shop/", "--days=30", "--dry-run").stdout
+    assert fs("keep", "shop/", "--dry-run").stdout.endswith(b"in shop/ for ever\n")
+
+
+@pytest.mark.full
+def test_a_dry_run_promises_no_lock_that_the_cluster_lacks(released_only):
+    with cluster(1) as servers:
+        preview = "fs", "--servers", str(servers.address()), "keep", "shop/", "--days=1", "--dry-run"
+        assert invoke(*preview).returncode == 0
+        refused = invoke(*preview, "--lock")
+    assert refused.returncode == 2
+    assert "needs cluster version 8" in one_line(refused)
 
 
 def test_every_refusal_names_the_way_out(fs, client):

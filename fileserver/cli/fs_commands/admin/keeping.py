@@ -13,7 +13,14 @@ import attrs
 import click
 
 from fileserver.cli.common import PlainNumber, warn
-from fileserver.cli.fs_commands.admin.rule_changes import confirm, counted, describe_limits, print_preview, set_rule
+from fileserver.cli.fs_commands.admin.rule_changes import (
+    confirm,
+    confirm_unlock,
+    counted,
+    describe_limits,
+    print_preview,
+    set_rule,
+)
 from fileserver.cli.fs_commands.admin.users import shown_prefix, warn_unless_folder
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess
@@ -103,6 +110,7 @@ def keep(
             return
         name = encode_prefix(os.fsencode(prefix))
         if unlocks:
+            confirm_unlock(name)
             client.unlock(name)
             warn(f"versions in {shown_prefix(name)} are no longer protected; purge removes them")
             return

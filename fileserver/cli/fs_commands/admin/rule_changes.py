@@ -46,7 +46,8 @@ def print_preview(client: Client, change: SetRule, *, locks: bool, as_json: bool
         print_json(prefix=change.name, removed_versions=removals.versions, removed_bytes=removals.size_bytes)
         return
     print_line(f"would remove {_describe_removals(removals)} from {shown_prefix(change.name)}")
-    if locks:
+    rules = run(list_rules(client.session, change.name)).rules
+    if locks or any(_extends_lock(change, rule) for rule in rules):
         print_line(f"would protect {_describe_protection(change)}")
 
 
@@ -87,6 +88,17 @@ def confirm(
     if locks or extends_lock:
         effects.append(f"The lock protects {_describe_protection(change)}, even if the disks fill up.")
         effects.append("Only the operator, on a server's machine, can undo that.")
+    _ask(effects)
+
+
+def confirm_unlock(prefix: bytes) -> None:
+    """On a terminal, ask before lifting protection, and exit unless the answer is yes."""
+    if is_terminal(sys.stdin):
+        lifted = f"This lifts every lock, retention and legal hold in {shown_prefix(prefix)}."
+        _ask([lifted, "Versions that are already past a limit or a lifecycle rule are then removed permanently."])
+
+
+def _ask(effects: Sequence[str]) -> None:
     for effect in effects:
         click.echo(visible(effect), err=True)
     if effects and not click.confirm("Continue?", err=True):
