@@ -83,8 +83,7 @@ def _require_narrower_rules_to_keep(prefix: Name, state: State) -> None:
 
 
 def _set_lock(prefix: Name, lock: RuleLock, state: State) -> None:
-    rules = state.kept.rules
-    rules.put(rules.by_prefix[prefix]._replace(lock=lock))
+    state.kept.rules.set_lock(prefix, lock)
     state.on_rules_changed()
 
 

@@ -5,6 +5,9 @@ Theory of operation
     is removed or isn't kept, that leaves a *gap* for the time in which it was current. The latest gaps are noted by
     name, so that one busy file or one purge doesn't end the past of its neighbours. Older gaps count for all files of
     their rule, and those that are close together become one, which bounds their memory.
+
+    A narrower rule inherits these gaps, since they may be older than it. A rule with a lock copies them once instead,
+    so that later losses outside its prefix can't hide its past.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ import attrs
 from sortedcontainers import SortedList
 
 from fileserver.model.files import Name
-from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, KeepRule, rule_in_force
+from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, KeepRule, RuleLock, rule_in_force
 from fileserver.model.keeping.lifecycle import LifecycleIndex, LifecycleRule, key_of
 from fileserver.model.rule_set import SKIPPED, RuleSet
 from fileserver.model.s3.buckets import bucket_of
@@ -203,6 +206,12 @@ class RuleTable:
             if rule.lock.default_days:
                 self.with_defaults.add(prefix)
 
+    def set_lock(self, prefix: Name, lock: RuleLock) -> None:
+        """Replace the lock of a rule, which takes over the gaps that it has inherited so far."""
+        if prefix not in self.locked:
+            self._add_to_rule(prefix, tuple(self._spans_up_to_lock(self.covering(prefix))))
+        self.put(self.by_prefix[prefix]._replace(lock=lock))
+
     def remove(self, rule: KeepRule) -> None:
         """Remove a rule that has no others within it, or is within another one."""
         del self.by_prefix[rule.prefix]
@@ -258,7 +267,13 @@ class RuleTable:
     def _inherited_gaps(self, name: Name) -> list[Gap]:
         covering = [*self.covering(name)]
         gaps = [Gap(BEGINNING, rule.known_since) for rule in covering[:1]]
-        return gaps + _as_gaps(span for rule in covering for span in self._rule_gaps.get(rule.prefix, ()))
+        return gaps + _as_gaps(self._spans_up_to_lock(covering))
+
+    def _spans_up_to_lock(self, covering: Iterable[KeepRule]) -> Iterator[_Span]:
+        for rule in covering:
+            yield from self._rule_gaps.get(rule.prefix, ())
+            if rule.prefix in self.locked:
+                return
 
     def add_gap(self, name: Name, span: _Span) -> None:
         """Note that a file isn't known for some time."""
