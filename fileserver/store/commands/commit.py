@@ -89,7 +89,7 @@ class Commit:
             yield from self._check_quotas(effects, kept, upload)
         # Nothing may be refused from here on.
         for name, lock in former_locks.items():
-            state.kept.adopt(name, lock, state.clock_us)
+            state.kept.adopt(name, lock, state.clock_us, state.date_us)
         if kept:
             yield from state.meter.for_each(kept, state.kept.record)
         if upload is not None:
