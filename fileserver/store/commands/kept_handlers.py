@@ -241,6 +241,8 @@ def delete_version(command: commands.DeleteVersion, changes: Changes) -> None:
     row = state.kept.find(command.name, command.id)
     _remove_by_id(command, changes)
     state.purges.defer(state.clock_us)
+    if changes.effects:  # Nothing is left to erase of a marker, and a lock file is current until the commit.
+        return
     until = row.until if row is not None and row.until else state.version
     _erase(_one_version(command.name, command.id, row, until, state), state)
 
@@ -249,13 +251,6 @@ def _clear_for_deletion(command: commands.DeleteVersion, state: State, changes: 
     """Refuse to delete a protected version, or lift its retention if the command bypasses that."""
     kept = state.kept
     row = state.row_with_id(command.name, command.id)
-    if kept.rules.is_locked(command.name) and (row is None or not row.until):
-        # A version that becomes current again keeps only its id. If it has another number, that and its past are lost.
-        uncovered = kept.index.last_of(command.name, command.id - 1)
-        file = state.table.get(command.name)
-        exists = row is not None or (file is not None and file.version == command.id)
-        if exists and uncovered is not None and uncovered.id != uncovered.version:
-            state.refuse_if_protected(uncovered)
     if row is None or may_destroy(kept.rules, row, state.guarded_time()):
         return
     if isinstance(command, commands.DeleteGovernedVersion) and row.lock.mode is RetentionMode.GOVERNANCE:
@@ -281,6 +276,16 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
     is_latest_deletion = file is None and row is not None and not row.until
     if not is_current and not is_latest_deletion:
         return
+
+    if kept.rules.is_locked(name):
+        previous = kept.index.last_of(name)
+        # Making a row current again would leave a gap since its deletion, which hides the past of the whole folder.
+        if previous is not None and previous.flags & KEPT:
+            changes.revert(name, kept.file_of(previous), _uncovered_deadline_us(previous, file, row, changes))
+            return
+        if is_current:  # Only a lock file is unprotected.
+            changes.delete(name)
+            return
 
     start = None  # From when on the file's past becomes unknown.
     if file is not None:

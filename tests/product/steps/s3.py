@@ -134,7 +134,10 @@ def delete_version(world, name, place):
     elif ask(world, "delete_object", **target).status:
         return
     model.known_since = None
-    require(_versions(world, name) == versions, "the other versions have changed")
+    remaining = _versions(world, name)
+    if not place and name.startswith(tuple(model.protection.folders)) and len(remaining) > len(versions):
+        del remaining[0]  # Under a locked rule, the predecessor comes back as a new version.
+    require(remaining == versions, "the other versions have changed")
     found, wanted = world.observe(world.here).tree.files.get(name), versions[0][1] if versions else None
     require((found and found.content) == wanted, f"{name} is {found}, which isn't the newest version")
     world.expect(Result(0), Intent({} if place else {name: found}, may_exceed_quota=True))

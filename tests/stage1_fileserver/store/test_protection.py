@@ -179,12 +179,6 @@ def test_removing_a_delete_marker_keeps_the_protection(vault: Vault) -> None:
     assert vault.refusal(c.DeleteVersion(NAME, 2)) is Reason.PROTECTED
 
 
-def test_removing_markers_repeatedly_cannot_hide_the_past_of_a_locked_rule() -> None:
-    vault = Vault(LOCK_RULE, WRITE, c.Delete(NAME), c.DeleteVersion(NAME, 2), c.Delete(NAME))
-    assert vault.refusal(c.DeleteVersion(NAME, 4)) is Reason.PROTECTED
-    assert Past(vault.store).file(NAME, 1).content == b"data"
-
-
 @pytest.mark.parametrize("weak", [KeepRule(NAME, RuleState.SUSPENDED), KeepRule(NAME, RuleState.KEEPING, 1, 1)])
 def test_contradictory_rules_of_an_import_destroy_nothing(weak: KeepRule) -> None:
     vault = Vault(KEEP)

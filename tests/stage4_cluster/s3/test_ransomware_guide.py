@@ -41,7 +41,7 @@ async def destroy_everything(admin, s3):
     for version in listed["Versions"]:
         with pytest.raises(ClientError):
             s3.delete_object(**BUCKET, Key=version["Key"], VersionId=version["VersionId"])
-    # Removing the markers of restic's own deletions brings its old locks back, and makes their past unknown.
+    # Removing the markers of restic's own deletions brings its old locks back.
     for marker in listed["DeleteMarkers"]:
         if marker["Key"].startswith("locks/"):
             s3.delete_object(**BUCKET, Key=marker["Key"], VersionId=marker["VersionId"])

@@ -538,6 +538,8 @@ class KeptModel:
         """Make the last entry of a file the latest again. A kept version becomes current as ``version``."""
         *earlier, last = self.of(name)
         if file := last.file:
+            if self.locks.locked_rules(name):
+                raise Violation(f"the past of {name!r} gets a gap, although its rule is locked")
             self.add_gap(name, last.until if last.id == last.version else last.since, version)
             last = Entry(VersionKind.CURRENT, last.id, version, last.since, last.is_null, last.client, lock=last.lock)
         self.entries[name] = *earlier, last._replace(until=0, until_clock_us=0)

@@ -945,7 +945,7 @@ class FilesModel:
             case c.DeleteVersion():
                 entry = kept.find(name, command.id)
                 outcome = self._protecting.clear_for_deletion(command) or self._delete_version(index, command)
-                if outcome == 0:
+                if outcome == 0 and not self._effects:
                     self._erase_one(name, entry, command.id)
                 return outcome
         if not command.version:
@@ -1150,7 +1150,9 @@ class FilesModel:
                 return 0
         elif not file.version or file.version != command.id:
             return NOT_FOUND
-        kept.charge_old_name(file)
+        is_locked = kept.locks.locked_rules(name)
+        if not is_locked:
+            kept.charge_old_name(file)
         remaining = kept.of(name)
         previous = remaining[-1].file if remaining else None
         if previous:
@@ -1162,11 +1164,16 @@ class FilesModel:
                 deadline_us = 0
             if file.version and not (has_records and file.is_held_lock):
                 deadline_us = file.deadline_us
+            if is_locked:
+                self._revert(index, name, previous, deadline_us)
+                return 0
             restored = attrs.evolve(previous, deadline_us=deadline_us, renamed_us=self._date_us, made_by=0)
             restored = attrs.evolve(restored, attributes=self._rewritten(previous, deadline_us).attributes)
             self._link(index, name, restored, is_moved=False)
         elif file.version:
             self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
+            if is_locked:
+                return 0
         self._exempt, self._effects = self._effects, []  # The point of this change is that nothing is kept of it.
         if kept.of(name):
             kept.uncover(name, self.version)

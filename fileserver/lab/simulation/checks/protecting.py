@@ -78,12 +78,6 @@ class Protecting:
         kept = self._kept
         name = command.name
         entry = self.entry_of(name, command.id)
-        file = self._files().get(name)
-        is_latest = not entry.until if entry else file is not None and file.version == command.id
-        if is_latest and kept.locks.locked_rules(name):
-            uncovered = [it for it in kept.of(name) if it.id < command.id][-1:]
-            if error := self.refusal((name, it) for it in uncovered if it.id != it.version):
-                return error
         if entry is None or not kept.is_protected(name, entry):
             return None
         if isinstance(command, c.DeleteGovernedVersion) and entry.lock.mode is RetentionMode.GOVERNANCE:
