@@ -16,6 +16,14 @@ RARE_EXAMPLES = {
         call("write", way="fs", name="a/b"),
         call("interrupt", action="revert_folder", folder="a/", how="KILL", delay_ms=5000),
     ],
+    "a lock file is edited, deleted and undeleted under a locked rule": [
+        call("keep_everything"),
+        call("lock_rule", folder="a/"),
+        call("create_lock_file", name="a/b"),
+        call("append", way="client", name="a/b"),
+        call("delete", way="client", name="a/b"),
+        call("delete_version", name="a/b", place=0),
+    ],
     "a folder is reverted to before an expiry": [
         call("keep_everything"),
         call("write", way="fs", name="a/b"),

@@ -243,8 +243,19 @@ class Changes:
         """Give a file edited content, and return it. Attributes that described the old content are dropped."""
         origin = self._origin_after(EDIT, self._lookup(name))
         if attributes:
-            attributes = after_edit(attributes)
+            attributes = self.edited_attributes(name, attributes, deadline_us)
         return self.write(name, content, deadline_us, attributes, origin)
+
+    def edited_attributes(self, name: Name, attributes: Attributes, deadline_us: int) -> Attributes:
+        """Return the attributes that survive an edit.
+
+        Where versions are protected, an edit turns a lock file into data. Otherwise an attacker could mark a log or a
+        database as a lock, and nothing that its owner added from then on would be kept.
+        """
+        rules = self._state.kept.rules
+        if deadline_us and rules.locked and rules.protecting(name):
+            attributes = as_data(attributes, deadline_us)
+        return after_edit(attributes)
 
     def _origin_after(self, change: Survives, old: File | None) -> PackedOrigin:
         """Return the origin of a file's next version, after an edit or a rename."""
@@ -309,7 +320,7 @@ class Changes:
             whole = layout.content
         size = (old.size if old else 0) + size_of(content)
         if attributes:
-            attributes = after_edit(attributes)
+            attributes = self.edited_attributes(name, attributes, deadline_us)
         origin = self._origin_after(EDIT, old)
         new = File(self._version + 1, deadline_us, size, whole, attributes, self._state.date_us, origin)
         self._add(APPEND, name, old, new, layout)

@@ -23,7 +23,7 @@ from fileserver.model.files import (
     tags_checksum,
     with_tags,
 )
-from fileserver.model.metadata_table import COPY, after_edit, attributes_after
+from fileserver.model.metadata_table import COPY, attributes_after
 from fileserver.model.names import is_too_long
 from fileserver.store.commands.changes import Changes
 from fileserver.store.meter import Work
@@ -139,7 +139,8 @@ def edit(command: commands.Patch | commands.Truncate, changes: Changes) -> int:
         size = command.size
     if offset < 0 or size > max(command.size_max, file.size):
         raise Refused(TOO_LARGE)
-    attributes = merged(after_edit(file.attributes), command.attributes)
+    surviving = changes.edited_attributes(command.name, file.attributes, file.deadline_us)
+    attributes = merged(surviving, command.attributes)
     return changes.edit(command.name, offset, content, size, attributes).version
 
 

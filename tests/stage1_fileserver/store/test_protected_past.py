@@ -80,6 +80,12 @@ def test_a_former_lock_cannot_backdate_later_changes() -> None:
     assert version_on(vault, date_us) == 2
 
 
+@pytest.mark.parametrize("edit", [c.Append(NAME, b"2", 99), c.Patch(NAME, 1, b"2", 99), c.AddToCounter(NAME, 11)])
+def test_disguising_a_file_as_a_lock_does_not_expose_later_edits(edit) -> None:
+    vault = Vault(LOCK_RULE, c.Write(NAME, b"1", 60, (LOCK_MARK,)), [edit], c.Delete(NAME))
+    assert Past(vault.store).file(NAME, 2).content == b"12"
+
+
 def random_change(rng: Random, version: int):
     name = rng.choice(NAMES)
     content = b"%d" % rng.randrange(10_000)

@@ -671,7 +671,7 @@ class FilesModel:
         exptime = getattr(command, "exptime", KEEP_EXPTIME)
         deadline_us = old.deadline_us if exptime == KEEP_EXPTIME else self._deadline(exptime)
         flags = old.flags & getattr(command, "keep_flags", old.flags) | getattr(command, "add_flags", 0)
-        kept = _after_edit(old.attributes)
+        kept = self._after_edit(name, deadline_us)
         match command:
             case c.Touch() | c.Fetch():
                 touched = attrs.evolve(old, deadline_us=deadline_us, flags=flags)
@@ -691,6 +691,12 @@ class FilesModel:
         if not isinstance(command, c.Write | c.Cas):
             new = attrs.evolve(new, made_by=old.identity, touched=old.touched)
         return self._record(index, EventKind.APPEND if appends else EventKind.WRITE, name, new, content)
+
+    def _after_edit(self, name: bytes, deadline_us: int) -> Attributes:
+        attributes = self.past[name][-1].attributes
+        if deadline_us and self.kept.locks.applying_to(name):
+            attributes = tuple(pair for pair in attributes if pair != LOCK_MARK)
+        return tuple((key, text) for key, text in attributes if key != "mtime" and not key.startswith("checksum-"))
 
     def _touch(self, index: int, name: bytes, new: FileState) -> int:
         old = self.past[name][-1]
@@ -716,7 +722,7 @@ class FilesModel:
             return Invalid(Reason.COUNTER_OVERFLOW)
         content = b"%d" % total
         deadline_us = old.deadline_us if old.version else self._deadline(command.exptime)
-        attributes = _after_edit(old.attributes)
+        attributes = self._after_edit(command.name, deadline_us)
         new = FileState(0, 0, content, deadline_us, 0, old.flags, attributes, self._date_us, made_by=old.identity)
         return self._record(index, EventKind.WRITE, command.name, attrs.evolve(new, touched=old.touched), content)
 
@@ -730,7 +736,7 @@ class FilesModel:
             return TOO_LARGE
         rest = old.content[offset + len(data) :] if isinstance(command, c.Patch) else b""
         content = old.content[:offset].ljust(offset, b"\0") + data + rest
-        attributes = _merged(_after_edit(old.attributes), command.attributes)
+        attributes = _merged(self._after_edit(command.name, old.deadline_us), command.attributes)
         new = FileState(0, 0, content, old.deadline_us, 0, old.flags, attributes, self._date_us, made_by=old.identity)
         new = attrs.evolve(new, touched=old.touched)
         is_large = max(len(old.content), len(content)) > PIECE_BYTES
@@ -1253,10 +1259,6 @@ def _staged_bytes(steps: tuple[c.StagePiece | c.StageBlob, ...]) -> int:
 
 def _whole_seconds(duration_us: int) -> int:
     return max(-(-duration_us // 1_000_000), 1)
-
-
-def _after_edit(attributes: Attributes) -> Attributes:
-    return tuple((key, text) for key, text in attributes if key != "mtime" and not key.startswith("checksum-"))
 
 
 def _merged(old: Attributes, changes: Attributes) -> Attributes:
