@@ -11,6 +11,7 @@ import attrs
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error, Invalid, Reason
 from fileserver.model.files import Name
+from fileserver.model.keeping.kept import abbreviated
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
 from fileserver.store.content.blob_table import Sealer
@@ -120,7 +121,7 @@ class State:
     def refuse_if_protected(self, row: Row | None) -> None:
         """Raise Refused unless a version may be removed or altered."""
         if row is not None and not may_destroy(self.kept.rules, row, self.guarded_time()):
-            raise Refused(Invalid(Reason.PROTECTED, (row.version, row.name.decode(errors="replace"))))
+            raise Refused(Invalid(Reason.PROTECTED, (row.version, abbreviated(row.name))))
 
     def rule_set(self) -> RuleSet:
         """Return all rules and the settings of all buckets, in an order that is the same on all servers."""

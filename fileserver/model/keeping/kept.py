@@ -24,6 +24,7 @@ RETENTION_DAYS_MAX: Final = 36_500
 RULES_MAX: Final = 10_000
 PURGED_AT_ONCE: Final = 500
 """The most versions that one command removes, which takes about 15 ms."""
+_SHOWN_BYTES_AT_EACH_END: Final = 80
 NULL_ID: Final = 0
 """Asks for S3's null version: the one that was written while no rule kept versions."""
 LATEST_ID: Final = -1
@@ -176,6 +177,14 @@ def rule_in_force(by_prefix: Mapping[Name, KeepRule], lengths: Iterable[int], na
                 return rule
             shortest = rule
     return shortest
+
+
+def abbreviated(name: Name) -> str:
+    """Return a name for a refusal. Results have to stay small, because every server remembers them for an hour."""
+    text = name.decode(errors="replace").encode()
+    if len(text) > 2 * _SHOWN_BYTES_AT_EACH_END:
+        text = text[:_SHOWN_BYTES_AT_EACH_END] + b"..." + text[-_SHOWN_BYTES_AT_EACH_END:]
+    return text.decode(errors="ignore")
 
 
 def exptime_for(ttl_seconds: int) -> Exptime:

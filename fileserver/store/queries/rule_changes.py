@@ -9,7 +9,7 @@ from typing import Final
 from fileserver.model.commands import SAME_LIMIT, SetRule
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason
 from fileserver.model.files import Name
-from fileserver.model.keeping.kept import AGE_US_MAX, UNLOCKED, KeepRule, RuleState
+from fileserver.model.keeping.kept import AGE_US_MAX, UNLOCKED, KeepRule, RuleState, abbreviated
 from fileserver.model.names import path_ranges
 from fileserver.store.queries.due import Due
 from fileserver.store.refused import Refused
@@ -23,7 +23,7 @@ _STATES: Final = frozenset(map(int, RuleState))
 
 def quoted(prefix: Name) -> str:
     """Return a prefix for an error message, in which an empty one has to be visible too."""
-    return f"'{prefix.decode(errors='replace')}'"
+    return f"'{abbreviated(prefix)}'"
 
 
 def _has_white_space(prefix: Name) -> bool:

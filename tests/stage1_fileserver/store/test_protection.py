@@ -215,6 +215,13 @@ def test_a_long_purge_is_refused_before_it_removes_anything() -> None:
     assert vault.store.kept.versions == PURGED_AT_ONCE + 8
 
 
+def test_refusals_stay_small_if_names_are_long() -> None:
+    name = b"b/" + b"\xff" * 1000
+    vault = Vault(c.LockRule(name, DAY_US), c.Write(name, b"x"), c.Delete(name))
+    for error in vault.results(c.Purge(name), c.SetRule(name, ENDED)):
+        assert len(error.details[-1].encode()) < 170
+
+
 def test_a_purge_may_span_a_lock_that_protects_none_of_its_versions() -> None:
     vault = Vault(KEEP, c.LockRule(b"b/locked/", DAY_US), WRITE, WRITE)
     assert vault.results(c.Purge(b"b/", is_prefix=True)) == [1]

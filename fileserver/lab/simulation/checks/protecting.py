@@ -12,11 +12,19 @@ from fileserver.lab.simulation.checks.kept import Entry, KeptModel
 from fileserver.lab.simulation.checks.requests import ProtectingCommand
 from fileserver.model import commands as c
 from fileserver.model.errors import DENIED, NOT_FOUND, Denied, Error, Invalid, Reason
-from fileserver.model.keeping.kept import NO_LOCK, UNLOCKED, RetentionMode, RuleState, VersionKind, VersionLock
+from fileserver.model.keeping.kept import (
+    NO_LOCK,
+    UNLOCKED,
+    RetentionMode,
+    RuleState,
+    VersionKind,
+    VersionLock,
+    abbreviated,
+)
 
 
 def _about_rule(reason: Reason, prefix: bytes) -> Invalid:
-    return Invalid(reason, (f"'{prefix.decode()}'",))
+    return Invalid(reason, (f"'{abbreviated(prefix)}'",))
 
 
 @attrs.frozen
@@ -91,7 +99,7 @@ class Protecting:
         """Return the error for the first protected version, if any."""
         for name, entry in doomed:
             if self._kept.is_protected(name, entry):
-                return Invalid(Reason.PROTECTED, (entry.version, name.decode(errors="replace")))
+                return Invalid(Reason.PROTECTED, (entry.version, abbreviated(name)))
         return None
 
     def entry_of(self, name: bytes, number: int) -> Entry | None:
