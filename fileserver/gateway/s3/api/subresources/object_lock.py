@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.client.errors import DeniedError, NoSuchFileError
+from fileserver.client.selection.kinds import LOCK, kind_of
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import lock_formats, xml
 from fileserver.gateway.s3.api import versions
@@ -15,7 +16,6 @@ from fileserver.gateway.s3.api.call import S3Call, xml_response
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import ProtectNew, SetLegalHold, SetObjectLock, SetRetention, SetRule
 from fileserver.model.keeping.kept import UNLOCKED, RuleLock, RuleState, Version, VersionLock
-from fileserver.model.lock_marks import is_live_lock
 from fileserver.model.queries import MayWrite
 from fileserver.model.versions import PROTECTION_SINCE
 
@@ -118,7 +118,7 @@ async def _version_to_change(call: S3Call) -> Version:
         raise S3Error("InvalidRequest", "Changing a retention or a legal hold needs signature version 4.")
     await require_may_protect(call)
     version = await versions.require_readable_version(call)
-    if is_live_lock(version.file):
+    if kind_of(version.name, version.file) is LOCK:
         raise S3Error("InvalidRequest", "The object is a held lock, which has no versions to protect. Skip it.")
     return version
 
