@@ -458,8 +458,8 @@ class MountChecker:
         """Note that a process asks for a lock."""
         return Holder(mount, file, lock, next(self._numbers), self._consistency.losses_of(mount))
 
-    def holds(self, holder: Holder) -> int:
-        """Check a process that has got its lock, and return the state that it has to see."""
+    def holds(self, holder: Holder) -> None:
+        """Check a process that has got its lock."""
         self.now()
         for other, holds in self._holders.items():
             if other.excludes(holder):
@@ -468,7 +468,17 @@ class MountChecker:
                 other.is_superseded |= other.mount != holder.mount and other.granted < holder.asked
         holder.granted = next(self._numbers)
         self._holders[holder] = True
-        return max((it.until or 0 for it in self._writes_before(holder)), default=0)
+
+    def promised_state(self, holder: Holder, file: int) -> int:
+        """Return the oldest state of a file that the new holder of a lock may read.
+
+        A lock that stays on one mount needs no request. So that mount's saves of other files say nothing about this
+        one, which another machine may have just changed without the lock.
+        """
+        last_save = max((it.until or 0 for it in self._writes_before(holder)), default=0)
+        own_saves = [it.until or 0 for it in self._writes.values() if it.mount == holder.mount and it.file == file]
+        last_own_save = max((state for state in own_saves if state <= last_save), default=0)
+        return max(self.handed_over(holder), last_own_save)
 
     def handed_over(self, holder: Holder) -> int:
         """Return the state that other mounts have left to the holder of a lock. No cache may be older."""

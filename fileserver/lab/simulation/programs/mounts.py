@@ -285,18 +285,22 @@ class CheckedProcess:
         self._checker.saved(descriptor.number, unsaved)
 
     @asynccontextmanager
-    async def lock(self, descriptor: Descriptor, lock: FileLock, wait_seconds: float) -> AsyncIterator[int]:
-        """Hold a lock during a block, which gets the state that it has to see."""
+    async def lock(
+        self, descriptor: Descriptor, lock: FileLock, wait_seconds: float, *, guarded: Descriptor | None = None
+    ) -> AsyncIterator[None]:
+        """Hold a lock during a block. From then on, reads of ``guarded`` must show what earlier holders wrote."""
         lock = lock._replace(owner=self._pid, pid=self._pid)
         holder = self._checker.wants(self.mount.name, descriptor.number, lock)
         self._tell(f"lock {descriptor.number} {lock}")
         refusal = errno.EINTR if wait_seconds else errno.EAGAIN
         await self._result(self._kernel.lock(descriptor.file, lock, wait_seconds), expected=refusal)
-        since = self._checker.holds(holder)
+        self._checker.holds(holder)
+        if guarded is not None:
+            guarded.since = max(guarded.since, self._checker.promised_state(holder, guarded.number))
         self._holder = holder
         self.mount.oldest_state = max(self.mount.oldest_state, self._checker.handed_over(holder))
         try:
-            yield since
+            yield
         finally:
             if not self.mount.driver.has_ended:
                 self._checker.releases(holder)
@@ -419,8 +423,7 @@ class _RandomProcess(CheckedProcess):
                 if rng.random() < 0.5:
                     start = rng.randrange(CELLS)
                     lock = lock._replace(is_flock=False, start=start, last=rng.randrange(start, 2 * CELLS))
-                async with self.lock(other if lock.is_flock else data, lock, rng.choice((0, 2, 15))) as since:
-                    data.since = max(data.since, since)
+                async with self.lock(other if lock.is_flock else data, lock, rng.choice((0, 2, 15)), guarded=data):
                     await self._use_caches(DATA if lock.is_flock else LOG)  # Closing DATA would end an fcntl lock.
                     await self.read(data)
                     await self._use(data, may_write=lock.is_exclusive)

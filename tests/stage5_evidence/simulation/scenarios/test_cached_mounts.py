@@ -9,13 +9,11 @@ from functools import partial
 import pytest
 
 from fileserver.lab.simulation.programs.mounts import PROMPT_SECONDS, TRUST_SECONDS, Mount
-from fileserver.mount.interface import FileLock
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings, near
 from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds
-from tests.stage5_evidence.simulation.scenarios.test_mounts import NEW, Process, Work, play
+from tests.stage5_evidence.simulation.scenarios.test_mounts import FLOCK, NEW, Process, Work, play
 
 EDIT = os.O_RDWR | os.O_CREAT
-FLOCK = FileLock(0, is_exclusive=True, is_flock=True)
 
 
 class Caches:

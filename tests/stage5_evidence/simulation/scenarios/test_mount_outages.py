@@ -10,14 +10,12 @@ import pytest
 
 from fileserver.lab.simulation.programs.mounts import Descriptor, Mount
 from fileserver.lab.simulation.programs.program import TIMEOUT_SECONDS
-from fileserver.mount.interface import FileLock
 from fileserver.mount.lease import LEASE_SECONDS
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings, near
 from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds
-from tests.stage5_evidence.simulation.scenarios.test_mounts import Process, Work, play
+from tests.stage5_evidence.simulation.scenarios.test_mounts import FLOCK, Process, Work, play
 
 EDIT = os.O_RDWR | os.O_CREAT
-FLOCK = FileLock(0, is_exclusive=True, is_flock=True)
 AWAY_SECONDS = int(LEASE_SECONDS + max(TIMEOUT_SECONDS))
 RECOVERY_SECONDS = 6
 

@@ -10,6 +10,7 @@ from typing import TypeAlias
 
 import pytest
 
+from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.programs.mounts import CheckedProcess, Mount
 from fileserver.mount import interface
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings, near
@@ -17,6 +18,7 @@ from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds
 
 Work: TypeAlias = Callable[[], Awaitable[object]]
 NEW = os.O_RDWR | os.O_CREAT | os.O_TRUNC
+FLOCK = interface.FileLock(0, is_exclusive=True, is_flock=True)
 AFTER_ALL_SAVES_SECONDS = 2
 
 
@@ -161,6 +163,25 @@ class Situations:
         for process in (self.me, self.remote) * 4:
             await self.me.runs((process, partial(echo, process)))
         await self._expect({b"log": b"".join(lines)})
+
+    async def a_lock_is_taken_again_after_another_machine_wrote_without_it(self) -> None:
+        """The next holder may miss that write for a moment, but never the write of the last holder."""
+        me = self.me
+        me.mount.driver.watch_lag_us = 700_000
+        first = await me.put(b"f")
+        async with me.open(b"f", os.O_RDWR) as file, me.open(b"lock", NEW) as lock_file:
+            async with me.lock(lock_file, FLOCK, 0):
+                second = await me.write(file, 0)
+                await me.fsync(file)
+                await me.read(file)
+                await me.runs((self.remote, partial(self.remote.put, b"f", os.O_RDWR)))
+                await me.put(b"other")
+            async with me.lock(lock_file, FLOCK, 0, guarded=file):
+                assert await me.read(file) == second
+                with pytest.raises(Violation, match="a read is outdated"):
+                    me.mount.environment.mounts.reads(me.mount.name, file.number, file.since, first)
+            await me.sleep(AFTER_ALL_SAVES_SECONDS)
+            assert await me.read(file) not in (first, second)
 
     async def _race_for(self, name: bytes) -> None:
         """Let three processes make the same renames. The checker demands a change for each success."""
