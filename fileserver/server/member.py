@@ -32,6 +32,7 @@ from fileserver.server.directory.protections import Protections, declaration_of
 from fileserver.server.directory.quarantine import stop_if_different, stop_if_replaced, stop_if_superseded
 from fileserver.server.directory.recovery import recover, stop_if_corrupt
 from fileserver.server.resources.eraser import Eraser
+from fileserver.server.resources.quiet_snapshots import snapshot_when_quiet
 from fileserver.server.resources.reclaimer import Reclaimer
 from fileserver.server.resources.sealing import sealing_job_for
 from fileserver.server.service.queries.reader import Admit
@@ -170,6 +171,7 @@ async def open_member(
         *(partial(keep_running, chore, trio.sleep) for chore in chores),
         *blobs.tasks(),
         backend.watch,
+        partial(snapshot_when_quiet, store, node.count_uncovered_changes, node.request_snapshot, runtime.sleep),
         Eraser(store, node, storage, runtime, _log_event).run,
         *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
         *sealing_job_for(store, node, blobs, runtime, options.memory_bytes).tasks(),

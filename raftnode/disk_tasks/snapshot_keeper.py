@@ -160,6 +160,10 @@ class SnapshotKeeper:
         counted_bytes = entries * ENTRY_BYTES + changes * CHANGE_BYTES
         return counted_bytes >= due_bytes and counted_bytes >= COUNTED_BYTES_MIN
 
+    def count_uncovered_changes(self) -> int:
+        """Count the changes that a start would have to replay."""
+        return self._count_changes() - self._covered_changes
+
     def count_changes_with(self, count_changes: Callable[[], int]) -> None:
         """Limit the changes between snapshots by the application's counter. Call this before applying the log."""
         self._count_changes = count_changes

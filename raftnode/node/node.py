@@ -254,6 +254,10 @@ class Node:
         """Make snapshots after many changes too, since a short entry can contain thousands."""
         self._snapshots.count_changes_with(count_changes)
 
+    def count_uncovered_changes(self) -> int:
+        """Count the changes since the last snapshot."""
+        return self._snapshots.count_uncovered_changes()
+
     def request_snapshot(self) -> None:
         """Take a snapshot soon, whether or not one is due."""
         self._snapshots.request()
