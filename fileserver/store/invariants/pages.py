@@ -25,10 +25,11 @@ def check_pages(files: FileMap) -> None:
 
 
 def _check_order(packed: PageList) -> None:
-    for listed, first_name in zip(packed.pages, packed.first_names, strict=True):
+    for listed, first_name, count in zip(packed.pages, packed.first_names, packed.counts, strict=True):
         names = open_page(listed.data).names
         require_equal("the first name of a page", first_name, names[0])
-        require(listed.removed.bit_count() < len(names), "a page is empty")
+        require_equal("the files of a page", count, len(names) - listed.removed.bit_count())
+        require(count > 0, "a page is empty")
     all_names = chain.from_iterable(open_page(listed.data).names for listed in packed.pages)
     for name, following in pairwise(all_names):
         require(name < following and path_of(name) < path_of(following), "the pages are out of order")

@@ -115,7 +115,7 @@ def observations(store, name):
         "hash": store.state_hash(),
         "charge": store.meter.batch_steps,
         "file": store.lookup(name),
-        "count": store.count(prefix, 10),
+        "count": [store.count(prefix, 2), store.count(prefix)],
         "folder": store.table.has_prefix(name),
         "paths": [*store.table.files.names_by_path(path_of(name), AFTER_ALL_PATHS)],
         "entries": [*map(listed, iter(lambda: folders.next_entries(3, prefix), []))],
@@ -227,6 +227,15 @@ def test_a_snapshot_copies_unchanged_pages_and_has_no_trace_of_deleted_files():
     after = pages_in(store.snapshot())
     assert len({*before} - {*after}) == 1
     assert not any(b"0008" in entry.name + entry.record for page in after for entry in OpenPage(page).entries())
+
+
+def test_counting_for_a_backup_opens_only_two_pages():
+    store = filled(600)
+    run(store, *map(do.delete, (b"0099", b"0100", b"0150", b"0200")))
+    open_page.cache_clear()
+    assert store.count(b"01") == 98
+    assert store.count(b"", 7) == 7
+    assert open_page.cache_info().misses == 2
 
 
 def test_deleting_all_files_frees_all_pages():

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from heapq import merge
-from itertools import chain, islice
+from itertools import chain
 from typing import Final
 from zlib import crc32
 
@@ -148,7 +148,7 @@ class FileMap(Mapping[Name, StoredFile]):
         """Count the files in a range of names. The limit bounds both the result and the work."""
         names = self.unpacked.names
         unpacked: int = names.bisect_left(end) - names.bisect_left(start)
-        packed = len([*islice(self.packed.sizes(start, end), limit)])
+        packed = self.packed.count(start, end, limit) if self.packed.files else 0
         return min(unpacked + packed, limit)
 
     # Changing the form of files

@@ -72,6 +72,8 @@ class PageList:
     pages: list[ListedPage] = attrs.Factory(list)
     first_names: list[Name] = attrs.Factory(list)
     """The first name in each page, even if that entry was removed."""
+    counts: bytearray = attrs.Factory(bytearray)
+    """The remaining entries of each page."""
     files: int = 0
     memory_bytes: int = 0
     _last_appended: Name = b""
@@ -80,7 +82,9 @@ class PageList:
 
     def copy(self) -> PageList:
         """Return a copy that shares the pages."""
-        return attrs.evolve(self, pages=self.pages.copy(), first_names=self.first_names.copy())
+        return attrs.evolve(
+            self, pages=self.pages.copy(), first_names=self.first_names.copy(), counts=self.counts.copy()
+        )
 
     # Reading
 
@@ -122,6 +126,20 @@ class PageList:
         ranges = self._ranges(start, end, None)
         return chain.from_iterable(listed.remaining(page.sizes, places) for listed, page, places in ranges)
 
+    def count(self, start: Name, end: Name, limit: int) -> int:
+        """Count the entries in a range up to a limit. Only the pages at its two ends are decompressed."""
+        first = self.number_of(start)
+        last = self.number_of(end)
+        if last - first > limit:  # No page is empty.
+            return limit
+        count = sum(self.counts[first:last]) - self._count_before(first, start) + self._count_before(last, end)
+        return min(count, limit)
+
+    def _count_before(self, number: int, name: Name) -> int:
+        listed = self.pages[number]
+        names = open_page(listed.data).names
+        return len(listed.remaining(names, range(bisect_left(names, name))))
+
     def _ranges(self, start: bytes, end: bytes, order: Order) -> Iterator[tuple[ListedPage, OpenPage, range]]:
         first = max(bisect_right(self.first_names, start, key=order) - 1, 0)
         for number in range(first, bisect_left(self.first_names, end, key=order)):
@@ -153,6 +171,7 @@ class PageList:
         names = open_page(data).names
         listed = ListedPage(data, removed | 1 << bisect_left(names, name))
         self.pages[number] = listed
+        self.counts[number] -= 1
         self.files -= 1
         self._compacted = min(self._compacted, number)
         if 2 * listed.removed.bit_count() > len(names):
@@ -178,6 +197,7 @@ class PageList:
         self._last_appended = page.names[-1]
         self.pages.append(ListedPage(data))
         self.first_names.append(first_name)
+        self.counts.append(len(page.names))
         self.files += len(page.names)
         self.memory_bytes += memory_of_pages(self.pages[-1:])
         return page
@@ -195,6 +215,7 @@ class PageList:
         old = slice(number, number + 1)
         self.memory_bytes += memory_of_pages(pages) - memory_of_pages(self.pages[old])
         self.pages[old] = pages
+        self.counts[old] = bytes(map(len, groups))
         self.first_names[old] = [group[0].name for group in groups]
 
     def _divide(self, entries: Sequence[PageEntry]) -> list[Sequence[PageEntry]]:
