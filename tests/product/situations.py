@@ -235,7 +235,8 @@ SITUATIONS = {
         expects_refusals=True,
     ),
     "full-quota": Situation(
-        [write("a/c d"), write(NAME), delete(NAME)],
+        # A prelude may have switched to a cluster that lacks the neighbours, so write all the files that count.
+        [write("a/c d"), write("a/d/e"), write("a/db-wal"), write(NAME), delete(NAME)],
         lambda world: world.model.quotas and _is_missing(world) and len(world.model.tree.under("a/")) >= 3,
         circumstances=[call("set_quota", folder="a/", limit=("--files", 3))],
         exit=[call("set_quota", folder="a/", limit=None)],
