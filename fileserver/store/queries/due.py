@@ -13,18 +13,18 @@ A search passes over runs of protected versions without looking at them, and res
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing
+from itertools import islice
 from typing import Final, NamedTuple
 
 import attrs
 
 from fileserver.model.commands import RemoveDue, RemoveDueVersions
-from fileserver.model.files import File, Name
+from fileserver.model.files import File, Name, as_file
 from fileserver.model.keeping.kept import DAY_US, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule, first_abort, first_expiry, key_of, midnight_after
 from fileserver.model.lock_marks import is_live_lock
 from fileserver.model.multipart import MultipartUpload
-from fileserver.model.names import name_of, path_ranges, stem_of
+from fileserver.model.names import end_of_prefix, name_of, path_ranges, stem_of
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.versions import BULK_PRUNING_SINCE, LIFECYCLES_SPARE_LOCKS_SINCE
 from fileserver.store.queries.protected import has_removable_tombstone, least_protected, shared_protection_us
@@ -253,10 +253,9 @@ class Due:
 
     def _files(self, prefix: Name) -> Iterator[RemoveDue | None]:
         """Search the files without a view, which would slow down all changes for as long as this takes."""
-        start = b""
+        start = prefix
         while True:
-            with closing(self._state.table.view((prefix,), start)) as view:
-                files = view.next_slice(_FILES_AT_ONCE)
+            files = self._files_from(start, prefix)
             yield None
             if not files:
                 return
@@ -264,6 +263,11 @@ class Due:
                 yield RemoveDue(name, file.version) if self.has_expired(name, file) else None
             last_name, _ = files[-1]
             start = last_name + b"\0"
+
+    def _files_from(self, start: Name, prefix: Name) -> list[tuple[Name, File]]:
+        files = self._state.table.files
+        names = islice(files.names_between(start, end_of_prefix(prefix)), _FILES_AT_ONCE)
+        return [(name, as_file(files[name])) for name in names]
 
     def _rows(self, prefix: Name, bucket: Name = b"", *, is_ordered: bool) -> Iterator[RemoveDue | None]:
         """Search the rows for a retention rule, or for the lifecycle rules of a bucket.
