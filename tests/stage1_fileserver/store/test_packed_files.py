@@ -385,6 +385,17 @@ class TestBlobs:
         assert [*table.ids_in(number, without=[on_disk])] == []
         assert [*table.unknown_among(on_disk)] == [stray]
 
+    def test_a_snapshot_can_bring_back_a_blob_that_was_just_freed(self, store):
+        (blob_id,) = store.sealer.table.ids()
+        chunks = [*store.snapshot()]
+        run(store, *map(do.delete, (b"a", b"b", b"c", b"d")))
+        freed = []
+        store.sealer.table.on_freed = freed.append
+        load(store, chunks)
+        assert freed == [blob_id]
+        assert self.freed_in(store) == []
+        assert store.sealer.table.knows(blob_id)
+
     def test_a_survey_protects_the_blobs_of_an_unloaded_store(self, store):
         (blob_id,) = store.sealer.table.ids()
         survey = SnapshotSurvey(store.sealer.table)
