@@ -227,6 +227,13 @@ class Coherence:
                 return
         nodes.lose(node)
 
+    async def fetch_last_size(self, node: Node) -> None:
+        """Ask the history for the size of a file that is gone. The kernel would cut reads off at a low guess."""
+        found = await self._remote.read(node.name, 0, 1, node.file.version)
+        if found is not None:
+            file, _ = found
+            self._nodes.correct_size(node, file)
+
     async def _describe(self, node: Node) -> File | None:
         """Return the file with a node's name. A user may pass through a directory without reading its marker."""
         try:

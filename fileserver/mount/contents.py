@@ -382,9 +382,8 @@ class NodeContents:
                 # node becomes stale, and the retry checks only the identity. Streamed content is too costly to send
                 # twice, so it starts with that weaker check. Postponed edits always need the exact version.
                 name = node.name
-                file = node.file
                 is_exact = attempts is not None or (not node.is_stale and streamed is None)
-                check = Check(name, file.version) if is_exact else CheckIdentity(name, node.identity)
+                check = Check(name, node.file.version) if is_exact else CheckIdentity(name, node.identity)
                 addressed = (replace(command, name=name) for command in commands)
                 try:
                     version = await self._lease.commit([check, *addressed], streamed)
@@ -393,8 +392,10 @@ class NodeContents:
                     if not is_exact:
                         await self._coherence.refresh(node)
                     continue
-                nodes.edited(node, _after(file, commands, streamed, version, self._options.date_ns()))
+                # An answer may have brought a larger size meanwhile, which readers have already seen.
+                nodes.edited(node, _after(node.file, commands, streamed, version, self._options.date_ns()))
                 if not is_exact:
+                    node.is_size_guessed = True
                     nodes.doubt_content(node)
                 return
             raise failure(errno.ESTALE)

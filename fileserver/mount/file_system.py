@@ -259,6 +259,8 @@ class FileSystem:
                     raise failure(errno.ESTALE)
         elif subject.is_stale:
             await self._coherence.refresh(subject)
+        if subject.is_gone and subject.is_size_guessed and not subject.is_private:
+            await self._coherence.fetch_last_size(subject)
         return self._nodes.seen_through(node, self._nodes.stat(subject))
 
     async def set_stat(self, process: Process, node: int, change: StatChange, handle: int | None) -> Stat:

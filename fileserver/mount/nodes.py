@@ -102,6 +102,8 @@ class Node:
     belief: Belief = Belief.CONFIRMED
     heard: int = 0
     """The version of the last event for the node's name."""
+    is_size_guessed: bool = False
+    """Whether the size was predicted from this mount's edits, although other machines may have written too."""
     entries_changed: EntryChange = attrs.Factory(EntryChange)
     parsed: Metadata | None = None
 
@@ -335,10 +337,17 @@ class NodeTable:
         if file != node.file or name != node.name or self.named(name) is not node:  # Otherwise it stays parsed.
             self._relist(node, name, file)
         node.belief = Belief.CONFIRMED
+        node.is_size_guessed = False
         if not file.version:
             node.heard = 0
         if self.is_outdated(name, file, generation):
             self.doubt(node)
+
+    def correct_size(self, node: Node, file: File) -> None:
+        """Replace the predicted size of a node that is gone with that of the same version in the history."""
+        if file.version == node.file.version:
+            node.is_size_guessed = False
+            node.file = node.file._replace(size=file.size)
 
     def lose(self, node: Node) -> None:
         """Note that another machine has removed a node."""

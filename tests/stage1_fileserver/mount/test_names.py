@@ -20,6 +20,17 @@ def names_in(client, folder):
 
 
 @pytest.mark.full
+def test_a_deleted_log_is_read_up_to_the_last_own_append(a, client, folder):
+    (a / "log").write_bytes(b"first;")
+    with (a / "log").open("rb", buffering=0) as reader, (a / "log").open("ab", buffering=0) as writer:
+        writer.write(b"ours;")
+        client.append(folder + "log", b"theirs;")
+        writer.write(b"last;")
+        client.delete(folder + "log")
+        assert reader.read() == b"first;ours;theirs;last;"
+
+
+@pytest.mark.full
 def test_unsaved_writes_never_reach_the_file_that_has_replaced_theirs(a, client, folder):
     with open(a / "file", "wb", buffering=0) as old:
         old.write(b"old and longer")
