@@ -39,12 +39,14 @@ def shared_protection_us(rules: RuleTable, stand_in: Row, now: GuardedTime) -> i
 
 def has_removable_tombstone(leaves: Sequence[Leaf], previous: Name | None, *, counts_ended: bool) -> bool:
     """Return whether a tombstone may be due although all versions stay. ``previous`` names the row before them."""
-    for leaf in leaves:
+    for number, leaf in enumerate(leaves):
         outline = leaf.cached_outline or leaf.outline()
-        begins_with_lone = leaf.flags[0] & TOMBSTONE and leaf.names[0] != previous
+        if not outline.has_tombstone:
+            continue
+        preceding = leaves[number - 1].names[-1] if number else previous
+        begins_with_lone = leaf.flags[0] & TOMBSTONE and leaf.names[0] != preceding
         if begins_with_lone or outline.has_lone_tombstone or (counts_ended and outline.has_ended_tombstone):
             return True
-        previous = leaf.names[-1]
     return False
 
 

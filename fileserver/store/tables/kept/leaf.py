@@ -144,20 +144,31 @@ class Leaf:
     def outline(self) -> Outline:
         """Return the extremes of the rows."""
         if self.cached_outline is None:
-            names = self.names
-            are_kept = self.flags.translate(selector(KEPT))
-            retained = [INT64_MAX if lock.is_held else lock.until_us for lock in self.all_locks()]
-            columns = self.column("until_us"), self.column("until_clock_us"), retained
-            of_kept = [[*compress(column, are_kept)] for column in columns]
-            tombstones = [*self.positions_with(TOMBSTONE)]
-            self.cached_outline = Outline(
-                prefix=commonprefix(names) or b"",  # noqa: RUF071 - it needn't end with a slash
-                earliest=Ends(*[min(column, default=INT64_MAX) for column in of_kept]),
-                latest=Ends(*[max(column, default=0) for column in of_kept]),
-                has_lone_tombstone=any(at and names[at - 1] != names[at] for at in tombstones),
-                has_ended_tombstone=any(self.numbers[at * WIDTH + UNTIL] for at in tombstones),
-            )
+            self.cached_outline = self._compute_outline()
         return self.cached_outline
+
+    def _compute_outline(self) -> Outline:
+        names = self.names
+        are_kept = self.flags.translate(selector(KEPT))
+        earliest = Ends(INT64_MAX, INT64_MAX, INT64_MAX)
+        latest = Ends(0, 0, 0)
+        if 1 in are_kept:
+            dates = sorted(compress(self.column("until_us"), are_kept))
+            clocks = sorted(compress(self.column("until_clock_us"), are_kept))
+            locks = compress(self.locks, are_kept) if self.locks else [NO_LOCK]
+            retentions = sorted([INT64_MAX if lock.is_held else lock.until_us for lock in locks])
+            earliest = Ends(dates[0], clocks[0], retentions[0])
+            latest = Ends(dates[-1], clocks[-1], retentions[-1])
+        outer_names = names[:1] + names[-1:] if self.is_plain else names  # Only plain names are sorted.
+        tombstones = [*self.positions_with(TOMBSTONE)] if self.count_with(TOMBSTONE) else []
+        return Outline(
+            prefix=commonprefix(outer_names) or b"",  # noqa: RUF071 - it needn't end with a slash
+            earliest=earliest,
+            latest=latest,
+            has_tombstone=bool(tombstones),
+            has_lone_tombstone=any(at and names[at - 1] != names[at] for at in tombstones),
+            has_ended_tombstone=any(self.numbers[at * WIDTH + UNTIL] for at in tombstones),
+        )
 
     def last_change(self, limit: int, *, is_date: bool) -> Instant:
         """Return the last change that has begun or ended a row up to a version or a date, or else zeros."""

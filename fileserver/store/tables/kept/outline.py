@@ -24,6 +24,7 @@ class Outline(NamedTuple):
     earliest: Ends
     latest: Ends
     """The minima and the maxima among the kept versions."""
+    has_tombstone: bool
     has_lone_tombstone: bool
     """Whether a tombstone is the oldest row of its name. For the leaf's first row, only the previous leaf can tell."""
     has_ended_tombstone: bool
