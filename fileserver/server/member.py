@@ -267,6 +267,8 @@ def _transport(
         on_disconnect=inbox.disconnected,
         on_refused_as_removed=inbox.refused_as_removed,
         refusals=inbox.refusals,
+        opens_lanes=True,
+        inflows=inbox.inflows,
         network=OsNetwork(loop) if tls is None else TlsNetwork(attrs.evolve(tls, hosts=hosts), loop),
     )
     return transport

@@ -18,6 +18,7 @@ number with its own version, so it refuses later servers with a clear message to
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
+from enum import IntEnum
 from typing import Any, Never
 from zlib import crc32
 
@@ -30,10 +31,12 @@ from raftnode.network.links import Link
 from raftnode.versions import FIRST_VERSION, ClusterVersion
 
 LOWEST_VERSION = 11
-HIGHEST_VERSION = 12
+HIGHEST_VERSION = 13
 """The protocol versions that this release supports. A version covers frames, the codec and Raft's messages."""
 DIRECTIONS_VERSION = 12
 """From this version on, a server refuses a hello that is meant for another one, and says where that one is."""
+LANES_VERSION = 13
+"""From this version on, a server accepts lanes."""
 NOBODY = (1 << 63) - 1
 """The recipient of a probe. Since no server has this id, each one answers and then closes the connection."""
 CLUSTER_NAME_BYTES_MAX = 250
@@ -42,11 +45,18 @@ CLUSTER_NAME_BYTES_MAX = 250
 _HELLO_BYTES_MAX = 4096
 _REFUSAL_LENGTH_MAX = 500
 _MAGIC = "raftnode"
-_FIELD_TYPES = (int, str, int, int, int, str, int, str, int, int, int, str, int, str, int, str, *[int] * 6, str)
+_FIELD_TYPES = (int, str, int, int, int, str, int, str, int, int, int, str, int, str, int, str, *[int] * 6, str, int)
 _REQUIRED_FIELDS = 5
 """Version 8 sent these, and a refusal in answers only."""
 _TLS_RECORDS = (b"\x16\x03", b"\x15\x03")
 """How a TLS handshake and a TLS alert begin."""
+
+
+class Lane(IntEnum):
+    """The purpose of an extra connection (:mod:`raftnode.network.lanes`)."""
+
+    URGENT = 1
+    BACKGROUND = 2
 
 
 class BadHello(ValueError):
@@ -98,6 +108,8 @@ class Hello:
     """Which server of which ended cluster was recovered, and how long ago; all 0 if the sender doesn't know."""
     declaration: str = ""
     """What the sender's application wants its peers to know before they send it any data."""
+    lane: int = 0
+    """The `Lane` that the sender opens or accepts; 0 on a main connection."""
     oldest_version: ClusterVersion = FIRST_VERSION
     """The cluster version that this server requires its peers to support. It isn't sent."""
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import enum
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
 from raftnode.buffers import Chunk
 from raftnode.network import codec
+from raftnode.network.inflow import Inflow
 
 
 class LinkChange(enum.Enum):
@@ -30,6 +32,8 @@ class Inbox:
     def __init__(self, wake: Callable[[], None], log: Callable[..., None]) -> None:
         self.refusals: dict[int, str] = {}
         """Servers that this one can't connect to because one of the two refuses, with the reason."""
+        self.inflows: defaultdict[int, Inflow] = defaultdict(Inflow)
+        """The progress of background data, by sender."""
         self._wake = wake
         self._log = log
         self._arrivals: list[tuple[int, Arrival]] = []

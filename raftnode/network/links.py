@@ -80,6 +80,9 @@ class Link(Protocol):
     def send_parts(self, parts: Sequence[Chunk]) -> int:
         """Send the parts as one message, without copying them."""
 
+    def unacknowledged_bytes(self) -> int:
+        """Return how much of the sent data isn't known to have arrived."""
+
     async def wait_readable(self) -> None:
         """Wait until ``receive_into`` has something to return. Don't use this on a link that a poller watches.
 

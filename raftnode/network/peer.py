@@ -1,4 +1,4 @@
-"""Another server as the transport sees it: the connection on which messages go there, and those that wait."""
+"""Another server as the transport sees it: its connections, and which of them a message takes."""
 
 from __future__ import annotations
 
@@ -7,20 +7,18 @@ from math import inf
 import attrs
 import trio
 
-from raftnode.network.frames import (
-    BULK,
-    FRAME_BYTES_MAX,
-    MESSAGE_BYTES_MAX,
-    URGENT,
-    FrameDecoder,
-    frame_head,
-)
-from raftnode.network.handshake import Hello
-from raftnode.network.links import Address, Link, Poller
-from raftnode.network.outbox import LARGE_BYTES_MIN, URGENT_BYTES_MAX, Outbox
+from raftnode.network.frames import MESSAGE_BYTES_MAX, FrameDecoder
+from raftnode.network.handshake import Hello, Lane
+from raftnode.network.inflow import Inflow
+from raftnode.network.links import Address, Link
+from raftnode.network.sender import LinkSender
 
-_PUMP_BYTES_MAX = 1024 * 1024
-"""Most bytes to send to one peer before other tasks get a turn: less than a millisecond's worth."""
+_BACKLOG_BYTES_MAX = 8 * 1024
+"""How much data an urgent message may wait behind. This takes 65 ms at 1 Mbit/s."""
+_BURST_BYTES_MAX = 32 * 1024
+"""A larger burst counts as congestion even if it was acknowledged, since it may be waiting in a proxy or a tunnel."""
+_CONGESTION_SECONDS = 10
+"""How long to avoid a connection after the last sign of congestion."""
 
 
 @attrs.frozen(slots=True, kw_only=True)
@@ -48,18 +46,19 @@ class Peer:
     """Another server, and the connections to and from it."""
 
     server_id: int
-    outbox: Outbox
-    _message_bytes_max: int
-    _keep_for_absent: bool
-    """Whether to queue messages while the peer isn't connected."""
-    _poller: Poller | None = attrs.field(default=None, init=False)  # Watches the link.
-    _room: trio.lowlevel.ParkingLot = attrs.field(factory=trio.lowlevel.ParkingLot, init=False)
-    """Wakes tasks that wait for room in the outbox."""
-    link: Link | None = attrs.field(default=None, init=False)
-    """The outgoing connection."""
+    main: LinkSender
+    """The main outgoing connection."""
+    lanes: dict[Lane, LinkSender]
+    """The other ones; see :mod:`raftnode.network.lanes`."""
+    uncongested_until_bytes: int = attrs.field(default=_BACKLOG_BYTES_MAX, init=False)
+    """Until the main connection was offered this much, urgent messages can take it without `route_urgent`."""
+    _checked_bytes: int = attrs.field(default=0, init=False)
+    _congested_at: float = attrs.field(default=-inf, init=False)
     protocol_version: int | None = attrs.field(default=None, init=False)
-    """The version agreed on for ``link``."""
+    """The version agreed on for the main connection."""
     incoming: Incoming | None = attrs.field(default=None, init=False)
+    """The main incoming connection."""
+    incoming_lanes: dict[int, Incoming] = attrs.field(factory=dict, init=False)
     process: tuple[int, int, str] | None = attrs.field(default=None, init=False)
     """The process that completed the latest handshake."""
     left_at: float = attrs.field(default=-inf, init=False)
@@ -74,13 +73,11 @@ class Peer:
     """Where the latest outgoing connection leads."""
     scope: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False)
     """Ends the peer's task."""
-    work: trio.lowlevel.ParkingLot = attrs.field(factory=trio.lowlevel.ParkingLot, init=False)
-    """Wakes the peer's task, which waits for messages to send or for the time to dial."""
 
     @property
     def is_connected(self) -> bool:
         """Whether a connection is open in either direction."""
-        return self.link is not None or self.incoming is not None
+        return self.main.link is not None or self.incoming is not None
 
     def greeted(self, hello: Hello) -> None:
         """Note what the peer has said in a handshake."""
@@ -89,111 +86,29 @@ class Peer:
         self.addresses = hello.addresses
         self.supported_version = hello.supported_version
 
-    def send(self, message: bytes, *, urgent: bool) -> bool:
-        """Send a message now, or queue it. See :meth:`raftnode.network.transport.Transport.send`."""
-        size_bytes = len(message)
-        link = self.link
-        is_one_frame = size_bytes <= FRAME_BYTES_MAX and size_bytes <= self._message_bytes_max
-        if link is not None and is_one_frame and self.outbox.is_empty:
-            channel = URGENT if urgent and size_bytes <= URGENT_BYTES_MAX else BULK
-            head = frame_head(size_bytes, channel, more=False)
-            if size_bytes < LARGE_BYTES_MIN:
-                self._send_now(link, head + message)
-            else:
-                self._send_now(link, head, message)
-            return True
-        return self._queue(message, urgent=urgent)
+    def route_urgent(self) -> LinkSender:
+        """Return the connection for an urgent message."""
+        main = self.main
+        lane = self.lanes[Lane.URGENT]
+        if main.link is None or lane.link is None:
+            return main
+        now = trio.current_time()
+        burst_bytes = main.offered_bytes - self._checked_bytes
+        self._checked_bytes = main.offered_bytes
+        is_overflowing = burst_bytes > _BURST_BYTES_MAX or not main.outbox.is_empty
+        if is_overflowing or main.link.unacknowledged_bytes() > _BACKLOG_BYTES_MAX:
+            self._congested_at = now
+        if now < self._congested_at + _CONGESTION_SECONDS:
+            return lane
+        self.uncongested_until_bytes = main.offered_bytes + _BACKLOG_BYTES_MAX
+        return main
 
     def send_in_background(self, message: bytes) -> bool:
-        """Send a message when no other is waiting. Return False if it was dropped."""
-        if self.outbox.is_empty or self.link is None:
-            return self.send(message, urgent=False)
-        return self.outbox.put_background(message)
-
-    def _send_now(self, link: Link, data: bytes, more: bytes = b"") -> None:
-        """Send a frame directly, and put the rest that the network has no room for into the empty outbox."""
-        try:
-            sent_bytes = link.send_parts((data, more)) if more else link.send(data)
-        except OSError:
-            self.lose(link)
-            return
-        if sent_bytes < len(data) + len(more):
-            in_more_bytes = sent_bytes - len(data)
-            rest = memoryview(more)[in_more_bytes:] if in_more_bytes >= 0 else memoryview(data + more)[sent_bytes:]
-            self.outbox.put_unsent(rest)
-            self.work.unpark_all()
-
-    def _queue(self, message: bytes, *, urgent: bool) -> bool:
-        if len(message) > self._message_bytes_max:
-            raise ValueError(f"a message of {len(message)} bytes, the limit is {self._message_bytes_max}")
-        link = self.link
-        if link is None:
-            return self._keep_for_absent and self.outbox.put(message, urgent=urgent)
-        was_empty = self.outbox.is_empty
-        is_queued = self.outbox.put(message, urgent=urgent)
-        if was_empty:
-            self._pump(link)
-            self.work.unpark_all()
-        return is_queued
-
-    def _pump(self, link: Link) -> bool:
-        """Send from the outbox; return False if the network has no more room, or the connection is broken."""
-        outbox = self.outbox
-        budget_bytes = _PUMP_BYTES_MAX
-        has_room = True
-        while has_room and budget_bytes > 0:
-            chunk = outbox.peek()
-            if not chunk:
-                break
-            try:
-                sent_bytes = link.send_parts(chunk)
-            except OSError:
-                self.lose(link)
-                return False
-            has_room = sent_bytes == sum(map(len, chunk))
-            outbox.advance(sent_bytes)
-            budget_bytes -= sent_bytes
-        if self._room:
-            self._room.unpark_all()
-        return has_room
-
-    async def wait_for_room(self, size_bytes: int) -> None:
-        """Wait until a message of this size can be queued, or the peer isn't connected."""
-        while self.link is not None and not self.outbox.has_room(size_bytes):
-            await self._room.park()
-        await trio.lowlevel.checkpoint()
-
-    def connected(self, link: Link, poller: Poller) -> None:
-        """Send on this connection from now on. The poller watches it."""
-        if self._keep_for_absent:
-            self.outbox.restart()
-        else:
-            self.outbox.clear()
-        self.link = link
-        self._poller = poller
-
-    async def send_queued(self, link: Link) -> None:
-        """Send what is queued until the connection is lost."""
-        try:
-            while self.link is link:
-                if self.outbox.is_empty:
-                    await self.work.park()
-                elif self._pump(link):
-                    await trio.lowlevel.checkpoint()
-                elif self.link is link:
-                    await link.wait_writable()
-        except (trio.ClosedResourceError, OSError):
-            pass  # `lose` closed the link while this task waited, or the system can't watch it.
-
-    def lose(self, link: Link) -> None:
-        """Close an outgoing connection. The peer's task reports that when it wakes up."""
-        if self.link is link:
-            assert self._poller is not None, "it has watched the link"
-            self._poller.remove(link)
-            link.close()
-            self.link = None
-            self.work.unpark_all()
-            self._room.unpark_all()
+        """Send a message that all others overtake. Return False if it was dropped."""
+        lane = self.lanes[Lane.BACKGROUND]
+        if lane.link is not None or lane.keeps_messages:
+            return lane.send(message, urgent=False)
+        return self.main.send_in_background(message)
 
 
 @attrs.define(slots=True, eq=False)
@@ -203,3 +118,13 @@ class Incoming:
     peer: Peer
     link: Link
     decoder: FrameDecoder
+    hello: Hello
+    inflow: Inflow | None
+    """Set if the connection carries the peer's background messages."""
+    is_open: bool = True
+
+    def note_progress(self, inflow: Inflow, size_bytes: int) -> None:
+        """Count received bytes, but not the heartbeats of a peer that has only one connection."""
+        is_halfway = not self.decoder.is_between_messages
+        if self.hello.lane or is_halfway or inflow.is_halfway:
+            inflow.received(size_bytes, is_halfway=is_halfway)

@@ -9,23 +9,25 @@ with a handshake (:mod:`raftnode.network.handshake`); after that, messages go on
   lost it dials again, after a pause that doubles from 50 ms to 1 s. The pause ends early if the peer dials this server.
   It tries the peer's addresses in turn (:mod:`raftnode.network.address_book`). After each failure, it also
   sends a hello for that peer to one of the connected servers, which refuses it and says where the peer is.
+* Two more connections keep heartbeats and bulk data apart (:mod:`raftnode.network.lanes`).
 * A process that claims the id of a running member is refused (:mod:`raftnode.network.copies`).
 * One task receives from all peers (:class:`raftnode.network.links.Poller`).
 * ``send`` never waits. If nothing is queued, the message goes to the network immediately. What the network doesn't take
   is queued (:class:`raftnode.network.outbox.Outbox`), and the peer's task sends it.
 
-**Guarantees.** Messages of one kind (urgent, background or neither) to one peer arrive in order and at most once; and
-all of them arrive if ``send`` returned True and the connection holds. After a connection broke, the sender can't tell
-which messages arrived; ``on_connect`` reports the new connection.
+**Guarantees.** Messages arrive at most once, and all of them arrive if ``send`` returned True and the connections hold.
+Ordinary messages to one peer arrive in order. So do background messages, except when their lane opens after a failure.
+After any connection broke, the sender can't tell which messages arrived; ``on_connect`` says when to send them again.
 
-**Invariants.** A peer's ``link`` is set exactly while the handshake is complete and the connection isn't known to be
-broken. At most one incoming connection per peer is read: the latest. Callbacks are called by the transport's own tasks,
+**Invariants.** A sender's ``link`` is set exactly while the handshake is complete and the connection isn't known to be
+broken. Only a peer's latest main connection is read, and its lanes. Callbacks are called by the transport's own tasks,
 never within ``send``.
 """
 
 from __future__ import annotations
 
 import logging
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import closing, suppress
 from functools import partial
@@ -40,9 +42,11 @@ from raftnode.network.copies import REPORT_SECONDS, Copies, Recovery, is_member
 from raftnode.network.frames import BadFrame, FrameDecoder
 from raftnode.network.handshake import (
     DIRECTIONS_VERSION,
+    LANES_VERSION,
     NOBODY,
     BadHello,
     Hello,
+    Lane,
     answer_to,
     common_version,
     ends,
@@ -53,9 +57,12 @@ from raftnode.network.handshake import (
     supersedes,
     turn_away,
 )
+from raftnode.network.inflow import Inflow
+from raftnode.network.lanes import LaneKeeper
 from raftnode.network.links import Address, Link, Listener, Network, Poller, peer_address
 from raftnode.network.outbox import Outbox
 from raftnode.network.peer import Incoming, Peer, TransportLimits
+from raftnode.network.sender import LinkSender
 from raftnode.network.sockets.connection_slots import ConnectionSlots
 from raftnode.network.sockets.os_network import OsNetwork
 from raftnode.versions import ClusterVersion
@@ -98,7 +105,7 @@ class Transport:
     has_moved: bool = False
     """Whether the members have another address for this server. Then the others may have moved as well."""
     on_connect: Callable[[int], None] = _ignore
-    """Called when a connection to a peer was made. Messages sent earlier may be lost."""
+    """Called when a connection to a peer was made, or a lane broke. Messages sent earlier may be lost."""
     on_disconnect: Callable[[int], None] = _ignore
     """Called when a connection to or from a peer was lost: up to twice if the peer went down."""
     on_greeted: Callable[[Hello], None] = lambda _theirs: None
@@ -114,6 +121,10 @@ class Transport:
     keep_for_absent: bool = False
     """Whether to queue messages while a peer isn't connected. If not, they are dropped, and so is the queue when the
     connection is lost: Raft has no use for old messages."""
+    opens_lanes: bool = False
+    """Whether urgent and background messages get connections of their own (:mod:`raftnode.network.lanes`)."""
+    inflows: defaultdict[int, Inflow] = attrs.Factory(lambda: defaultdict(Inflow))
+    """The progress of background data, by sender."""
     network: Network = attrs.Factory(OsNetwork)
     refusals: dict[int, str] = attrs.Factory(dict)
     """Peers that are running, but refuse connections or are refused, with the reason."""
@@ -172,9 +183,13 @@ class Transport:
             self._add_peer(server_id)
         self.on_peers_set()
 
-    def _add_peer(self, server_id: int) -> Peer:
+    def _new_sender(self, *, keeps_messages: bool = False) -> LinkSender:
         outbox = Outbox(self.limits.outbox_bytes_max, self.limits.outbox_urgent_count_max)
-        peer = Peer(server_id, outbox, self.limits.message_bytes_max, self.keep_for_absent)
+        return LinkSender(outbox, self.limits.message_bytes_max, keeps_messages)
+
+    def _add_peer(self, server_id: int) -> Peer:
+        main = self._new_sender(keeps_messages=self.keep_for_absent)
+        peer = Peer(server_id, main, {lane: self._new_sender() for lane in Lane})
         self._peers[server_id] = peer
         if self._nursery is not None:
             self._nursery.start_soon(self._keep_connection, peer)
@@ -183,11 +198,11 @@ class Transport:
     @property
     def connected(self) -> frozenset[int]:
         """The peers that messages can be sent to."""
-        return frozenset(server_id for server_id, peer in self._peers.items() if peer.link is not None)
+        return frozenset(server_id for server_id, peer in self._peers.items() if peer.main.link is not None)
 
     def announced(self) -> dict[int, str]:
         """Return what this server and those connected to it say about their addresses."""
-        said = {peer.server_id: peer.addresses for peer in self._peers.values() if peer.link or peer.incoming}
+        said = {peer.server_id: peer.addresses for peer in self._peers.values() if peer.main.link or peer.incoming}
         said[self.identity.server_id] = self.identity.addresses
         return {server_id: addresses for server_id, addresses in said.items() if addresses}
 
@@ -210,7 +225,7 @@ class Transport:
     def supported_version(self, server_id: int) -> int | None:
         """Return the highest cluster version that a peer supports; None if it isn't connected."""
         peer = self._peers.get(server_id)
-        return None if peer is None or peer.link is None else peer.supported_version
+        return None if peer is None or peer.main.link is None else peer.supported_version
 
     def require_version(self, version: ClusterVersion) -> None:
         """Refuse servers that don't support this cluster version, and disconnect from them."""
@@ -232,7 +247,12 @@ class Transport:
             ValueError: the message is larger than the limit.
         """
         peer = self._peers.get(to)
-        return peer is not None and peer.send(message, urgent=urgent)
+        if peer is None:
+            return False
+        sender = peer.main
+        if urgent and sender.offered_bytes > peer.uncongested_until_bytes:
+            sender = peer.route_urgent()
+        return sender.send(message, urgent=urgent)
 
     def send_in_background(self, to: int, message: bytes) -> bool:
         """Send a message like `send`, but let all later messages of other kinds overtake it."""
@@ -241,11 +261,12 @@ class Transport:
 
     def queued_bytes(self, to: int) -> int:
         """Return how many bytes of messages are queued for a peer, without those handed to the network."""
-        return self._peers[to].outbox.queued_bytes
+        peer = self._peers[to]
+        return sum(sender.outbox.queued_bytes for sender in (peer.main, *peer.lanes.values()))
 
     async def wait_for_room(self, to: int, size_bytes: int) -> None:
         """Wait until a message of this size can be queued for a peer, or the peer isn't connected."""
-        await self._peers[to].wait_for_room(size_bytes)
+        await self._peers[to].main.wait_for_room(size_bytes)
 
     # -------------------------------------------------------------------------------------- connections
 
@@ -295,8 +316,8 @@ class Transport:
     def _disconnect(self, peer: Peer) -> None:
         if peer.incoming is not None:
             self._close_incoming(peer.incoming)
-        if peer.link is not None:
-            peer.lose(peer.link)
+        if peer.main.link is not None:
+            peer.main.lose(peer.main.link)
 
     def _warn(self, subject: str, why: str) -> None:
         """Log a warning, unless it is the same as the last one about the subject."""
@@ -317,7 +338,7 @@ class Transport:
         if server_id == self.identity.server_id:
             return peer_address(self.identity.addresses)
         peer = self._peers.get(server_id)
-        if peer is not None and peer.link is not None:
+        if peer is not None and peer.main.link is not None:
             return peer.dialled
         if peer is not None and peer.incoming is not None and peer.addresses:
             return peer_address(peer.addresses)
@@ -451,12 +472,12 @@ class Transport:
                 pause_us = self.limits.retry_min_us
                 await self._use(peer, link)
             with trio.move_on_after(pause_us * self.random.uniform(0.5, 1.0) / 1e6):
-                await peer.work.park()
+                await peer.main.work.park()
             pause_us = min(2 * pause_us, self.limits.retry_max_us)
 
     def _address_of(self, peer: Peer) -> Address:
         # An address at which another server answers can't be this peer's.
-        taken = {each.dialled for each in self._peers.values() if each.link and each.dialled}
+        taken = {each.dialled for each in self._peers.values() if each.main.link and each.dialled}
         address = self._book.choose(peer.server_id, self.peers, taken | {self.listen})
         if address is None:
             raise OSError("its address isn't known")
@@ -465,7 +486,7 @@ class Transport:
     async def _ask_for_directions(self, peer: Peer) -> None:
         """Ask one of the connected servers where a peer is."""
         able = (each for each in self._peers.values() if (each.protocol_version or 0) >= DIRECTIONS_VERSION)
-        if addresses := [each.dialled for each in able if each.link and each.dialled]:
+        if addresses := [each.dialled for each in able if each.main.link and each.dialled]:
             with suppress(_RefusedError, OSError):
                 address = addresses[self._book.attempts[peer.server_id] % len(addresses)]
                 link = await self._dial(peer, address)
@@ -525,31 +546,23 @@ class Transport:
     async def _use(self, peer: Peer, link: Link) -> None:
         """Send what is queued for the peer until the connection is lost."""
         try:
-            self._poller.add(link, partial(self._check_outgoing, peer, link))
+            peer.main.connected(link, self._poller)
         except OSError as why:
-            link.close()
             self._warn(f"can't watch the connection to server {peer.server_id}", str(why))
             return
-        peer.connected(link, self._poller)
         _log.info("peer connected", extra={"peer": peer.server_id, "protocol_version": peer.protocol_version})
         try:
-            self.on_connect(peer.server_id)
-            await peer.send_queued(link)
+            async with trio.open_nursery() as lanes:
+                if self.opens_lanes and (peer.protocol_version or 0) >= LANES_VERSION:
+                    LaneKeeper(peer, self.network, self._poller, self.limits, self._hello, self.on_connect).start(lanes)
+                self.on_connect(peer.server_id)
+                await peer.main.send_queued(link)
+                lanes.cancel_scope.cancel()
         finally:
-            peer.lose(link)
+            peer.main.lose(link)
+        self.inflows[peer.server_id].interrupted()
         _log.info("peer disconnected", extra={"peer": peer.server_id})
         self.on_disconnect(peer.server_id)
-
-    def _check_outgoing(self, peer: Peer, link: Link) -> None:
-        """Look for the end of an outgoing connection, on which the peer sends nothing after the handshake."""
-        if peer.link is not link:
-            return  # Closed after the poller reported it.
-        try:
-            is_lost = link.receive_into(memoryview(bytearray(1))) is not None
-        except OSError:
-            is_lost = True
-        if is_lost:
-            peer.lose(link)
 
     # ---- incoming connections
 
@@ -572,6 +585,9 @@ class Transport:
                 theirs = await receive_hello(link)
             if slot.cancelled_caught:
                 self._warn("closed the oldest incoming connection", "too many without a handshake")
+                return
+            if theirs.lane:
+                stays_open = self._accept_lane(link, theirs)
                 return
             if answer := await self._screen(theirs, link):
                 send_hello(link, answer)
@@ -684,16 +700,46 @@ class Transport:
         if peer.incoming is not None:  # The peer noticed earlier than this server that the old connection broke.
             self._close_incoming(peer.incoming)
         self._greet(peer, hello)
-        incoming = Incoming(peer, link, FrameDecoder(self.limits.message_bytes_max))
+        inflow = self.inflows[peer.server_id] if hello.highest_version < LANES_VERSION else None
+        incoming = Incoming(peer, link, FrameDecoder(self.limits.message_bytes_max), hello, inflow)
         self._poller.add(link, partial(self._receive, incoming))  # This fails if the system can't watch one more.
         peer.incoming = incoming
-        if peer.link is None:
-            peer.work.unpark_all()
+        if peer.main.link is None:
+            peer.main.work.unpark_all()
+
+    def _accept_lane(self, link: Link, theirs: Hello) -> bool:
+        """Receive on a lane if the same process has a main connection, and return whether it has. Raises OSError."""
+        peer = self._peers.get(theirs.server_id)
+        main = None if peer is None else peer.incoming
+        is_valid = theirs.lane in set(Lane) and theirs.recipient == self.identity.server_id
+        if main is None or main.hello.process != theirs.process or not is_valid or self._why_refused(theirs):
+            send_hello(link, turn_away(theirs, self._hello(), "the lane belongs to no connection"))
+            return False
+        send_hello(link, attrs.evolve(self._hello(), lane=theirs.lane))
+        if previous := main.peer.incoming_lanes.get(theirs.lane):
+            self._close_incoming(previous)
+        inflow = self.inflows[theirs.server_id] if theirs.lane == Lane.BACKGROUND else None
+        lane = Incoming(main.peer, link, FrameDecoder(self.limits.message_bytes_max), theirs, inflow)
+        if theirs.lane == Lane.URGENT:
+            self._poller.add(link, partial(self._receive_urgent, main, lane))
+        else:
+            self._poller.add(link, partial(self._receive, lane))
+        main.peer.incoming_lanes[theirs.lane] = lane
+        return True
 
     def _close_incoming(self, incoming: Incoming) -> None:
+        peer = incoming.peer
         self._poller.remove(incoming.link)
         incoming.link.close()
-        incoming.peer.incoming = None
+        incoming.is_open = False
+        if incoming.hello.lane != Lane.URGENT:
+            self.inflows[peer.server_id].interrupted()
+        if incoming.hello.lane:
+            del peer.incoming_lanes[incoming.hello.lane]
+            return
+        peer.incoming = None
+        for lane in [*peer.incoming_lanes.values()]:
+            self._close_incoming(lane)
 
     async def _receive_from_all(self) -> None:
         if self.before_receive is None:
@@ -708,10 +754,15 @@ class Transport:
         for receive in ready:
             receive()
 
+    def _receive_urgent(self, main: Incoming, lane: Incoming) -> None:
+        """Receive urgent messages without needless overtaking: news of a commit is useless before its entry."""
+        self._receive(main)
+        self._receive(lane)
+
     def _receive(self, incoming: Incoming) -> None:
         """Receive and deliver what has arrived from a peer."""
         peer = incoming.peer
-        if peer.incoming is not incoming:
+        if not incoming.is_open:
             return  # Closed after the poller reported it.
         decoder = incoming.decoder
         messages: list[Chunk] = []
@@ -725,9 +776,20 @@ class Transport:
         except BadFrame as why:
             self._warn(f"closed the connection from server {peer.server_id}", str(why))
             size_bytes = 0
+        if incoming.inflow is not None:
+            incoming.note_progress(incoming.inflow, size_bytes)
         if messages:
             self.deliver(peer.server_id, messages)
         if not size_bytes:
-            peer.left_at = trio.current_time()
+            self._end_incoming(incoming)
+
+    def _end_incoming(self, incoming: Incoming) -> None:
+        peer = incoming.peer
+        if incoming.hello.lane:
             self._close_incoming(incoming)
-            self.on_disconnect(peer.server_id)
+            return
+        if urgent := peer.incoming_lanes.get(Lane.URGENT):  # A leader's last message may hand over to this server.
+            self._receive(urgent)
+        peer.left_at = trio.current_time()
+        self._close_incoming(incoming)
+        self.on_disconnect(peer.server_id)

@@ -18,6 +18,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 import trio
 
+from raftnode import portable
 from raftnode.buffers import Chunk
 from raftnode.eventloop import polling
 from raftnode.eventloop.loop import EventLoop
@@ -28,7 +29,7 @@ from raftnode.network.tcp import enable_keepalive, refuse_self_connection, set_t
 from raftnode.network.tls.tls_socket import TlsSocket
 
 UNSENT_BYTES_MAX = 512 * 1024
-"""Limit for data in a send buffer that hasn't been transmitted yet. An urgent message has to wait for that data."""
+"""Limit for data in a send buffer that hasn't been transmitted yet. Nothing can overtake that data."""
 DEAD_AFTER_SECONDS = 10
 """A connection breaks when the peer acknowledges nothing for this long. After a long partition TCP may otherwise wait
 for minutes before it retransmits, although the network works again."""
@@ -96,6 +97,10 @@ class TcpLink:
             return self._socket.sendmsg(parts)
         except BlockingIOError:
             return 0
+
+    def unacknowledged_bytes(self) -> int:
+        """See :class:`raftnode.network.links.Link`."""
+        return portable.queued_bytes(self._socket)
 
     async def wait_readable(self) -> None:
         """See :class:`raftnode.network.links.Link`."""

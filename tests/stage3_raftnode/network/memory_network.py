@@ -218,6 +218,10 @@ class MemoryLink:
         """See :class:`raftnode.network.links.Link`."""
         return self.send(b"".join(parts))
 
+    def unacknowledged_bytes(self) -> int:
+        """See :class:`raftnode.network.links.Link`."""
+        return self._outgoing.size_bytes
+
     async def wait_readable(self) -> None:
         """See :class:`raftnode.network.links.Link`."""
         pipe = self._incoming

@@ -57,7 +57,7 @@ def test_a_long_refusal_is_truncated_and_an_unprintable_one_quoted() -> None:
 
 def test_fields_that_later_versions_add_are_ignored() -> None:
     data = cbor2.dumps(
-        ["raftnode", 12, "demo", 1, 77, 0, "", 9, "", 0, 1, 1, "", 0, "", 0, "", *[0] * 6, "", "new", b"newer", 1.5]
+        ["raftnode", 12, "demo", 1, 77, 0, "", 9, "", 0, 1, 1, "", 0, "", 0, "", *[0] * 6, "", 0, "new", b"new", 1.5]
     )
     assert decode_hello(data) == Hello(cluster="demo", server_id=1, cluster_id=77, highest_version=12, lowest_version=9)
 
