@@ -1,4 +1,4 @@
-"""The nightly backup and the mounts as services. Each job has a login of its own, where it remembers the members."""
+"""Backups, mounts and copies as services. Each job has logins of its own, where it remembers the members."""
 
 from __future__ import annotations
 
@@ -23,8 +23,24 @@ from fileserver.systemd.unit import adapted, mounts_for, quoted, shipped, this_p
 
 _BACKUP: Final = "quintet-backup"
 _MOUNT: Final = "quintet-mount"
+_COPY: Final = "quintet-copy"
 _LOGIN: Final = "quintet-login"
 _NEEDRESTART: Final = Path("/etc/needrestart/conf.d/quintet.conf")
+
+
+@attrs.frozen
+class JobLogin:
+    """Where a job keeps its login for one cluster."""
+
+    home: str
+    """The value of ``XDG_CONFIG_HOME``."""
+    watcher: str
+    """The name of the two units that update the login, without a suffix."""
+
+    @property
+    def path(self) -> Path:
+        """The job owns this file's directory, but not the parent, so it can't redirect what root writes there."""
+        return login_path(self.home)
 
 
 @attrs.frozen
@@ -39,15 +55,25 @@ class Job:
     """What the system user has to write to."""
 
     @property
-    def login_path(self) -> Path:
-        """The job owns this file's directory, but not the parent, so it can't redirect what root writes there."""
-        return login_path(f"/var/lib/{self.name}")
+    def short_name(self) -> str:
+        """The job's part in the names of its users and watchers."""
+        return self.name.removeprefix("quintet-").replace("@", "-")
+
+    @property
+    def logins(self) -> list[JobLogin]:
+        """The login for the job's cluster, followed for a copy by that for the standby."""
+        logins = [JobLogin(f"/var/lib/{self.name}", f"{_LOGIN}@{self.short_name}")]
+        if self.system_user == _COPY:
+            logins.append(JobLogin(f"/var/lib/{self.name}/standby", f"{_LOGIN}@standby-{self.short_name}"))
+        return logins
 
     def prepare(self) -> None:
         """Create the system user and the directories. The job of an earlier run may still be running."""
         os.umask(0o022)  # Root's own umask may close new parents.
         service.add_user(self.system_user, "Quintet job")
-        for directory in (self.login_path.parent, *self.directories):
+        for login in self.logins:
+            self._provide(login.path.parent)
+        for directory in self.directories:
             self._provide(directory)
 
     def _provide(self, directory: Path) -> None:
@@ -64,33 +90,31 @@ class Job:
             if requirements.run_as(user, "test", "-w", str(directory)).returncode != 0:
                 raise ServiceError(f"the user {user} can't write to {directory}, and {error}") from None
 
-    @property
-    def _watcher(self) -> str:
-        """The name of the two units that update the login, without a suffix."""
-        return f"{_LOGIN}@{self.name.removeprefix('quintet-').replace('@', '-')}"
-
-    def watching(self, sources: Sequence[Path], arguments: Sequence[str]) -> Job:
+    def watching(self, login: JobLogin, sources: Sequence[Path], arguments: Sequence[str]) -> Job:
         """Return the job with units that run ``bin/fs`` with these arguments whenever one of the files changes."""
         first = next(iter(self.units))
         services = [each for each in self.units if each.endswith(".service")]
         watched = "\n".join(f"PathChanged={each}" for each in dict.fromkeys(sources))
         path_lines = {"PartOf": f"PartOf={first}", "PathChanged": watched}
-        service_lines = _lines(self.name, [*arguments, *services]) | {"Before": f"Before={self.name}.service"}
+        service_lines = _lines(self.name, [*arguments, *services])
+        service_lines["Environment"] = f"Environment=XDG_CONFIG_HOME={login.home}"
+        service_lines["Before"] = f"Before={self.name}.service"
         units = dict(self.units)
-        units[first] = units[first].replace("\nWants=", f"\nWants={self._watcher}.path ", 1)
-        units[f"{self._watcher}.path"] = adapted(f"{_LOGIN}@.path", path_lines)
-        units[f"{self._watcher}.service"] = adapted(f"{_LOGIN}@.service", service_lines)
+        units[first] = units[first].replace("\nWants=", f"\nWants={login.watcher}.path ", 1)
+        units[f"{login.watcher}.path"] = adapted(f"{_LOGIN}@.path", path_lines)
+        units[f"{login.watcher}.service"] = adapted(f"{_LOGIN}@.service", service_lines)
         return attrs.evolve(self, units=units)
 
     @contextmanager
     def starting(self) -> Iterator[None]:
         """Replace the previous job, run the block once it has exited, and wait for the mount or the first backup."""
-        if f"{self._watcher}.path" not in self.units:
-            service.remove(f"{self._watcher}.path", f"{self._watcher}.service")
+        for login in self.logins:
+            if f"{login.watcher}.path" not in self.units:
+                service.remove(f"{login.watcher}.path", f"{login.watcher}.service")
         for directory in self.directories:
             with suppress(ServiceError):  # A share may shut root out.
                 service.run("sync", "-f", str(directory))
-        service.enable(self.units, self.login_path)
+        service.enable(self.units, *(each.path for each in self.logins))
         if f"{self.name}.timer" in self.units:
             service.run("systemctl", "restart", f"{self.name}.timer")
         with service.restarting(f"{self.name}.service"):
@@ -104,11 +128,8 @@ class Job:
 
 def plan_backup(directory: Path, arguments: Sequence[str]) -> Job:
     """Return the job that runs ``bin/fs`` with these arguments every night. Change nothing."""
-    timer = f"{_BACKUP}.timer"
-    unit = f"{_BACKUP}.service"
-    follower = f"{_BACKUP}-members.service"
-    retries = (f"{_BACKUP}-retry.service", f"{_BACKUP}-disk.service")
-    service.check_installable(this_program("fs"), _BACKUP, timer, unit, follower, *retries)
+    job = backup_job(directory, arguments)
+    service.check_installable(this_program("fs"), _BACKUP, *job.units)
     example = "directory, such as /backups/quintet"
     requirements.check_directory(directory, _BACKUP, example)
     if directory.exists() and not belongs_to(directory, _BACKUP):
@@ -117,6 +138,15 @@ def plan_backup(directory: Path, arguments: Sequence[str]) -> Job:
                 raise ServiceError(
                     f"the job would get all of {directory}, which also has {name}; choose another {example}"
                 )
+    return job
+
+
+def backup_job(directory: Path, arguments: Sequence[str]) -> Job:
+    """Return the nightly backup, without checking the machine."""
+    timer = f"{_BACKUP}.timer"
+    unit = f"{_BACKUP}.service"
+    follower = f"{_BACKUP}-members.service"
+    retries = (f"{_BACKUP}-retry.service", f"{_BACKUP}-disk.service")
     lines = {key: f"{key}={directory}" for key in ("RequiresMountsFor", "ReadWritePaths")}
     lines["EnvironmentFile"] = ""
     units = {
@@ -146,20 +176,54 @@ def plan_mount(directory: Path, spool: Path | None, arguments: Sequence[str]) ->
         if directory.exists() and os.listdir(directory):
             raise ServiceError(f"the mount would hide the files in {directory}; choose an empty {example}")
         directories.append(directory)
+    return attrs.evolve(mount_job(directory, spool, arguments), directories=directories)
+
+
+def mount_job(directory: Path, spool: Path | None, arguments: Sequence[str]) -> Job:
+    """Return a mount whose directories exist, without checking the machine."""
+    name = mount_name(directory)
     lines = {
         "RequiresMountsFor": mounts_for(directory, (spool or Path("/var/tmp")).resolve()),
         "EnvironmentFile": f"StateDirectory={name}/quintet\nStateDirectoryMode=0700",
         "ExecStartPre": f"ExecStartPre=-chattr +i {quoted(str(directory))}",
         "ExecStopPost": f"ExecStopPost=-/bin/fusermount3 -u -z -q {quoted(str(directory))}",
     }
-    return Job(name, _MOUNT, {unit: adapted(f"{_MOUNT}@.service", _lines(name, arguments) | lines)}, directories)
+    text = adapted(f"{_MOUNT}@.service", _lines(name, arguments) | lines)
+    return Job(name, _MOUNT, {f"{name}.service": text}, [])
+
+
+def plan_copy(prefix: str, arguments: Sequence[str]) -> Job:
+    """Return the job that copies this prefix to a standby from boot on. Change nothing."""
+    job = copy_job(prefix, arguments)
+    service.check_installable(this_program("fs"), _COPY, *job.units)
+    return job
+
+
+def copy_job(prefix: str, arguments: Sequence[str]) -> Job:
+    """Return the copy to a standby, without checking the machine."""
+    name = _COPY
+    if prefix:
+        name += f"@{_instance(prefix, '{}/')}"
+    job = Job(name, _COPY, {}, [])
+    _, standby = job.logins
+    state = [str(each.path.parent.relative_to("/var/lib")) for each in job.logins]
+    lines = _lines(name, arguments)
+    lines["Environment"] += f" QUINTET_TO_LOGIN={standby.path}"
+    lines["StateDirectory"] = f"StateDirectory={' '.join(state)}"
+    return attrs.evolve(job, units={f"{name}.service": adapted(f"{_COPY}.service", lines)})
 
 
 def mount_name(directory: Path) -> str:
-    """Return the name of the job for a mount point. A hash tells paths apart that have the same words."""
-    words = re.findall(r"[\w.]+", str(directory)[:100], re.ASCII)
-    digest = [] if words == [*directory.parts[1:]] else [sha256(bytes(directory)).hexdigest()[:6]]
-    return f"{_MOUNT}@{'-'.join(words + digest)}"
+    """Return the name of the job for a mount point."""
+    return f"{_MOUNT}@{_instance(str(directory), '/{}')}"
+
+
+def _instance(path: str, usual_form: str) -> str:
+    """Return a path as part of a unit's name. A hash tells paths apart that have the same words."""
+    words = re.findall(r"[\w.]+", path[:100], re.ASCII)
+    if not words or path != usual_form.format("/".join(words)):
+        words.append(sha256(os.fsencode(path)).hexdigest()[:6])
+    return "-".join(words)
 
 
 def _lines(name: str, arguments: Sequence[str]) -> dict[str, str]:
@@ -169,14 +233,21 @@ def _lines(name: str, arguments: Sequence[str]) -> dict[str, str]:
     }
 
 
-def exempt_from_needrestart() -> None:
+def prepare_for_mounts() -> None:
+    """Make the settings that all mounts of the machine share."""
+    os.umask(0o022)
+    _allow_others()
+    _exempt_from_needrestart()
+
+
+def _exempt_from_needrestart() -> None:
     """Keep package upgrades from restarting mounts, even if needrestart is installed later."""
     _NEEDRESTART.parent.mkdir(parents=True, exist_ok=True)
     comment = "# Restarting a Quintet mount breaks the files that programs have open in it."
     write_durably(_NEEDRESTART, f"{comment}\n$nrconf{{override_rc}}{{qr(^{_MOUNT})}} = 0;\n1;\n")
 
 
-def allow_others() -> None:
+def _allow_others() -> None:
     """Let users other than root make mounts that others can enter."""
     with open("/etc/fuse.conf", "a+b") as file:
         file.seek(0)

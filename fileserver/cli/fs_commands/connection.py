@@ -6,7 +6,7 @@ import getpass
 import os
 import socket
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -18,7 +18,7 @@ from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.errors import add_advice_on_locks, explained_errors
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError
-from fileserver.client.options import ClientOptions, bare_secret, read_secret, setting
+from fileserver.client.options import ClientOptions, bare_secret, read_secret, setting, variable_for
 from fileserver.client.session import Auth, KnownServers, Session
 from fileserver.config import Address
 from fileserver.host.process.programs import as_typed
@@ -57,6 +57,9 @@ class ClusterAccess:
     token_file: str | None
     login: Login | None = None
     """The stored login, if it is for these servers."""
+    own_login_path: Path = attrs.Factory(login_path)
+    """The login that the command rereads and updates."""
+    token_variable: str = "token"
     _token: str | None = None
     _rotating_token: Auth | None = None
     _may_be_operator: bool = False
@@ -92,7 +95,7 @@ class ClusterAccess:
             self.tls = TlsFiles(own.cert, own.key, self.tls.ca or login.tls.ca)
         self.tls = self.tls or login.tls
         self.user = self.user or login.user
-        if login.token and self.user == login.user and not (self.token_file or setting("token")):
+        if login.token and self.user == login.user and not (self.token_file or setting(self.token_variable)):
             self._token = login.token
         if has_chosen or self._token or {*self.servers} <= {*login.named}:
             given = login.named
@@ -136,12 +139,12 @@ class ClusterAccess:
         if self.user is None:
             return
         file = self.token_file
-        if file is None and self._token is not None and not setting("token"):
+        if file is None and self._token is not None and not setting(self.token_variable):
             self._rotating_token = rotation.RotatingToken(
-                self.user, self._token, str(login_path()), lambda: self._reload_login().token, waits=waits
+                self.user, self._token, str(self.own_login_path), lambda: self._reload_login().token, waits=waits
             )
         elif file is not None and file != "-" and os.path.isfile(file):  # A pipe can be read only once.
-            token = ask_for_token(self.user, file)
+            token = ask_for_token(self.user, file, self.token_variable)
             read = partial(rotation.token_in, file)
             self._rotating_token = rotation.RotatingToken(self.user, token, file, read, waits=waits)
 
@@ -151,7 +154,7 @@ class ClusterAccess:
 
         assert self.login is not None, "the command uses a login"
         with suppress(ValueError):
-            stored = login_file.load()
+            stored = login_file.load(self.own_login_path)
             if stored is not None and stored.renews(self.login):
                 self.login = stored
         return self.login
@@ -167,8 +170,8 @@ class ClusterAccess:
         from fileserver.local_cluster import login_file  # noqa: PLC0415 - it takes time, and many have no login
 
         # The user may have logged in or out during a long command.
-        if new != self.login and login_file.load() == self.login:
-            login_file.save(new)
+        if new != self.login and login_file.load(self.own_login_path) == self.login:
+            login_file.save(new, path=self.own_login_path)
             self.login = new
 
     @contextmanager
@@ -210,11 +213,13 @@ class ClusterAccess:
             with suppress(OSError, ValueError):  # The directory may be read-only.
                 self.update_login(self.login.with_members(servers.members)._replace(cluster_id=servers.cluster_id))
 
-    async def follow_members(self, session: Session) -> None:
+    async def follow_members(self, session: Session, until: Callable[[], bool] = lambda: False) -> None:
         """Store each change of members for as long as a program runs, so that its next start finds the cluster."""
         uses_all_members = self.login is not None and self.servers == self.login.servers
         while uses_all_members and self.login is not None:
             await session.sleep(_STATUS_SECONDS)
+            if until():
+                return
             # Store only what a server has just confirmed. After all servers have moved, the session still holds their
             # old addresses, and would write them over the new login that leads to the cluster.
             with suppress(ClientError):  # Outages end, and the work itself reports them.
@@ -277,13 +282,13 @@ class ClusterAccess:
         """
         if self.user is None:
             return _as_operator_if_local if self._may_be_operator else None
-        if self.user == OPERATOR_NAME and not (setting("token") or self.token_file):
+        if self.user == OPERATOR_NAME and not (setting(self.token_variable) or self.token_file):
             self.servers = self._local_servers() or self.servers
             return _as_operator
         if self._rotating_token is not None:
             return self._rotating_token
         if self._token is None:
-            self._token = ask_for_token(self.user, self.token_file)
+            self._token = ask_for_token(self.user, self.token_file, self.token_variable)
         return self.user, self._token
 
     def act_as_admin(self) -> Auth | None:
@@ -321,13 +326,16 @@ def _as_operator(server: Address) -> tuple[str, str]:
     return credentials
 
 
-def ask_for_token(user: str, file: str | None) -> str:
+def ask_for_token(user: str, file: str | None, variable: str = "token") -> str:
     """Return the token from a file, the environment or the terminal. The command line would show it to everybody."""
-    if (token := secret_of("--token-file", file, "token")) is not None:
+    is_target = variable != "token"
+    file_option = variable_for(f"{variable}-file") if is_target else "--token-file"
+    if (token := secret_of(file_option, file, variable)) is not None:
         return token
     if not is_terminal(sys.stdin):
-        fail(f"the token of {user} is missing: set QUINTET_TOKEN, or use --token-file")
-    return bare_secret(getpass.getpass(f"Token of {user}: "))
+        fail(f"the token of {user} is missing: set {variable_for(variable)}, or use {file_option}")
+    where = " in the standby" if is_target else ""
+    return bare_secret(getpass.getpass(f"Token of {user}{where}: "))
 
 
 def secret_of(option: str, file: str | None, variable: str | None = None) -> str | None:

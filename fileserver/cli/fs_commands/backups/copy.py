@@ -16,13 +16,13 @@ from fileserver.backup.standby.rules import RuleCopier
 from fileserver.cli.common import AddressList, PathOption, fail, warn
 from fileserver.cli.fs_commands.backups import standby
 from fileserver.cli.fs_commands.backups.reporting import Bar, counted, fail_if_lost, path_in_backup, told_how_far
+from fileserver.cli.fs_commands.backups.target import staying_connected, target_access
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import one_line
 from fileserver.client import Client, ClientError
 from fileserver.client.arguments import encode_prefix
-from fileserver.client.options import ClientOptions, read_secret, setting
 from fileserver.client.selection.choosing import may_read_all
 from fileserver.client.session import rule_set_in, run
 from fileserver.config import Address
@@ -30,6 +30,7 @@ from fileserver.host.process.exit_status import Exit
 from fileserver.model.files import Name
 from fileserver.model.protection import all_disks_encrypted
 from fileserver.model.queries import ListRules
+from fileserver.platforms import support
 from raftnode.network.tls.files import TlsFiles
 
 
@@ -50,6 +51,7 @@ from raftnode.network.tls.files import TlsFiles
 @click.option("--follow", is_flag=True, help="Keep sending changes until stopped.")
 @click.option("--delete", is_flag=True, help="Delete files that exist only on the target.")
 @click.option("-n", "--dry-run", "is_dry_run", is_flag=True, help="List the changes without making them.")
+@click.option("--service", is_flag=True, help="With --follow, run under systemd, also after a reboot. Requires root.")
 @JSON
 @click.pass_obj
 def copy(
@@ -61,6 +63,7 @@ def copy(
     follow: bool,
     delete: bool,
     is_dry_run: bool,
+    service: bool,
     as_json: bool,
 ) -> None:
     """Copy the files under PREFIX to another running cluster.
@@ -74,7 +77,7 @@ def copy(
     becomes a standby: it receives every change, and the output shows the replication lag. Both options also copy
     retention rules.
 
-    If the target has users, set QUINTET_TO_USER and QUINTET_TO_TOKEN to sign in to it.
+    If the target has users, set QUINTET_TO_USER, and QUINTET_TO_TOKEN or QUINTET_TO_TOKEN_FILE, to sign in to it.
     """
     if not targets:
         raise click.UsageError("--to names no server")
@@ -85,14 +88,19 @@ def copy(
         raise click.UsageError("--to-cert needs --to-ca")
     if follow and is_dry_run:
         raise click.UsageError("--dry-run lists the changes of one pass, so it can't have --follow")
+    tls = None if to_ca is None else TlsFiles(to_cert, ca=to_ca)
+    if service:
+        _install(cluster, targets, tls, prefix, follows=follow)
+        return
     cluster.follow_rotations(waits=follow)
-    other = _options_of_other(cluster, targets, None if to_ca is None else TlsFiles(to_cert, ca=to_ca))
+    other = target_access(cluster, targets, tls)
+    other.follow_rotations(waits=follow)
     bar = Bar("copying")
     with (
         explained_errors(),
         told_how_far(bar, targets),
         cluster.bulk_client() as source,
-        Client(**other._asdict()) as target,
+        other.bulk_client() as target,
     ):
         if prefix and not source.list(os.fsencode(prefix), limit=1):
             warn(f"warning: no file's name begins with {prefix}; give it as ls shows it, without a wildcard")
@@ -100,9 +108,7 @@ def copy(
         pair = Pair(source.session, target.session, encode_prefix(os.fsencode(prefix)), deletes=delete)
         try:
             if follow:
-                from fileserver.cli.fs_commands.watchdog import watching_access  # noqa: PLC0415 - few commands need it
-
-                with watching_access(cluster.client_options(), pair.prefix), watching_access(other, pair.prefix):
+                with staying_connected(cluster, source, pair.prefix), staying_connected(other, target, pair.prefix):
                     standby.follow(pair, as_json=as_json)
             else:
                 run(_copy_once(pair, bar, is_dry_run=is_dry_run, as_json=as_json))
@@ -174,11 +180,13 @@ async def _report_omissions(pair: Pair, once: Pass, changing: Sequence[Name]) ->
         sys.exit(Exit.PARTLY_DONE)
 
 
-def _options_of_other(cluster: ClusterAccess, servers: Sequence[Address], tls: TlsFiles | None) -> ClientOptions:
-    """Return the options for another cluster, which has its own user and must never see this cluster's token."""
-    user = setting("to-user")
-    token = read_secret(None, "to-token")
-    auth = (user, token) if user and token else None
-    return ClientOptions(
-        tuple(servers), timeout_seconds=cluster.timeout_seconds, tls=tls or cluster.tls_for(servers), auth=auth
-    )
+def _install(
+    cluster: ClusterAccess, targets: tuple[Address, ...], tls: TlsFiles | None, prefix: str, *, follows: bool
+) -> None:
+    if not follows:
+        raise click.UsageError("--service needs --follow")
+    if refusal := support.needs_linux("--service"):
+        fail(f"{refusal}, or use this system's own service manager")
+    from fileserver.cli.fs_commands import jobs  # noqa: PLC0415 - it takes time, and few need it
+
+    jobs.install_copy(cluster, targets, tls, prefix)

@@ -13,7 +13,11 @@ from fileserver.backup.standby.following import Standby
 from fileserver.cli.common import discard_output, ended_as_by_interrupt, warn
 from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.client.session import run
+from fileserver.systemd import notify
 
+CAUGHT_UP: Final = "at version"
+RETRYING: Final = "trying again: "
+"""How the status of the service begins. ``--service`` waits for these."""
 _LOOK_SECONDS: Final = 0.5
 _REPORT_SECONDS: Final = 10.0
 
@@ -60,13 +64,15 @@ def _print(standby: Standby, *, as_json: bool) -> None:
     report = standby.report()
     copied = standby.sender.copied
     deleted = standby.sender.deleted
+    state = "catching up"
+    if report is not None:
+        state = f"{CAUGHT_UP} {report.version}, {report.behind_seconds:.1f} s behind"
+    text = f"{state}: {copied:,} copied, {deleted:,} deleted"
+    notify.status(f"{RETRYING}{standby.problem}" if standby.problem else text)
     if as_json:
         version = report.version if report else None
         behind = round(report.behind_seconds, 3) if report else None
         print_json(version=version, behind_seconds=behind, copied=copied, deleted=deleted, problem=standby.problem)
     else:
-        state = "catching up"
-        if report is not None:
-            state = f"at version {report.version}, {report.behind_seconds:.1f} s behind"
-        print(f"{state}: {copied:,} copied, {deleted:,} deleted")
+        print(text)
     sys.stdout.flush()

@@ -1,0 +1,57 @@
+"""How ``bin/fs copy`` reaches the cluster after ``--to``, which must never see the source's token."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from fileserver.cli.common import fail
+from fileserver.cli.fs_commands.connection import ClusterAccess
+from fileserver.client import Client
+from fileserver.client.options import setting
+from fileserver.client.session import run
+from fileserver.config import Address
+from raftnode.network.tls.files import TlsFiles
+
+
+def target_access(
+    source: ClusterAccess, servers: tuple[Address, ...], tls: TlsFiles | None, *, asks_for_token: bool = False
+) -> ClusterAccess:
+    """Return the access that the options and variables describe, or in a service that of its stored login."""
+    target = ClusterAccess(
+        servers,
+        is_guess=False,
+        timeout_seconds=source.timeout_seconds,
+        tls=None,
+        user=None,
+        token_file=setting("to-token-file"),
+        token_variable="to-token",
+    )
+    if stored := setting("to-login"):
+        target.is_guess = True  # All servers that the unit names may have been replaced.
+        target.own_login_path = Path(stored)
+        target.apply_login(target.own_login_path)
+        if target.login is None:
+            fail(f"{stored} has no login for the standby: run copy with --service again")
+        return target
+    target.tls = tls or source.tls
+    if asks_for_token or target.token_file or setting("to-token"):
+        target.user = setting("to-user")
+    return target
+
+
+@contextmanager
+def staying_connected(cluster: ClusterAccess, client: Client, prefix: bytes) -> Iterator[None]:
+    """Keep the members in a cluster's login up to date, and exit if that cluster locks the copy out."""
+    from fileserver.cli.fs_commands.watchdog import watching_access  # noqa: PLC0415 - few commands need it
+
+    finished = threading.Event()
+    following = cluster.follow_members(client.session, until=finished.is_set)
+    threading.Thread(target=run, args=(following,), name="members", daemon=True).start()
+    try:
+        with watching_access(cluster.client_options(), prefix):
+            yield
+    finally:
+        finished.set()
