@@ -99,6 +99,7 @@ def install(prefix: Path, on_path: Path) -> None:
             link(prefix / "bin" / name, current / "bin" / name)
             if on_path != prefix / "bin":
                 link(on_path / name, prefix / "bin" / name)
+        update_jobs(release)
         version = (release / COMPLETE).read_text().strip()
         if previous == release and not is_new:
             print(f"{version} is already installed in {prefix}")
@@ -184,6 +185,17 @@ def link(path: Path, target: Path) -> None:
         temporary.unlink(missing_ok=True)
         temporary.symlink_to(target)
         temporary.replace(path)
+
+
+def update_jobs(release: Path) -> None:
+    """Let the release rewrite the units of the backup, the mounts and the copies."""
+    if os.geteuid() != 0 or not any(Path("/etc/systemd/system").glob("quintet-*.service")):
+        return
+    command = [str(release / "bin" / "python"), "-I", "-m", "fileserver.systemd.upgrading"]
+    if subprocess.run(command, check=False).returncode != 0:
+        raise BootstrapError(
+            "the release is installed, but some jobs have their old units; correct that, and try again"
+        )
 
 
 def report_outdated_units(release: Path) -> None:

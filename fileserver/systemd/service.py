@@ -90,11 +90,16 @@ def check_installable(program: Sequence[str], user: str, *units: str) -> None:
         raise ServiceError(f"{masked} is masked; run `systemctl unmask {masked}` first")
 
 
-def enable(units: Mapping[str, str], *directories: Path) -> None:
-    """Write units, and start the first one at each boot. They and the directories then survive a power cut."""
+def write(units: Mapping[str, str]) -> None:
+    """Create or replace the files of units."""
     for name, text in reversed([*units.items()]):  # The first one refers to the others.
         write_durably(UNITS / name, text)
         (UNITS / name).chmod(0o644)
+
+
+def enable(units: Mapping[str, str], *directories: Path) -> None:
+    """Write units, and start the first one at each boot. They and the directories then survive a power cut."""
+    write(units)
     run("systemctl", "enable", next(iter(units)))  # This reloads the units too.
     run("sync", "-f", str(UNITS), *map(str, directories))
 

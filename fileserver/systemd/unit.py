@@ -62,6 +62,20 @@ def quoted(word: str) -> str:
     return escaped.replace("$", "$$") or '""'
 
 
+def command_in(text: str) -> list[str]:
+    """Return the words of a unit's command, as they were before `quoted` and `adapted`."""
+    found = re.search(r"(?m)^ExecStart=(.*)", text)
+    if found is None:
+        return []
+    return [_unquoted(word) for word in found[1].replace("%%", "%").split(" ")]
+
+
+def _unquoted(word: str) -> str:
+    if word == '""':
+        return ""
+    return re.sub(r"\\x([0-9a-f]{2})", lambda found: chr(int(found[1], 16)), word.replace("$$", "$"))
+
+
 def mounts_for(*directories: Path) -> str:
     """Return the line that makes a unit wait for the file systems of these directories."""
     words = []

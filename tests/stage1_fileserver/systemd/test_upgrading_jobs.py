@@ -1,0 +1,52 @@
+"""An upgrade recovers each job's settings from its units."""
+
+from pathlib import Path
+
+import pytest
+
+from fileserver.systemd import jobs
+from fileserver.systemd.unit import shipped, this_program
+from fileserver.systemd.upgrading import installed_jobs
+
+ODD = "-a \"b' $$c %%d\\x20;\n日本\u00a0/"
+BACKUP = jobs.backup_job(Path("/srv/100%"), ["--timeout=20.0", "backup", "--into=/srv/100%", "--keep=3"])
+MOUNT = jobs.mount_job(
+    Path("/mnt/a b"), Path("/spool"), ["--timeout=5.0", "mount", "--spool=/spool", "--", ODD, "/mnt/a b"]
+)
+
+
+def copy_of(prefix):
+    return jobs.copy_job(prefix, ["--timeout=20.0", "copy", "--follow", "--to=standby1:8080", "--", prefix])
+
+
+def install(job, directory, old, new):
+    for name, text in job.units.items():
+        (directory / name).write_text(text.replace(old, new), "utf-8")
+
+
+@pytest.mark.parametrize("job", [BACKUP, MOUNT, copy_of(""), copy_of(ODD)], ids=lambda job: job.name)
+def test_outdated_units_become_those_of_a_new_installation(job, tmp_path):
+    for number, login in enumerate(job.logins):
+        job = job.watching(login, [Path(f"/etc/ca {number}")], ["refresh", f"--ca-from=/etc/ca {number}"])
+    install(job, tmp_path, "RestartSec=", "Outdated=")
+    assert [*installed_jobs(tmp_path)] == [job]
+
+
+def test_units_written_by_hand_or_for_another_installation_are_left_alone(tmp_path):
+    program = " ".join(this_program("fs"))
+    install(MOUNT, tmp_path, program, "/other/quintet-fs")
+    for name in ("quintet-backup.service", "quintet-copy.service"):
+        (tmp_path / name).write_text(shipped(name).replace("/opt/quintet/bin/quintet-fs", program))
+    assert [*installed_jobs(tmp_path)] == []
+
+
+def test_a_job_that_is_too_old_is_reported_with_its_command(tmp_path, capsys):
+    install(BACKUP, tmp_path, "ExecStartPre=", "# ")
+    assert [*installed_jobs(tmp_path)] == []
+    assert "sudo quintet-fs --timeout=20.0 backup --service --into=/srv/100% --keep=3" in capsys.readouterr().out
+
+
+def test_each_prefix_has_a_copy_of_its_own():
+    names = [copy_of(each).name for each in ("", "shop/", "shop", "/", "a/b/", "a-b/")]
+    assert names[:2] == ["quintet-copy", "quintet-copy@shop"]
+    assert len({*names}) == len(names)
