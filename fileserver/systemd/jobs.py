@@ -94,7 +94,8 @@ class Job:
         """Return the job with units that run ``bin/fs`` with these arguments whenever one of the files changes."""
         first = next(iter(self.units))
         services = [each for each in self.units if each.endswith(".service")]
-        watched = "\n".join(f"PathChanged={each}" for each in dict.fromkeys(sources))
+        files = [*sources, *filter(None, map(config_beside, sources))]
+        watched = "\n".join(f"PathChanged={each}" for each in dict.fromkeys(files))
         path_lines = {"PartOf": f"PartOf={first}", "PathChanged": watched}
         service_lines = _lines(self.name, [*arguments, *services])
         service_lines["Environment"] = f"Environment=XDG_CONFIG_HOME={login.home}"
@@ -124,6 +125,14 @@ class Job:
         """Return what the job has logged last."""
         unit = f"{self.name}.service"
         return service.last_words(service.state(unit).invocation, unit)
+
+
+def config_beside(source: Path) -> Path | None:
+    """If a job's CA comes from a server's directory, return the file that has that server's address."""
+    config = source.with_name("cluster.json")
+    if source.name == "ca.pem" and config.is_file():
+        return config
+    return None
 
 
 def plan_backup(directory: Path, arguments: Sequence[str]) -> Job:

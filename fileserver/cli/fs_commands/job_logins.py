@@ -1,11 +1,12 @@
-"""Keep the CA and the token in a job's login up to date with the files that ``--service`` copied them from."""
+"""Keep the addresses, the CA and the token in a job's login up to date with the files that they came from."""
 
 from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -15,16 +16,20 @@ import click
 from fileserver.cli.common import PathOption, fail
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.service_option import explained
-from fileserver.client import Client
+from fileserver.client import Client, ClientError, NotAppliedError
 from fileserver.client.options import read_secret
+from fileserver.config import Address, ConfigError, load_config
 from fileserver.local_cluster import login_file
 from fileserver.local_cluster.login_file import Login
 from fileserver.local_cluster.registry import login_path
+from fileserver.model.status import ServerStatus
 from fileserver.systemd import service
+from fileserver.systemd.jobs import config_beside
 from fileserver.systemd.ownership import USER
 from raftnode.network.tls.files import TlsFiles
 
 _CHECK_SECONDS: Final = 10.0
+_PROBE_SECONDS: Final = 3.0
 
 
 def is_safe_source(path: Path) -> bool:
@@ -48,14 +53,113 @@ def is_safe_source(path: Path) -> bool:
 @click.option("--token-of", metavar="NAME", help="Take the token only from a login of this user.")
 @click.argument("units", nargs=-1)
 def refresh(ca_from: Path | None, token_from: Path | None, token_of: str | None, units: Sequence[str]) -> None:
-    """Copy a rotated CA or token into a job's login, and start its failed UNITS. --service installs this."""
+    """Copy a new address, CA or token into a job's login, and start its failed UNITS. --service installs this."""
+    steps = [
+        partial(_refresh_cluster, ca_from, units),
+        partial(_refresh_authority, ca_from),
+        partial(_refresh_token, token_from, token_of),
+        partial(_refresh_addresses, ca_from or token_from),
+    ]
     with explained(), explained_errors():
         try:
             # systemd doesn't watch the files while this runs, so look again after each change.
-            while _refresh_authority(ca_from) or _refresh_token(token_from, token_of):
+            while _changes_anything(steps):
                 service.start_failed(*units)
-        except ValueError as error:
+        except (ValueError, ConfigError) as error:
             fail(str(error))
+
+
+def _changes_anything(steps: Sequence[Callable[[], bool]]) -> bool:
+    """Run steps until one changes the login. A failure counts only if none does, since a later step may cure it."""
+    failures = []
+    for step in steps:
+        try:
+            if step():
+                return True
+        except ClientError as error:
+            failures.append(error)
+    if failures:
+        raise failures[0]
+    return False
+
+
+def _refresh_addresses(source: Path | None) -> bool:
+    """Store a new address at which the job's cluster answers, and return whether there was one."""
+    login = _own_login()
+    offered = _addresses_in(source, login)
+    if not offered or {*offered} <= {*login.servers}:
+        return False
+    with _as_job():
+        # Running jobs follow changes of members by themselves, so only a job that has lost its cluster needs help.
+        if _status_at(login.servers, login):
+            if {*offered}.isdisjoint((*login.servers, *login.removed)) and not _status_at(offered, login):
+                raise NotAppliedError(f"the job's cluster hasn't moved to {offered[0]} yet")
+            return False
+        for address in offered:
+            if address not in login.servers and (status := _status_at([address], login)):
+                moved = _own_login().with_members(status.addresses.values())
+                login_file.save(moved._replace(named=(address,)))
+                print(f"the cluster has moved to {address}")
+                return True
+    raise NotAppliedError(f"the job's cluster answers neither at its old addresses nor at {offered[0]}")
+
+
+def _addresses_in(source: Path | None, own: Login) -> Sequence[Address]:
+    if source is None:
+        return ()
+    if _is_login(source):
+        original = _login_for_same_cluster(source, own)
+        return original.servers if original else ()
+    config = config_beside(source)
+    return [each.client for each in load_config(config).servers] if config else ()
+
+
+def _status_at(servers: Sequence[Address], login: Login) -> ServerStatus | None:
+    """Return the status of the first server that belongs to the login's cluster. None of them gets the token."""
+    for server in servers:
+        with suppress(ClientError), Client([server], timeout_seconds=_PROBE_SECONDS, tls=login.tls) as client:
+            status = ServerStatus.parse(client.status())
+            if status.cluster_id == login.cluster_id:
+                return status
+    return None
+
+
+def _refresh_cluster(source: Path | None, units: Sequence[str]) -> bool:
+    """Follow a login to a cluster that has taken over all of the job's servers, and return whether there was one.
+
+    That happens after a restore on the same machines. A staging copy accepts the job's token too, but runs elsewhere.
+    """
+    login = _own_login()
+    new = login_file.load(source) if source and _is_login(source) else None
+    if new is None or new.cluster_id == login.cluster_id or (new.tls is None) != (login.tls is None):
+        return False
+    if not login.members or not {*login.members} <= {*new.members}:
+        return False
+    authority = TlsFiles(ca=new.tls.ca).read().ca if new.tls else None
+    with _as_job(), _trusting(login, authority) as tls:
+        adopted = login._replace(cluster_id=new.cluster_id)
+        status = _status_at(login.members, adopted._replace(tls=tls))
+        if status is None:
+            return False
+        auth = (login.user, login.token) if login.user and login.token else None
+        _check(login._replace(named=()), tls, auth)  # This fails until the restore has brought the job's user back.
+        login_file.save(adopted, authority)
+    print(f"switched to the cluster {new.cluster_id}, as {source} has")
+    if units and login.cluster_id not in status.predecessors:  # Running jobs follow only a successor.
+        service.run("systemctl", "try-restart", "--no-block", *units)
+    return True
+
+
+@contextmanager
+def _trusting(login: Login, authority: str | None) -> Iterator[TlsFiles | None]:
+    """Yield the login's TLS files with another CA."""
+    if login.tls is None or authority is None:
+        yield None
+        return
+    with TemporaryDirectory() as directory:
+        candidate = Path(directory, "ca.pem")
+        candidate.write_text(authority, "utf-8")
+        yield TlsFiles(login.tls.cert, login.tls.key, candidate)
 
 
 def _refresh_authority(source: Path | None) -> bool:
@@ -69,12 +173,10 @@ def _refresh_authority(source: Path | None) -> bool:
     if source is None or not source.exists() or login.tls is None:
         return False
     authority = TlsFiles(ca=source).read().ca
-    with _as_job(), TemporaryDirectory() as directory:
+    with _as_job(), _trusting(login, authority) as tls:
         if authority == login.tls.read().ca:
             return False
-        candidate = Path(directory, "ca.pem")
-        candidate.write_text(authority, "utf-8")
-        _check(login, TlsFiles(login.tls.cert, login.tls.key, candidate), None)
+        _check(login, tls, None)
         login_file.save(_own_login(), authority)
     print(f"copied the CA from {source}")
     return True
