@@ -167,7 +167,8 @@ def init(
     "replaces",
     type=click.IntRange(1),
     metavar="ID",
-    help="Replace this server, which leaves the cluster once the new one has caught up.",
+    help="Replace this server, which leaves the cluster once the new one has caught up. --dir must not "
+    "contain its data.",
 )
 def join(
     token_words: tuple[str, ...],
@@ -193,11 +194,8 @@ def join(
             if pin_of(_authority(config)) != token.pin:
                 raise SetupError(f"{directory} has a server of another cluster: move it away, or choose another --dir")
             joining.check_membership(config, token)
-            if replaces not in (None, config.replaces, config.servers[0].server_id):
-                how = as_typed(f"bin/fs members remove {replaces}")
-                raise SetupError(
-                    f"the server in {directory} has joined already, so it can't replace another: use {how}"
-                )
+            if replaces is not None:
+                joining.check_replacement(config, replaces)
             _confirm_unchanged(config, host, port, encrypted_disks=encrypted_disks)
         else:
             server, listening = addresses.new_server(host, port or DEFAULT_PORT, listen)

@@ -21,6 +21,7 @@ from fileserver.client import BadRequestError, Client, ClientError
 from fileserver.client.access.authority import fetch_chain
 from fileserver.client.session import expect, run
 from fileserver.config import Address, ClusterConfig, ServerConfig, parse_config
+from fileserver.host.process.programs import as_typed
 from fileserver.host.process.unreleased import enabled_version
 from fileserver.model.admin import Join
 from fileserver.model.answers import Status
@@ -73,6 +74,22 @@ def join(
             data_directory(config), Members(parse_document(welcome["members"]), welcome["members_index"])
         )
     return config
+
+
+def check_replacement(config: ClusterConfig, replaces: int) -> None:
+    """Refuse ``--replace`` in a prepared directory, unless it only repeats the earlier join. Raises SetupError."""
+    own_id = config.servers[0].server_id
+    if replaces not in (own_id, config.replaces):
+        how = as_typed(f"bin/fs members remove {replaces}")
+        raise SetupError(f"the server in {config.directory} has joined already, so it can't replace another: use {how}")
+    # A log that was rolled back looks like a current one, but its server would vote without what it has acknowledged.
+    names = {path.name for path in data_directory(config).glob("*")}
+    has_data = bool(names - {identity.CLUSTER_ID_NAME, members_file.MEMBERS_NAME})
+    if replaces == own_id and has_data:
+        raise SetupError(
+            f"{config.directory} still contains the data of server {own_id}: to replace it, stop the server and move "
+            "the directory away first (docs/operations.md#moving-a-servers-directory-away)"
+        )
 
 
 def check_membership(config: ClusterConfig, token: JoinToken) -> None:

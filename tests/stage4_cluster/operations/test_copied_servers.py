@@ -138,7 +138,7 @@ async def test_each_rollback_resets_clients_and_reuses_no_version(make_cluster, 
                 cluster.kill(1)
                 shutil.rmtree(cluster.place(1))
                 shutil.copytree(tmp_path / "snapshot", cluster.place(1))
-                await follow(cluster, *blocks_under("Rolling back a VM"))
+                await follow(cluster, blocks_under("Rolling back a VM")[-1])
                 assert watch.wait(30).what == "reset"
             assert client.read("order").content == b"old"
             assert client.write("other", b"") > lost_version

@@ -347,3 +347,20 @@ def test_a_container_waits_until_a_mistaken_recover_is_undone(site, tmp_path):
             assert site.fs(third, "read", "precious").stdout == b"old"
         finally:
             waiting.kill()
+
+
+def test_a_server_is_never_replaced_by_its_own_data(site, tmp_path):
+    first, second = site.machines[:2]
+    site.found().start()
+    assert second.prepare("join", site.join_token).returncode == 0
+    second.start()
+    first.wait_for_voters(1, 2)
+    done = second.prepare("join", site.join_token, "--replace", "2")
+    assert done.returncode == 2
+    assert "still contains the data of server 2" in one_line(done)
+
+    first.kill()
+    second.kill()
+    assert "still contains the data of server 1" in one_line(first.prepare("join", site.join_token, "--replace", "1"))
+    (second.directory / "server-2").rename(tmp_path / "old")
+    assert second.prepare("join", site.join_token, "--replace", "2").returncode == 0
