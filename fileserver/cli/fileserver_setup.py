@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
+from click.core import ParameterSource
 
-from fileserver.cli.common import PathOption, ended_as_by_interrupt, explain, fail
+from fileserver.cli.common import PathOption, ended_as_by_interrupt, explain, fail, warn
 from fileserver.cli.units import WholeDuration
 from fileserver.client.access.authority import fingerprint
 from fileserver.client.errors import BadRequestError
@@ -37,6 +38,7 @@ from raftnode.network.tls.files import CertificateError
 from raftnode.storage.errors import StorageError
 
 TOKEN_VARIABLE: Final = variable_for("join-token")
+_SIGN_IN_SECONDS: Final = 5.0
 
 
 def _check_listen(_context: click.Context, _option: click.Parameter, listen: str | None) -> str | None:
@@ -139,6 +141,9 @@ def init(
         if config := prepared(directory):
             if config.wants_vote:
                 raise SetupError(f"the server in {directory} has joined a cluster: choose another --dir for a new one")
+            _check_certificate_options(config, aliases, lifetime_seconds)
+            if admin_token_file is not None:
+                _check_admin_token(config, admin_token_file)
             _confirm_unchanged(config, host, port, encrypted_disks=encrypted_disks)
         else:
             admin_token = _admin_token(admin_token_file)
@@ -250,6 +255,39 @@ def _confirm_unchanged(config: ClusterConfig, host: str | None, port: int | None
             'add "encrypted_disks": true to its cluster.json and restart the server'
         )
     print(f"{config.directory} is prepared already, for server {server.server_id} at {server.client}")
+
+
+def _check_certificate_options(config: ClusterConfig, aliases: tuple[str, ...], lifetime_seconds: int) -> None:
+    """Refuse options of a repeated ``init`` that the prepared directory doesn't satisfy."""
+    where = "in cluster.json on each machine, and restart the servers"
+    hosts = {each.lower() for each in config.http_hosts}
+    for alias in aliases:
+        if alias.lower() not in hosts:
+            raise SetupError(f'{config.directory} was prepared without --alias {alias}: add it to "http_hosts" {where}')
+    is_given = click.get_current_context().get_parameter_source("lifetime_seconds") is not ParameterSource.DEFAULT
+    if is_given and lifetime_seconds != config.certificate_lifetime_seconds:
+        raise SetupError(
+            f'{config.directory} was prepared with another --certificate-lifetime: set "certificate_lifetime" {where}'
+        )
+
+
+def _check_admin_token(config: ClusterConfig, file: str) -> None:
+    """Refuse a token that a repeated ``init`` wouldn't set. Only a running cluster knows the current one."""
+    from fileserver.client import Client, ClientError, DeniedError  # noqa: PLC0415
+    from fileserver.setup.founding import ADMIN_NAME  # noqa: PLC0415
+
+    (server,) = config.servers
+    auth = ADMIN_NAME, _admin_token(file)
+    tls = config.tls_files("client", server.server_id)
+    command = as_typed(f"bin/fs --user operator users token {ADMIN_NAME} --from {shlex.quote(file)}")
+    ignored = f"--admin-token-file sets the token only in a new cluster; to change it, run {command}"
+    try:
+        with Client([server.client], timeout_seconds=_SIGN_IN_SECONDS, tls=tls, auth=auth) as client:
+            client.status()
+    except DeniedError:
+        raise SetupError(f"the admin has another token: {ignored}") from None
+    except ClientError:
+        warn(f"warning: the cluster doesn't answer, so the token wasn't checked: {ignored}")
 
 
 def _authority(config: ClusterConfig) -> bytes:

@@ -234,3 +234,23 @@ def test_clients_and_plain_servers_do_not_import_cryptography():
     modules = "client testing cli.fs cli.fileserver cli.fs_commands.admin.members"
     code = "".join(f"import fileserver.{each}; " for each in modules.split()) + "import sys; print(*sys.modules)"
     assert "cryptography" not in subprocess.check_output([sys.executable, "-c", code], text=True).split()
+
+
+@pytest.mark.full
+def test_running_it_again_refuses_options_that_it_would_ignore(site, machine, tmp_path):
+    token = tmp_path / "token"
+    token.write_text("0f3c9a1be47d52866d1c0b7a9e34f218")
+    options = "--alias", "Files.example.com", "--certificate-lifetime", "7d", "--admin-token-file", token
+    site.found(*options).start()
+    machine.wait_for_voters(1)
+    assert machine.prepare("init", *options).returncode == 0
+    assert machine.prepare("init").returncode == 0
+    token.write_text("9e34f2180f3c9a1be47d52866d1c0b7a")
+    for option, value in {
+        "--alias": "new.example.com",
+        "--certificate-lifetime": "90d",
+        "--admin-token-file": token,
+    }.items():
+        done = machine.prepare("init", option, value)
+        assert done.returncode == 2
+        assert option in one_line(done)

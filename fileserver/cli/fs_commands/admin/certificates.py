@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from fileserver.cli.common import PathOption, config_option, fail
+from fileserver.cli.common import PathOption, config_option, fail, warn
 from fileserver.config import ConfigError, load_config
 from fileserver.local_cluster.certificates import DAYS, CertificatesError, make_certificates
 
@@ -33,6 +33,8 @@ def certificates(
             raise click.UsageError("--authority can't be combined with --config or --client")
         if os.path.exists(directory / "ca.pem"):
             fail(f"{directory} has an authority already: name a new directory")
+        if days != DAYS:
+            warn("warning: --days has no effect with --authority, whose CA never expires")
     elif config_file is None and not clients:
         raise click.UsageError("name the servers with --config cluster.json, or clients with --client")
     try:
