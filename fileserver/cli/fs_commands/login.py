@@ -97,11 +97,30 @@ def login(context: click.Context, /, addresses: Sequence[Sequence[Address]], exp
         elif options["cert"]:
             fail("--cert needs TLS, which these servers don't use")
         new = _checked(Login(named, tls=tls, user=user), options["token_file"], timeout)
+    _confirm_replacement(new)
     try:
         login_file.save(new, authority)
     except OSError as error:
         fail(f"{login_path()}: {error.strerror}", Exit.UNWRITABLE)
     print(f"logged in to {', '.join(map(str, new.servers))}{f' as {user}' if user else ''}")
+
+
+def _confirm_replacement(new: Login) -> None:
+    """Warn, and on a terminal ask, before later commands go to another cluster."""
+    try:
+        old = login_file.load()
+    except ValueError:
+        return
+    if old is None or (old.cluster_id and old.cluster_id == new.cluster_id):
+        return
+    if not {*old.servers}.isdisjoint(new.named):  # The old login leads to the same place.
+        return
+    warn(
+        f"warning: this replaces your login to another cluster, at {old.servers[0]}, so later commands go to "
+        f"{new.servers[0]}; to keep both, give each its own XDG_CONFIG_HOME"
+    )
+    if is_terminal(sys.stdin) and is_terminal(sys.stderr) and not click.confirm("Replace it?", err=True):
+        fail("nothing was stored")
 
 
 def _confirmed_authority(servers: Sequence[Address], expected: str | None, seconds: float) -> str | None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -157,7 +159,24 @@ def test_a_restore_says_that_it_has_ended_the_login(anna: Path, tmp_path: Path) 
         assert invoke("fs", "login", str(new), "--user", "root", "--token-file", tmp_path / "new").returncode == 0
         done = invoke("fs", "restore", tmp_path / "backup")
         assert done.returncode == 0
-        assert b"replaced root: run bin/fs login again with a token of the old cluster" in done.stderr
+        assert (
+            b"replaced root: to give an admin a token for only this cluster, run bin/fs --user operator" in done.stderr
+        )
+
+
+def test_replacing_the_login_of_another_cluster_is_never_silent(alone: Address, anna: Path, stored: Path) -> None:
+    assert invoke("fs", "login", str(alone), "--user", "anna", "--token-file", anna).stderr == b""
+    before = stored.read_bytes()
+    with standalone_server() as staging:
+        keyboard, terminal = os.openpty()
+        with open(keyboard, "wb", buffering=0) as typed, open(terminal, "rb"):
+            typed.write(b"n\n")
+            command = [sys.executable, "-m", "fileserver.cli", "fs", "login", str(staging)]
+            assert subprocess.run(command, stdin=terminal, stderr=terminal, check=False).returncode == 2
+        assert stored.read_bytes() == before
+        done = invoke("fs", "login", str(staging))
+    assert done.returncode == 0
+    assert f"replaces your login to another cluster, at {alone}" in done.stderr.decode()
 
 
 @pytest.mark.usefixtures("flushes_with_fsync")

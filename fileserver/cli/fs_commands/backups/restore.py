@@ -176,8 +176,13 @@ def _warn_if_signed_out(cluster: ClusterAccess, settings: ClusterSettings) -> No
         try:
             client.status()
         except DeniedError:
-            advice = "run bin/fs login again" if cluster.login else "sign in"
-            warn(f"the backup's users have replaced {user}: {advice} with a token of the old cluster")
+            # The old cluster's token works too, but shouldn't be sent to a staging copy.
+            renew = "run bin/fs --user operator users token NAME on one of its servers"
+            use = "run bin/fs login again" if cluster.login else "sign in"
+            warn(
+                f"the backup's users have replaced {user}: to give an admin a token for only this cluster, "
+                f"{renew}, and {use} with it"
+            )
 
 
 def _report(restored: Backup, done: str, *, as_json: bool) -> None:
