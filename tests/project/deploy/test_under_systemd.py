@@ -34,6 +34,7 @@ MakeMachines = Callable[..., list[Machine]]
 BACKUP: Final = "sudo quintet-fs backup --into /backups/quintet --keep 30 --service"
 MOUNT: Final = "sudo quintet-fs mount shop/ /mnt/shop --service"
 RESTORE: Final = "sudo quintet-fs restore /backups/quintet/latest --only shop/"
+OPERATOR: Final = "quintet-fs --user operator"
 HEALTHY: Final = "quintet.service is running and healthy"
 LOAD: Final = """
 import sys, threading
@@ -77,6 +78,18 @@ def manual(line: str) -> str:
     """Return a line, after checking that the manual has it."""
     assert any(line in page.read_text() for page in ROOT.glob("docs/**/*.md")), f"the manual doesn't have: {line}"
     return line
+
+
+def blocks(page: str, heading: str) -> list[str]:
+    """Return the shell examples in a section of the manual."""
+    section = (ROOT / "docs" / page).read_text().partition(f"## {heading}\n")[2].partition("\n## ")[0]
+    return re.findall(r"(?s)```sh\n(.*?)```", section)
+
+
+def copy_files(source: Machine, target: Machine, paths: str = "opt/quintet usr/local/bin") -> None:
+    """Copy files between machines, by default the installation, which is faster than installing again."""
+    archive = subprocess.run(source.command(f"tar -cC / {paths}"), env=ENVIRONMENT, capture_output=True, check=True)
+    subprocess.run(target.command("tar -xC /"), env=ENVIRONMENT, input=archive.stdout, check=True)
 
 
 def steps_of_0_5(unit: str, directory: Path) -> list[str]:
@@ -347,11 +360,9 @@ def test_ten_commands_make_a_cluster_whose_jobs_outlive_all_its_servers(make_mac
     assert [show(third, "MainPID", unit) for unit in units] == before
 
     # No backup is made between these replacements.
-    installation = first.command("tar -cC / opt/quintet usr/local/bin")
-    archive = subprocess.run(installation, env=ENVIRONMENT, capture_output=True, check=True).stdout
     token = second.run("quintet-fs members invite").split()[-1]
     for old, new in zip((first, second, third), spares, strict=True):
-        subprocess.run(new.command("tar -xC /"), env=ENVIRONMENT, input=archive, check=True)
+        copy_files(first, new)
         join(new, token, f"--replace {old.number}")
         until("the old server has left", lambda: show(old, "SubState") == ["dead"])  # noqa: B023
     assert voters(spares[0]) == [4, 5, 6]
@@ -377,8 +388,7 @@ def test_ten_commands_make_a_cluster_whose_jobs_outlive_all_its_servers(make_mac
     first.run(as_anna(manual(RESTORE)))
     assert third.run("cat /mnt/shop/paint") == "green"
 
-    page = (ROOT / "docs/reference/jobs.md").read_text().partition("## Removing a job")[2]
-    for machine, lines in zip((first, third), re.findall(r"(?s)```sh\n(.*?)```", page), strict=True):
+    for machine, lines in zip((first, third), blocks("reference/jobs.md", "Removing a job")[:2], strict=True):
         machine.run(as_anna(lines.replace("\n", "; ")))
         assert machine.run("find /etc /var/lib -name 'quintet-*' ! -name 'stamp-*'") == ""
         until("the job has ended", lambda: "quintet-" not in machine.run("ps -eo user:20"))  # noqa: B023
@@ -598,3 +608,172 @@ def test_a_backup_is_repeated_until_its_share_mounts(make_machines: MakeMachines
     assert not machine.succeeds("systemctl start quintet-backup")
     until("the retry is skipped", lambda: show(machine, "Job SubState", retry) == ["", "dead"])
     assert show(machine, "SubState", "quintet-backup") == ["failed"]
+
+
+def install_on(first: Machine, *others: Machine) -> None:
+    first.run("quintet/bin/install")
+    for machine in others:
+        copy_files(first, machine)
+
+
+def found(first: Machine, *others: Machine) -> str:
+    """Set up a cluster, and return its admin's token."""
+    output = first.run("quintet-fileserver init --service")
+    for machine in others:
+        join(machine, printed("join token", output))
+    return printed("admin token", output)
+
+
+def hand_over_authority(standby: Machine, main: Machine) -> None:
+    main.run(f"echo '{standby.run('cat /var/lib/quintet/ca.pem')}' >/etc/standby-ca.pem")
+
+
+def copy_command(standby: Machine, variables: str) -> str:
+    (line,) = blocks("reference/jobs.md", "The copy to a standby")
+    return line.strip().replace("$STANDBY", standby.address).replace("QUINTET_TO_USER=admin", variables)
+
+
+def replicates(main: Machine, standby: Machine, event: str) -> None:
+    main.run(f"{OPERATOR} --timeout 2m write shop/event '{event}'")
+    until(f"a change arrives after {event}", lambda: standby.attempt(f"{OPERATOR} read shop/event").stdout == event)
+
+
+def test_a_standby_survives_reboots_and_upgrades_and_is_missed(make_machines: MakeMachines) -> None:
+    machines = make_machines(6, installed=False)
+    install_on(*machines)
+    main, second, third, standby, *others = machines
+    found(main, second, third)
+    token = found(standby, *others)
+    hand_over_authority(standby, main)
+    main.run(f"{OPERATOR} write shop/paint red")
+    assert "at version" in main.run(as_anna(copy_command(standby, f"QUINTET_TO_USER=admin QUINTET_TO_TOKEN={token}")))
+    assert standby.run(f"{OPERATOR} read shop/paint") == "red"
+    assert permissions(main) == [["machine1-copy", "read", "''"]]
+    assert permissions(standby) == [["machine1-copy", "write", "''"]]
+    assert not main.succeeds(f"grep -rqFe {token} /etc /var/lib")
+
+    # The only address in --to is down when the copy's machine boots.
+    standby.shut_down()
+    main.shut_down()
+    main.start()
+    replicates(second, others[0], "a reboot")
+    standby.start()
+
+    main.run("sed -i s/RestartSec=5/RestartSec=4/ quintet/deploy/systemd/quintet-copy.service")
+    process = show(main, "MainPID", "quintet-copy")
+    assert "systemctl restart quintet-copy" in main.run("quintet/bin/install")
+    assert show(main, "RestartUSec", "quintet-copy") == ["4s"]
+    release = main.run("readlink /opt/quintet/current")
+    for machine in machines:
+        if machine is not main:
+            copy_files(main, machine, f".{release} opt/quintet/current")
+        machine.run("quintet-fs health --wait 2m; systemctl restart quintet; quintet-fs health --wait 2m")
+        replicates(main, standby, f"upgrading machine {machine.number}")
+    assert show(main, "MainPID", "quintet-copy") == process
+    main.run("systemctl restart quintet-copy")
+    replicates(main, standby, "upgrading the copy")
+
+    def is_missed() -> bool:
+        return "standby" in second.attempt("sleep 5; quintet-fs health 2>&1").stdout
+
+    assert not is_missed()
+    main.run("systemctl stop quintet-copy")
+    until("health reports the standby", is_missed, 420)
+    main.run("systemctl start quintet-copy")
+    until("health is content again", lambda: not is_missed())
+
+
+def test_a_copy_follows_tokens_authorities_and_members_of_both_clusters(make_machines: MakeMachines) -> None:
+    main, standby, new_main, new_standby = machines = make_machines(4, installed=False)
+    install_on(*machines)
+    found(main)
+    found(standby)
+    hand_over_authority(standby, main)
+    reader = standby.run(f"{OPERATOR} users add reader --read ''")
+    assert "QUINTET_TO_USER=NAME" in refusal(main, copy_command(standby, ""))
+    assert "set QUINTET_TO_TOKEN" in refusal(main, copy_command(standby, "QUINTET_TO_USER=reader"))
+    assert "--write ''" in refusal(main, copy_command(standby, f"QUINTET_TO_USER=reader QUINTET_TO_TOKEN={reader}"))
+    assert not main.succeeds("id quintet-copy")
+
+    token = standby.run(f"{OPERATOR} users add copier --write ''")
+    main.run(f"echo {token} >to-token; {OPERATOR} users add copier --read '' >token")
+    users = "QUINTET_USER=copier QUINTET_TOKEN_FILE=token QUINTET_TO_USER=copier QUINTET_TO_TOKEN_FILE=to-token"
+    for _ in range(2):
+        main.run(copy_command(standby, users))
+    process = show(main, "MainPID", "quintet-copy")
+    token = standby.run(f"{OPERATOR} users token copier")
+    main.run(f"echo {token} >to-token; {OPERATOR} users token copier >token")
+    replicates(main, standby, "new tokens")
+
+    for machine in (main, standby):
+        machine.run("quintet-fs certificates new --authority; cat new/ca.pem >>/var/lib/quintet/ca.pem")
+        hand_over_authority(standby, main)
+        machine.run("cp new/ca.* /var/lib/quintet; systemctl restart quintet; quintet-fs health --wait 1m")
+    replicates(main, standby, "new CAs")
+
+    for old, new in ((main, new_main), (standby, new_standby)):
+        join(new, old.run("quintet-fs members invite").split()[-1], "--replace 1")
+        until("the old server has left", lambda: show(old, "SubState") == ["dead"])  # noqa: B023
+    replicates(new_main, new_standby, "new members")
+    assert show(main, "MainPID", "quintet-copy") == process
+    main.shut_down()
+    main.start()
+    replicates(new_main, new_standby, "a reboot")
+
+    main.kill()
+    new_standby.run(f"{OPERATOR} write shop/event failover")
+    main.start()
+    until("the copy refuses", lambda: show(main, "SubState ExecMainStatus", "quintet-copy") == ["failed", "2"])
+    assert new_standby.run(f"{OPERATOR} read shop/event") == "failover"
+    main.run(blocks("reference/jobs.md", "Removing a job")[2])
+    assert main.run("find /etc /var/lib -name 'quintet-*'") == ""
+
+
+def test_a_rolled_back_machine_is_replaced(make_machines: MakeMachines) -> None:
+    first, _, third = machines = make_machines(3, installed=False)
+    install_on(*machines)
+    found(*machines)
+    third.run("systemctl stop quintet; cp -a /var/lib/quintet snapshot; systemctl start quintet")
+    third.run(
+        f"{OPERATOR} write order paid; systemctl stop quintet; rm -r /var/lib/quintet; mv snapshot /var/lib/quintet"
+    )
+    third.shut_down()
+    third.start(with_address=False)
+    moving, joining, _ = blocks("bad-day.md", "Rolling back a VM")
+    joining = joining.replace("TOKEN", first.run("sudo quintet-fs members invite").split()[-1])
+    assert "still contains the data of server 3" in refusal(third, joining)
+    third.run(moving)
+    third.add_address()
+    assert HEALTHY in third.run(joining)
+    first.kill()
+    assert third.run(f"{OPERATOR} read order") == "paid"
+
+
+def test_jobs_follow_a_move_and_a_restore(make_machines: MakeMachines) -> None:
+    server, client = machines = make_machines(2, installed=False)
+    install_on(*machines)
+    token = found(server)
+
+    def log_in(address: str) -> None:
+        client.run(f"echo '{server.run('cat /var/lib/quintet/ca.pem')}' >ca.pem")
+        client.run(f"QUINTET_TOKEN={token} quintet-fs login {address} --user admin --ca ca.pem")
+
+    def jobs_see(paint: str) -> None:
+        server.run(f"{OPERATOR} write shop/paint {paint}")
+        until("the mount has followed", lambda: client.succeeds(f"grep {paint} /mnt/shop/paint"))
+        until("the backup has followed", lambda: server.succeeds("systemctl restart quintet-backup"))
+        assert server.run("cat /backups/quintet/latest/files/shop/paint") == paint
+
+    log_in(server.address)
+    client.run(f"{MOUNT}; quintet-fs logout")
+    server.run(f"{BACKUP}; systemctl stop quintet; ip address flush eth0; ip address add 10.0.0.9/24 dev eth0")
+    server.run("sed -i s/10.0.0.1:/10.0.0.9:/g /var/lib/quintet/cluster.json; systemctl start quintet")
+    log_in("10.0.0.9")
+    jobs_see("green")
+
+    server.run(blocks("operations.md", "Moving a server's directory away")[0])
+    found(server)
+    server.run("quintet-fs restore /backups/quintet/latest")
+    token = server.run(manual("sudo quintet-fs --user operator users token admin"))
+    log_in("10.0.0.9")
+    jobs_see("blue")
