@@ -103,8 +103,10 @@ class _Recovery:
             client.stopped = True
         bound_us = SETTLED_US + self._snapshot_us()
         if not self._loop.run_while(lambda: not self._is_settled(), self._loop.now_us + bound_us):
-            if busy := [each.name for each in self._clients if isinstance(each, Program) and not each.is_idle]:
-                raise Violation(f"{busy} still wait after {bound_us / 1e6:g} s without faults: {self._describe()}")
+            waiting = [each for each in self._clients if not each.is_idle]
+            if waiting:
+                names = [each.name if isinstance(each, Program) else type(each).__name__ for each in waiting]
+                raise Violation(f"{names} still wait after {bound_us / 1e6:g} s without faults: {self._describe()}")
             if self._awaits_removal():
                 raise Violation(f"kept versions or ended rules are overdue: {self._describe()}")
             raise Violation(f"the servers were not equal within {bound_us / 1e6:g} s: {self._describe()}")
