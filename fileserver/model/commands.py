@@ -57,7 +57,7 @@ class Declaration(NamedTuple):
     needs_disk: bool
     """Whether it is refused while disks are full. What takes access away never is: that user may be filling them."""
     event: str
-    """Its event in the audit log if it changes rights or protection, or purges; otherwise empty."""
+    """The command's event in the audit log if it changes rights or protection, or purges; otherwise empty."""
 
 
 DECLARATIONS: Final[dict[type, Declaration]] = {}

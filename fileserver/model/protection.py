@@ -58,7 +58,7 @@ def all_disks_encrypted(members: Sequence[MemberStatus]) -> bool:
 
 
 def describe_plain_ports(members: Sequence[MemberStatus]) -> str | None:
-    """Name the ports of the first member that is known to accept plain connections; return None if there is none."""
+    """Name the ports of the first member that is known to accept plain connections, or return None."""
     for member in members:
         if ports := member.plain_ports:
             noun = "port" if len(ports) == 1 else "ports"

@@ -93,7 +93,7 @@ class Overhead(_JsonObject):
     locked_rules: int = 0
     """How many rules are locked or have Object Lock. It is only sent if there are any."""
     locked_bytes: int = 0
-    """Their share of `kept_bytes`. It is only sent while the disk is full."""
+    """The protected share of `kept_bytes`, which is only sent while the disk is full."""
 
 
 class ContentStatus(_JsonObject):

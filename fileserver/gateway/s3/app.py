@@ -226,7 +226,7 @@ def _may_have_wrong_bucket(request: Request, error: S3Error) -> bool:
         return False
     if error.code == "SignatureDoesNotMatch":  # Only version 2 signs the bucket separately.
         return request.headers.get("authorization", "").startswith("AWS ") or b"AWSAccessKeyId=" in request.raw_query
-    if error.code == "NoSuchBucket":  # It could also be the source of a copy.
+    if error.code == "NoSuchBucket":  # The missing bucket could also be the source of a copy.
         return error.fields["BucketName"] == request.bucket_in_host
     return error.code == "AccessDenied"
 

@@ -88,9 +88,9 @@ class RetentionMode(IntEnum):
 
     NONE = 0
     GOVERNANCE = 1
-    """An admin who asks to bypass it."""
+    """An admin can bypass this retention on request."""
     COMPLIANCE = 2
-    """Nobody."""
+    """Nobody can bypass this retention."""
 
 
 class VersionLock(NamedTuple):

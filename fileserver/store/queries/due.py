@@ -295,7 +295,7 @@ class Due:
                 if has_locks and row is not None:
                     left_us = protection_left_us(rules.protecting(row.name), row, self.guarded_time())
                     if self._waits(bucket or prefix, row, left_us):
-                        staying = row.name  # Its newer versions may be due all the same.
+                        staying = row.name  # Newer versions of this file may be due all the same.
                         yield None
                         continue
                 if row is not None and self.removes(row, is_first=row.name != staying):

@@ -57,7 +57,7 @@ def _refuse_weakening(protecting: KeepRule, new: KeepRule, state: State) -> None
     prefix = protecting.prefix
     ends = new.state is RuleState.ENDED
     if ends and new.prefix != prefix:
-        return  # Its files fall back to the protecting rule.
+        return  # This rule's files fall back to the protecting rule.
     is_shorter = 0 < new.age_us < (protecting.age_us or AGE_US_MAX)
     if protecting.lock.locks(new.prefix) and (is_shorter or not new.keeps_every_version):
         raise Refused(Invalid(Reason.RULE_LOCKED, (quoted(prefix),)))

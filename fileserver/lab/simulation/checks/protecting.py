@@ -61,7 +61,8 @@ class Protecting:
         kept = self._kept
         name = command.name
         old = kept.rules.get(name)
-        age_us, versions = command.age_us, command.versions
+        age_us = command.age_us
+        versions = command.versions
         if age_us == c.SAME_LIMIT:
             age_us = old.age_us if old and old.state else 0
         if versions == c.SAME_LIMIT:

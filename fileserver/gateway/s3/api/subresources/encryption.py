@@ -23,7 +23,7 @@ _ACCEPTED_TEXTS: Final = {
     _DEFAULT: ("",),
     "SSEAlgorithm": (_ALGORITHM,),
     "KMSMasterKeyID": ("",),
-    "BucketKeyEnabled": ("false", "true"),  # It affects only KMS, but many modules always set it.
+    "BucketKeyEnabled": ("false", "true"),  # Bucket keys affect only KMS, but many modules always set this.
     "BlockedEncryptionTypes": ("",),
     "EncryptionType": ("SSE-C",),
 }

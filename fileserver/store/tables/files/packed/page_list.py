@@ -98,7 +98,7 @@ class PageList:
         return self.first_names[following] if following < len(self.pages) else None
 
     def get(self, name: Name) -> PageEntry | None:
-        """Return an entry, or None if there is none."""
+        """Return the entry with this name, or None."""
         number = bisect_right(self.first_names, name) - 1
         if number < 0:
             return None
