@@ -75,7 +75,7 @@ class Reader:
         return process
 
     def start_cluster(self, block):
-        command = block.splitlines()[0].partition("#")[0]
+        command = block.splitlines()[0]
         cluster = self.start(f"exec {command} --port {self._port}")
         ready = next(line for line in cluster.stdout if line.startswith("cluster ready"))
         assert f"web page at http://127.0.0.1:{self._port + 100};" in ready
@@ -157,7 +157,7 @@ def use_mount(reader, block):
         wrapper = ("unshare", "--mount", "sh", "-ec", PRIVATE_DEVICES, "sh", *AS_USER)
     if reader.start("command -v fusermount3 && : <>/dev/fuse", wrapper).wait():
         return False
-    script = f"""{block.partition("#")[0]} >&2 &
+    script = f"""{block.strip()} >&2 &
         trap 'kill $!; wait' EXIT
         until [ -e /tmp/manual/first-hour.md ]; do kill -0 $! || exit; sleep 0.1; done
         echo edited >>/tmp/manual/first-hour.md"""
