@@ -10,6 +10,11 @@ Theory of operation
 
     A quota can therefore be more generous to a file that was sealed before it grew large, since the same bytes would
     otherwise be in an ordinary blob. Servers still agree, because all of them seal at the same point of the log.
+
+    Commands never read the disk, which shows in three cases. A folder revert may rewrite a file that is already
+    correct, if appends or patches produced its content. ``incr`` answers ``ERR_BUSY`` for a file that was truncated to
+    a number, until the leader has unsealed it. And a multipart upload that copies a range of a sealed file is charged
+    for the whole file until it ends.
 """
 
 from __future__ import annotations
