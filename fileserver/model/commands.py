@@ -16,7 +16,7 @@ from fileserver.model.errors import Error
 from fileserver.model.files import COUNTER_BYTES_MAX, FLAGS_MAX, Attributes, Exptime, File, Name
 from fileserver.model.users import Author
 from fileserver.model.values import value
-from fileserver.model.versions import PREVIOUS_VERSION
+from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE, PREVIOUS_VERSION
 
 T = TypeVar("T")
 
@@ -39,6 +39,8 @@ ZEROS_MAX: Final = 16 << 30
 """The most zeros that one command can add to a file. That is enough for the largest file."""
 PREFIXES_MAX: Final = 10
 """The most commands of one proposal that work on a prefix."""
+NOTE_BYTES_MAX: Final = 4096
+"""The longest note of a `KeyedId`. It shares a request line with a name."""
 ALL_SETTINGS_BYTES_MAX: Final = 96 << 20
 """The most that `EndImport` carries. Folder admins can't bring about more, even with text that JSON has to escape."""
 
@@ -257,6 +259,11 @@ class SetAttributes:
 
     name: Name
     attributes: Attributes = ()
+
+
+@command(120, "keep receipt", since=8, needs_memory=False, needs_disk=False)
+class KeepReceipt:
+    """Change nothing. With a `KeyedId`, this records the response to an HTTP request that made no change."""
 
 
 # Locks on ranges of files (:mod:`fileserver.model.file_locks`)
@@ -999,6 +1006,7 @@ Command: TypeAlias = (
     | ImportVersionWithOrigin
     | EndImport
     | NoteBackup
+    | KeepReceipt
     | Checkpoint
     | ReportDigest
     | ForgetContent
@@ -1042,6 +1050,17 @@ class RequestId:
 
 
 @value
+class KeyedId(RequestId):
+    """Identifies a request by the hash of its idempotency key, which is in `client`. Its number is always 0.
+
+    The first such proposal that succeeds leaves a `Receipt`. For an hour, that is the result of all others.
+    """
+
+    note: bytes
+    """One word that only the gateway understands (:mod:`fileserver.gateway.rest.idempotency`)."""
+
+
+@value
 class Staged:
     """Content that is too large for one log entry, and was sent ahead with `StagePiece` and `StageBlob` commands."""
 
@@ -1080,7 +1099,8 @@ class Proposal:
     @property
     def needed_version(self) -> int:
         """The lowest cluster version that supports all the commands."""
-        return max((DECLARATIONS[type(each)].since for each in self.commands), default=1)
+        needed = max((DECLARATIONS[type(each)].since for each in self.commands), default=1)
+        return max(needed, IDEMPOTENCY_KEYS_SINCE) if type(self.once) is KeyedId else needed
 
     def is_too_new_for(self, cluster_version: int) -> bool:
         """Return whether a cluster may still have servers of an earlier release, which can't execute this."""
@@ -1088,7 +1108,7 @@ class Proposal:
             since = DECLARATIONS[type(each)].since
             if since > cluster_version and since > PREVIOUS_VERSION:
                 return True
-        return False
+        return type(self.once) is KeyedId and cluster_version < IDEMPOTENCY_KEYS_SINCE
 
 
 @value
@@ -1107,5 +1127,7 @@ class Aborted:
         return name_in(commands[self.position]) if self.position < len(commands) else b""
 
 
-Result: TypeAlias = int | File | Aborted | Error
+Receipt: TypeAlias = bytes
+"""``<note> <result>``, and for a counter also its number. A store may have millions, so this isn't a class."""
+Result: TypeAlias = int | File | Receipt | Aborted | Error
 """The result of a proposal. A number is a version, or 0 if the command's description names no result."""

@@ -145,3 +145,5 @@ PACKED_FILES_SINCE: Final = 8
 """Large stores pack their files into pages, which snapshots contain unchanged."""
 PROTECTION_SINCE: Final = 8
 """Locked rules and Object Lock protect versions."""
+IDEMPOTENCY_KEYS_SINCE: Final = 8
+"""A proposal can have a `KeyedId`, for which the store remembers a receipt."""

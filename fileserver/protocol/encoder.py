@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from fileserver.model.commands import Command, ImportFile, ImportVersion, Proposal, RequestId, Write
+from fileserver.model.commands import Command, ImportFile, ImportVersion, KeyedId, Proposal, RequestId, Write
 from fileserver.model.contents import bytes_of, loaded_pieces
 from fileserver.model.files import VERSION_MAX, flags_of
 from fileserver.model.queries import ListAllVersions, ListFiles, ListVersions, Read, ReadRange
@@ -94,7 +94,7 @@ def _plain_write(write: Command, once: RequestId | None) -> list[bytes] | None:
     content = write.content
     if write.exptime or write.attributes or type(content) is not bytes or len(content) > _JOINED_BYTES_MAX:
         return None
-    if not _is_plain(name) or (once is not None and not _is_plain(once.client)):
+    if not _is_plain(name) or type(once) is KeyedId or (once is not None and not _is_plain(once.client)):
         return None
     if type(write) is ImportFile:  # A restore sends one for each file.
         date = b"attributes 2 %d\r\n{}\r\n" % write.modified_us if write.modified_us else b""
@@ -154,7 +154,10 @@ def _line(syntax: Syntax, request: Any, once: RequestId | None, content_bytes: i
     if once is not None:
         if not syntax.once:
             raise ValueError(f"once can't precede {syntax.word.decode()}")
-        words[:0] = b"once", once.client, b"%d" % once.number
+        if type(once) is KeyedId:
+            words[:0] = b"keyed", once.client, once.note
+        else:
+            words[:0] = b"once", once.client, b"%d" % once.number
     line = b" ".join(words)
     if line.split() != words or ESCAPE[0] in line:
         raise ValueError(f"a field of {syntax.word.decode()} is empty, or contains white space or the byte FF")

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 from fileserver.model import admin, commands, queries
-from fileserver.model.commands import ALL_SETTINGS_BYTES_MAX, DECLARATIONS, Proposal, RequestId
+from fileserver.model.commands import ALL_SETTINGS_BYTES_MAX, DECLARATIONS, KeyedId, Proposal, RequestId
 from fileserver.model.contents import PIECE_BYTES, Content, bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.file_locks import SPANS_BYTES_MAX
@@ -69,6 +69,8 @@ from fileserver.protocol.requests import Request
 
 ONCE_PREFIX: Final = ("once", "<client>", "<number>")
 """Makes a change safe to send again."""
+KEYED_PREFIX: Final = ("keyed", "<key>", "<note>")
+"""Takes the place of `ONCE_PREFIX` for HTTP's idempotency keys. Only the server's own gateway may send it."""
 FLAGS_PREFIX: Final = ("flags", "<flags>")
 """Sets memcached's flags, so that bin/fs can copy and restore files."""
 TLS_HANDSHAKE: Final = b"\x16\x03"
@@ -196,6 +198,8 @@ class Syntax:
             values["size_max"] = max_file_bytes
         if prefix is ONCE_PREFIX:
             values["once"] = RequestId(CLIENT.parse(words[1]), REQUEST_NUMBER.parse(words[2]))
+        elif prefix is KEYED_PREFIX:
+            values["once"] = KeyedId(CLIENT.parse(words[1]), 0, words[2])
         elif prefix is FLAGS_PREFIX:
             values["attributes"] = with_flags(FLAGS.parse(words[1]))
         return values
@@ -441,6 +445,7 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
     Syntax("may-write <name> [<is-prefix>]", queries.MayWrite, name=NAME, is_prefix=SWITCH),
     Syntax("locate <name> <first> <count> <version>", queries.Locate,
         name=NAME, start=COUNT, length=COUNT, version=VERSION),
+    Syntax("keep-receipt", commands.KeepReceipt, once=True),
     Syntax("get-key <name>", queries.GetKey, name=CLIENT),
     Syntax("act-as <name> <credential>", requests.ActAs, name=CLIENT, credential=VERSION, fixed={"is_counted": True}),
     Syntax("continue-as <name> <credential>", requests.ActAs,
@@ -477,13 +482,15 @@ _LISTED: Final = dict.fromkeys((*EVERYDAY, *(word for word, syntax in GRAMMAR.it
 _TYPOS: Final = {word.decode(): _without_a_letter(word) for word in _LISTED}
 
 
-def find_syntax(words: list[bytes]) -> tuple[tuple[str, ...], Syntax]:
+def find_syntax(words: list[bytes], *, accepts_keys: bool = False) -> tuple[tuple[str, ...], Syntax]:
     """Return the prefix of a line, which may be empty, and the syntax for the rest. Raises LineError."""
     if syntax := GRAMMAR.get(words[0]):
         return (), syntax
     word = words[0].lower().removeprefix(_BYTE_ORDER_MARK)
     if word == b"once":
         return ONCE_PREFIX, _find_syntax_after_once(words)
+    if word == b"keyed" and accepts_keys:
+        return KEYED_PREFIX, _find_syntax_after_once(words)
     if word == b"flags" and len(words) > 2:
         syntax = GRAMMAR.get(words[2])
         if syntax is not None and syntax.flags:

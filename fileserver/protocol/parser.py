@@ -24,7 +24,7 @@ from fileserver.model.values import replace
 from fileserver.protocol import byte_counts
 from fileserver.protocol.details import parse_attributes
 from fileserver.protocol.fields import LineError
-from fileserver.protocol.grammar import TLS_HANDSHAKE, Syntax, find_syntax
+from fileserver.protocol.grammar import KEYED_PREFIX, TLS_HANDSHAKE, Syntax, find_syntax
 from fileserver.protocol.input_buffer import InputBuffer
 from fileserver.protocol.requests import LINE_BYTES_MAX, BadRequest, Introduce, Request, SetDetails
 from fileserver.protocol.telnet import ESCAPE, match_sequences
@@ -73,6 +73,9 @@ class RequestParser(InputBuffer):
         self._details: SetDetails | BadRequest | None = None  # For the next request.
         self.has_seen_attributes = False
         """Whether any request so far had attributes."""
+        self.accepts_keys = False
+        """Whether the client may send `KEYED_PREFIX`."""
+        self.has_seen_keys = False
 
     @property
     def in_request(self) -> bool:
@@ -243,7 +246,9 @@ class RequestParser(InputBuffer):
             if not words:
                 return BadRequest("empty line; try help", close=False)
         try:
-            prefix, syntax = find_syntax(words)
+            prefix, syntax = find_syntax(words, accepts_keys=self.accepts_keys)
+            if prefix is KEYED_PREFIX:
+                self.has_seen_keys = True
             has_content = syntax.content_attribute and words[syntax.words_before_content :]
             if has_content:
                 return self._begin_content(prefix, syntax, words)

@@ -113,6 +113,8 @@ def _encode_result(result: Result, proposal: Proposal) -> bytes:
             return b"VALUE %d %b\r\n" % (result.version, bytes_of(result.content))
         # The client has reused the number of a request that had such a result.
         return b"OK %d\r\n" % result.version
+    if isinstance(result, bytes):
+        return b"RECEIPT %b\r\n" % result
     if not isinstance(result, Aborted):
         return encode_error(result)
     reply = encode_error(result.error)
@@ -228,11 +230,13 @@ def encode_stream(
     query: StreamQuery,
     items: Iterator[answers.StreamItem | Error | None],
     grow: Callable[[int], Error | None] = lambda _size: None,
+    version: int | None = None,
 ) -> Generator[Sequence[Piece] | None, None, None]:
     """Yield the bytes to send for each of the ``items``, or None for None, and then the end of the reply.
 
     A list or log begins with its size, so all of it comes at the end. An error ends the reply in place of that.
     ``grow`` learns the size that has been collected, and returns an error if there is no memory for it.
+    A listing states the ``version`` after its size.
     """
     with_details = isinstance(query, ListFiles | Dump) and query.with_details
     encode_files = partial(encode_dumped_files, with_details=with_details)
@@ -273,16 +277,20 @@ def encode_stream(
             case _:
                 yield (encode_error(item),)
                 return
-    yield _end_of_stream(query, collected, with_details=with_details)
+    yield _end_of_stream(query, collected, version, with_details=with_details)
 
 
-def _end_of_stream(query: StreamQuery, collected: list[bytes], *, with_details: bool) -> Sequence[bytes]:
+def _end_of_stream(
+    query: StreamQuery, collected: list[bytes], version: int | None, *, with_details: bool
+) -> Sequence[bytes]:
     """Return the last line of a dump, or the whole reply to any other query."""
     if isinstance(query, Dump):
         return (END,)
     if isinstance(query, queries.ListSecrets):
         collected = [b"{%b}" % b", ".join(filter(None, collected))]
     word = _WORDS.get(type(query), b"DIR" if with_details else b"LIST")
+    if version is not None:
+        return (b"%b %d %d\r\n" % (word, sum(map(len, collected)), version), *collected, b"\r\n")
     return _sized(word, collected)
 
 

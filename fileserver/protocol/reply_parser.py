@@ -72,6 +72,14 @@ class Counted:
 
 
 @value
+class Replayed:
+    """The reply to a change whose idempotency key was used before: the note and the result of that first change."""
+
+    note: bytes
+    result: int | Counted
+
+
+@value
 class HelpText:
     """The reply to `help`."""
 
@@ -81,6 +89,9 @@ class HelpText:
 @value
 class End:
     """A list, log or dump is complete."""
+
+    version: int = 0
+    """A listing of files includes all changes up to this one. Only the gateway is told."""
 
 
 @value
@@ -92,7 +103,18 @@ class Streamed:
 
 
 Item: TypeAlias = (
-    int | answers.Answer | answers.StreamItem | Error | AbortedAt | Queued | Counted | HelpText | End | Streamed | bytes
+    int
+    | answers.Answer
+    | answers.StreamItem
+    | Error
+    | AbortedAt
+    | Queued
+    | Counted
+    | Replayed
+    | HelpText
+    | End
+    | Streamed
+    | bytes
 )
 _Steps: TypeAlias = Generator[Item | None, None, T]
 """Yields items, or None if more has to arrive."""
@@ -170,7 +192,8 @@ def _with_content(buffer: ReplyBuffer, form: _Form, fields: tuple[bytes, ...]) -
 
 
 def _listing(buffer: ReplyBuffer, page_of: Callable[[bytes], answers.StreamItem], line: bytes) -> _Steps[End]:
-    left_bytes = int(_SIZED.fields(line)[0])
+    size, version = _LISTING_HEAD.fields(line)
+    left_bytes = int(size)
     rest = b""
     line_bytes_max = LINE_BYTES_MAX + (BUCKET_SETTINGS_BYTES_MAX if line.startswith(b"RULES") else 0)
     while left_bytes:
@@ -188,7 +211,7 @@ def _listing(buffer: ReplyBuffer, page_of: Callable[[bytes], answers.StreamItem]
         elif not piece:
             yield None
     yield from _content(buffer, 0)
-    return End()
+    return End(int(version or 0))
 
 
 def _dump(buffer: ReplyBuffer, line: bytes) -> _Steps[Item]:
@@ -315,6 +338,12 @@ _PLACEHOLDERS: Final = {
     b"]": b")?",
 }
 _PLACEHOLDER: Final = re.compile(rb"<\w+>")
+
+
+def _replayed(note: bytes, result: bytes, number: bytes) -> Replayed:
+    if number:
+        return Replayed(note, Counted(int(result), int(number)))
+    return Replayed(note, int(result))
 
 
 def _contents(
@@ -481,6 +510,7 @@ def _partly_known(version: bytes, date: bytes, _size: bytes, content: bytes) -> 
 _FORMS: Final = {
     b"OK": _Form(b"OK[ <n>]", lambda version: int(version) if version else DONE),
     b"VALUE": _Form(b"VALUE <n> <word>", lambda version, number: Counted(int(version), int(number))),
+    b"RECEIPT": _Form(b"RECEIPT <word> <n>[ <word>]", _replayed),
     b"QUEUED": _Form(b"QUEUED", Queued),
     b"CONTENTS": _Form(b"CONTENTS <n> <size> <n>[ <n>][ #<n>][ =<n>][ @<n> <json>]", _contents, is_file=True),
     b"STAT": _Form(b"STAT <n> <n> <n>", _metadata),
@@ -518,6 +548,7 @@ _LISTINGS: Final[dict[bytes, Callable[[bytes], answers.StreamItem]]] = {
     b"RULES": _rule_page,
 }
 _SIZED: Final = _Form(rb"\w+ <size>")
+_LISTING_HEAD: Final = _Form(rb"\w+ <size>[ <n>]")
 _DUMP: Final = _Form(b"DUMP <n> <n>[ <n>[ <word>]]")
 _FINGERPRINTS: Final = _Form(b"FINGERPRINTS <word>")
 _LOST: Final = _Form(b"LOST <word>")

@@ -228,7 +228,8 @@ class LineConversation(Conversation[Request]):
     def _begin_changes(self, first: Proposal, budget: int) -> None:
         service = self._service
         requests = self.input.requests
-        is_restricted = service.is_restricted or self.input.follows_timeout
+        # An idempotency key needs a recent cluster version, whatever the command is.
+        is_restricted = service.is_restricted or self.input.follows_timeout or self._parser.has_seen_keys
         recent_commands = service.recent_commands
         may_be_refused = is_restricted or not recent_commands.isdisjoint(map(type, first.commands))
         if may_be_refused and (error := self._refusal(first)):
@@ -284,6 +285,7 @@ class LineConversation(Conversation[Request]):
             case ActAs():
                 self._service.access.act_as(self, Author(request.name, request.credential))
                 self._is_counted = request.is_counted
+                self._parser.accepts_keys = True
                 self.keeps_access = True  # For HTTP, S3 and the page.
                 self._reply_at_once(OK)
             case ReportSignature():
@@ -359,7 +361,7 @@ class LineConversation(Conversation[Request]):
         """
         service = self._service
         requests = self.input.requests
-        is_restricted = service.is_restricted or self.input.follows_timeout
+        is_restricted = service.is_restricted or self.input.follows_timeout or self._parser.has_seen_keys
         group: list[Proposal] = []
         owed: list[bytes] = []
         start = 0
@@ -509,8 +511,10 @@ class LineConversation(Conversation[Request]):
 
     def _stream(self, query: StreamQuery) -> LongReply:
         service = self._service
+        states_version = self.is_relayed and type(query) is ListFiles and query.with_details
+        version = service.store.version if states_version else None
         with closing(service.streams.open(self, query)) as items:
-            chunks = encode_stream(query, map(self._inspect_item, items), self._grow_listing)
+            chunks = encode_stream(query, map(self._inspect_item, items), self._grow_listing, version)
             try:
                 while not (first := service.run_unit(self, query, chunks.__next__)):
                     yield first

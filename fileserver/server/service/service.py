@@ -240,7 +240,7 @@ class Service:
         if isinstance(refusal, NotApplied) and refusal.reason in _MEMORY_REASONS:
             if not declarations or any(each.needs_memory for each in declarations):
                 return refusal
-            is_new_client = proposal.once is not None and proposal.once.number == 1
+            is_new_client = proposal.once is not None and proposal.once.number <= 1  # A key has the number 0.
             if is_new_client and not self._new_clients.admit(self.access.user_of(caller)):
                 return OVERLOADED
             return None

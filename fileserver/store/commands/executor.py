@@ -31,6 +31,7 @@ from fileserver.model.commands import (
     CopyVersion,
     Extend,
     Fetch,
+    KeyedId,
     Patch,
     Prepend,
     Proposal,
@@ -54,6 +55,7 @@ from fileserver.model.versions import (
     EMPTY_TRANSACTIONS_CHECKED_SINCE,
     STRANGERS_FORGOTTEN_SINCE,
 )
+from fileserver.store.commands import receipts
 from fileserver.store.commands.changes import Changes
 from fileserver.store.commands.commit import Commit
 from fileserver.store.commands.handlers import handle
@@ -120,7 +122,7 @@ def _is_postponed(proposal: Proposal, meter: Meter) -> bool:
     return can_wait and meter.postpones(copies=may_copy(proposal))
 
 
-def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:
+def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:  # noqa: PLR0915 - a hot path, so no calls
     """Execute a proposal, and return its result."""
     state.meter.begin_proposal()
     author = proposal.author or ANONYMOUS
@@ -139,7 +141,10 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:
     client = b""
     if once is not None:
         client = client_key(author.name, author.credential, once.client)
-        known = state.clients.known_result(client, once.number, state.clock_us)
+        if type(once) is KeyedId:
+            known = receipts.find(state, author, client)
+        else:
+            known = state.clients.known_result(client, once.number, state.clock_us)
         if known is not None:
             return known
 
@@ -177,7 +182,9 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:
 
     if state.meter.new_bytes and state.meter.is_enforced and isinstance(result, _RESULTS):
         state.meter.total_bytes += state.meter.new_bytes
-    if once is not None and _is_final(result, rights, state.cluster_version):
+    if type(once) is KeyedId:
+        receipts.keep(state, client, once.note, result)
+    elif once is not None and _is_final(result, rights, state.cluster_version):
         remembered = result
         if isinstance(result, File) and type(commands[0]) is not AddToCounter:
             remembered = result.version  # Only a counter is certain to be small.

@@ -152,6 +152,8 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
             return admin_handlers.forget_content(command, changes.state_as(Role.ANYONE))
         case commands.NoteErased():
             changes.state_as(Role.ANYONE).purges.note_erased(command.server_id, command.purges)
+        case commands.KeepReceipt():
+            changes.state_as(Role.USER)
         case commands.NoteEvent():
             pass
         case commands.ConfirmMemory():

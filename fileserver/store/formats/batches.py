@@ -26,7 +26,7 @@ Theory of operation
         [commands, is_transaction, [client, number] or null, [author, credential] or null, [staging, sizes] or null]
 
     A proposal with `Proposal.keeps_access` has ``true`` as a sixth item. Since cluster version 5, a change of rights
-    has `Proposal.address` there instead.
+    has `Proposal.address` there instead. Since cluster version 8, a `KeyedId` has its note after the number.
 
     A command is ``[tag, *fields]``, as declared in :mod:`fileserver.model.commands`. Fields of the type `Content` have
     only the size; their bytes follow the CBOR array, so that they are copied no more than necessary.
@@ -57,7 +57,7 @@ import attrs
 import cbor2
 
 from fileserver.model.blobs import PACKED_ID, BlobIds, pack_ids, unpack_ids
-from fileserver.model.commands import DECLARATIONS, Cas, Command, Proposal, RequestId, Staged
+from fileserver.model.commands import DECLARATIONS, Cas, Command, KeyedId, Proposal, RequestId, Staged
 from fileserver.model.contents import PIECE_BYTES, as_content, loaded_pieces, size_of
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
@@ -257,7 +257,7 @@ def _encode_proposals(proposals: Iterable[Proposal], buffers: list[bytes], clust
         item: list[object] = [
             commands,
             bool(proposal.is_transaction),
-            None if once is None else (once.client, once.number),
+            None if once is None else _encode_id(once),
             None if author is None else (author.name, author.credential),
             None if staged is None else (staged.number, staged.sizes),
         ]
@@ -269,6 +269,12 @@ def _encode_proposals(proposals: Iterable[Proposal], buffers: list[bytes], clust
     encoded = cbor2.dumps(items)
     buffers += _SECTION.pack(_PROPOSALS, len(encoded)), encoded, *pieces
     return sum(map(len, pieces))
+
+
+def _encode_id(once: RequestId) -> tuple[object, ...]:
+    if type(once) is KeyedId:
+        return once.client, once.number, once.note
+    return once.client, once.number
 
 
 def decode_batch(payload: Payload, cluster_version: int) -> Batch:
@@ -395,7 +401,7 @@ def _decode_proposals(encoded: bytes, read: _Read, cluster_version: int) -> list
             raise ValueError(f"a proposal has unknown options: {options!r:.50}")
         proposal = Proposal(
             tuple([_decode_command(item, read) for item in commands]),
-            None if once is None else RequestId(*once),
+            None if once is None else _decode_id(once),
             is_transaction is True,
             None if author is None else Author(*author),
             None if staged is None else _decode_staged(*staged),
@@ -405,6 +411,10 @@ def _decode_proposals(encoded: bytes, read: _Read, cluster_version: int) -> list
         check_proposal(proposal, cluster_version)
         proposals.append(proposal)
     return proposals
+
+
+def _decode_id(fields: Any) -> RequestId:
+    return RequestId(*fields) if len(fields) == 2 else KeyedId(*fields)
 
 
 def _decode_staged(number: Any, sizes: Any) -> Staged:

@@ -15,10 +15,13 @@ import attrs
 
 from fileserver.model.commands import (
     DECLARATIONS,
+    NOTE_BYTES_MAX,
     Command,
     ImportFile,
     ImportVersion,
+    KeyedId,
     Proposal,
+    RequestId,
     SetUser,
     StagePiece,
     TransactionCommand,
@@ -37,6 +40,7 @@ from fileserver.store.formats.released.origins import ORIGIN_KEY, is_folded_orig
 _INT_LIMIT: Final = 1 << 63
 _IN_TRANSACTIONS: Final = frozenset(get_args(TransactionCommand))
 _TAKE_STAGINGS: Final = {cls for cls in DECLARATIONS if "content" in attrs.fields_dict(cls)} - {SetUser, StagePiece}
+_match_note: Final = re.compile(rb"[!-~]{1,%d}" % NOTE_BYTES_MAX).fullmatch
 _match_flags: Final = re.compile("[1-9][0-9]{0,10}").fullmatch
 
 
@@ -51,6 +55,13 @@ def _is_name(field: Any) -> bool:
 def _is_short(field: Any) -> bool:
     """Return whether a value fits into a column of strings, which has one byte for each size."""
     return type(field) is bytes and len(field) < 1 << 8
+
+
+def _is_request_id(once: RequestId) -> bool:
+    is_valid = _is_short(once.client) and _is_int(once.number)
+    if type(once) is KeyedId:
+        return is_valid and type(once.note) is bytes and _match_note(once.note) is not None
+    return is_valid
 
 
 def are_attributes(field: Any) -> bool:
@@ -109,7 +120,7 @@ def check_proposal(proposal: Proposal, cluster_version: int) -> None:
             raise ValueError(f"a proposal that isn't a transaction has {len(commands)} commands")
     elif not _IN_TRANSACTIONS.issuperset(map(type, commands)):
         raise ValueError("a transaction has a command that can't be part of one")
-    if once is not None and not (_is_short(once.client) and _is_int(once.number)):
+    if once is not None and not _is_request_id(once):
         raise ValueError(f"invalid request id: {once!r:.80}")
     if author is not None and not (_is_short(author.name) and _is_int(author.credential)):
         raise ValueError(f"invalid author: {author!r:.80}")

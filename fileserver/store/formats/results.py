@@ -2,7 +2,7 @@
 
 A version is a number. An error is ``[code, detail]``, and an aborted transaction ``[code, detail, position]``. A file
 is ``[[version, deadline, size, content], flags]``. Content longer than a number is null: a `Fetch` returns a whole
-file, and one request may name that file thousands of times.
+file, and one request may name that file thousands of times. A receipt is a byte string.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ def unpack_results(packed: bytes) -> RestoredResults:
 def encode_result(result: Result) -> Any:
     """Return a result as CBOR can hold it."""
     match result:
-        case int():
+        case int() | bytes():
             return result
         case File(version, deadline_us, size, content, attributes):
             has_content = size <= CONTENT_BYTES_MAX and type(content) is bytes and len(content) == size
@@ -106,7 +106,7 @@ def encode_result(result: Result) -> Any:
 def decode_result(encoded: Any) -> Result:
     """Return the result that `encode_result` was given. Raises ValueError or TypeError."""
     match encoded:
-        case int():
+        case int() | bytes():
             return encoded
         case [[int(version), int(deadline_us), int(size), content], int(flags)]:
             return File(version, deadline_us, size, content_in_result(content) or b"", with_flags(flags))

@@ -157,7 +157,7 @@ class StoreSnapshot:
             yield from chunks.multipart_chunks(upload, self._writer)
         clients = iter(self._clients)
         while some := list(islice(clients, CLIENTS_PER_CHUNK)):
-            yield chunks.encode_clients(some)
+            yield from chunks.client_chunks(some)
         self._clients.close()
         if self._users:
             yield from self._encoding.user_chunks(self._users)

@@ -187,6 +187,17 @@ def item_chunks(kind: int, items: Iterable[object], per_chunk: int) -> Iterator[
         yield cbor2.dumps((kind, *some))
 
 
+def client_chunks(clients: Sequence[tuple[bytes, LastChange]]) -> Iterator[bytes]:
+    """Encode clients as one chunk, or as several if their receipts are long."""
+    receipt_bytes = sum([len(result) for _, (_, result, _) in clients if type(result) is bytes])
+    if receipt_bytes <= PIECE_BYTES // 2 or len(clients) == 1:
+        yield encode_clients(clients)
+    else:
+        middle = len(clients) // 2
+        yield from client_chunks(clients[:middle])
+        yield from client_chunks(clients[middle:])
+
+
 def encode_clients(clients: Sequence[tuple[bytes, LastChange]]) -> bytes:
     """Encode a chunk of clients."""
     names, last_changes = zip(*clients, strict=True)

@@ -162,7 +162,7 @@ class ConsistencyChecker:
         applied = self.replayed(index, clock_us, session, payload, len(found))
         for command, result in zip(applied, found, strict=True):
             if command.outcome != result:
-                raise Violation(f"entry {index}: {command} led to {result}")
+                raise Violation(f"entry {index}: {command} led to {result!r}")
 
     def replayed(
         self, index: int, clock_us: int, session: int, payload: bytes, count: int | None = None

@@ -232,6 +232,7 @@ def test_the_requests_below_are_all_there_are() -> None:
     others += (b"join",)  # It needs a token: see test_joining.py.
     others += (b"resume-lease",)  # See test_lock_table.py.
     others += (b"unlock-versions",)  # Not even admins may: see test_locked_retention.py.
+    others += (b"keep-receipt",)  # See test_receipts.py.
     others += (b"relay",)  # Relaying needs other servers: see test_one_address.py.
     assert {*REQUESTS, *FILE_CHANGES, *WITH_UPLOAD, *WITH_RULES, *OPEN_TO_ALL, *FOR_THE_GATEWAY, *others} == {*GRAMMAR}
 

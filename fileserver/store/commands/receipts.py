@@ -1,0 +1,38 @@
+"""The receipts of proposals with an idempotency key. Each is a client in the client table that has made one change.
+
+A refusal leaves no receipt, because the gateway may follow it with another attempt for the same HTTP request.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from fileserver.model.commands import Result
+from fileserver.model.errors import DENIED
+from fileserver.model.files import File
+from fileserver.model.users import NO_RIGHTS, Author
+from fileserver.store.formats.results import CONTENT_BYTES_MAX
+from fileserver.store.state import State
+
+_MARK: Final = b"\0"
+"""Keeps keys apart from the clients of ``once``, whose names have no control characters."""
+_ONLY_NUMBER: Final = 1
+
+
+def find(state: State, author: Author, key: bytes) -> Result | None:
+    """Return the result of a proposal that must not be executed; None if its key is new."""
+    if state.users.rights(author) == NO_RIGHTS:
+        return DENIED
+    return state.clients.known_result(_MARK + key, _ONLY_NUMBER, state.clock_us)
+
+
+def keep(state: State, key: bytes, note: bytes, result: Result) -> None:
+    """Remember a proposal's note and result, unless it was refused."""
+    match result:
+        case int():
+            receipt = b"%b %d" % (note, result)
+        case File(content=bytes(number)) if len(number) <= CONTENT_BYTES_MAX:
+            receipt = b"%b %d %b" % (note, result.version, number)
+        case _:
+            return
+    state.clients.record(_MARK + key, _ONLY_NUMBER, receipt, state.clock_us)
