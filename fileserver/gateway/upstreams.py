@@ -14,6 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self, TypeAlias, TypeVar
 
+from fileserver.client.core.call import Call
+from fileserver.client.core.connection import Connection
 from fileserver.client.errors import ClientError, NoSuchFileError
 from fileserver.client.operating.members import relay
 from fileserver.client.session import Channel, Download, PipeliningSession, Reply, Retry, Session, Upload, expect
@@ -55,6 +57,22 @@ class Principal(NamedTuple):
     """A user and a token that the server has to verify."""
 
 
+class _ServerSession(PipeliningSession):
+    """A session with the gateway's own server."""
+
+    async def upload_as(self, kind: Callable[..., Upload], proposal: Proposal, size_bytes: int | None) -> Upload:
+        """Do what `Session.upload` does, with a subclass of `Upload`."""
+        call = Call(proposal)
+
+        async def begin(connection: Connection) -> Upload:
+            connection.is_reusable = False
+            upload = kind(connection, call, size_bytes, self.timeout_seconds, self._take_back)
+            await upload.begin()
+            return upload
+
+        return await self.open(call, begin)
+
+
 class _Sender:
     """The two sessions of one principal."""
 
@@ -63,10 +81,10 @@ class _Sender:
         driver = AsyncioDriver(partial(connect, address, certified_user))
         name = user or certified_user or address.encode()
 
-        def new_session(*, is_counted: bool) -> PipeliningSession:
+        def new_session(*, is_counted: bool) -> _ServerSession:
             act_as = ActAs(name or b"-", credential, is_counted)
             greeting: list[SignIn | ActAs] = [act_as] if sign_in is None else [sign_in, act_as]
-            return PipeliningSession(driver, [_OwnServer("server", 0)], timeout_seconds, retry=retry, greeting=greeting)
+            return _ServerSession(driver, [_OwnServer("server", 0)], timeout_seconds, retry=retry, greeting=greeting)
 
         self.counted: Final = new_session(is_counted=True)
         self.uncounted: Final = new_session(is_counted=False)
@@ -104,7 +122,7 @@ class Upstream:
         self.credential: Final = sender.credential
         """The credential of the sender's `Principal`."""
         self._sender: Final = sender
-        self._next: Session = sender.counted
+        self._next = sender.counted
         self._download: Download | None = None
 
     def __enter__(self) -> Self:
@@ -156,7 +174,7 @@ class Upstream:
         """See `Session.upload`."""
         return self._session().upload(commands, size, with_trailer=with_trailer, author=self.author)
 
-    def _session(self) -> Session:
+    def _session(self) -> _ServerSession:
         session = self._next
         self._next = self._sender.uncounted
         return session

@@ -13,7 +13,7 @@ from fileserver.client.errors import DeniedError, NotAppliedError
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest import cors, problems
+from fileserver.gateway.rest import cors, idempotency, problems
 from fileserver.gateway.rest.arguments import file_and_parameters, path_of_url
 from fileserver.gateway.rest.authentication import Authenticator, principal_of
 from fileserver.gateway.rest.responses import json_response
@@ -28,10 +28,12 @@ from fileserver.gateway.rest.routes import (
     moves,
     overviews,
     rules,
+    transactions,
     versions,
 )
 from fileserver.gateway.rest.routes.openapi import DESCRIPTION
 from fileserver.gateway.rest.routes.pages import ClusterStates, PageFiles
+from fileserver.gateway.rest.transaction_steps import body_limit
 from fileserver.gateway.upstreams import Connect, Upstream, Upstreams
 from fileserver.host.http import probes
 from fileserver.host.http.errors import Problem
@@ -71,6 +73,7 @@ class RestApi:
         self._authenticator: Final = Authenticator(upstreams)
         page = PageFiles()
         size_max = config.max_file_bytes
+        self._body_bytes_max: Final = max(size_max, body_limit(size_max))
         self._routes: Final[dict[str, dict[str, Handler]]] = {
             "/files": {**_readable(lists.list_files), "DELETE": folders.delete},
             "/files/*": {
@@ -82,6 +85,7 @@ class RestApi:
                 "MOVE": moves.move,
                 "COPY": moves.copy,
             },
+            "/transaction": {"POST": partial(transactions.execute, size_max=size_max)},
             "/versions": {"DELETE": versions.purge_folder},
             "/versions/*": {**_readable(versions.list_versions), "DELETE": versions.purge_file},
             "/deleted": _readable(versions.list_deleted),
@@ -153,6 +157,8 @@ class RestApi:
         request.cleanups.append(upstream.close)
         request.user = upstream.user
         try:
+            if idempotency.HEADER in request.headers and idempotency.applies_to(method, route):
+                return await idempotency.respond(handlers[method], request, upstream, self._body_bytes_max)
             return await handlers[method](request, upstream)
         except DeniedError as error:
             raise await self._authenticator.problem_for(error, request) from None

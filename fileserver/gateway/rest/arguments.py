@@ -147,6 +147,11 @@ def flag(given: Mapping[str, bytes], name: str) -> bool:
     return given.get(name) == b"true"
 
 
+def stated_size(headers: Mapping[str, str]) -> int:
+    """Return ``Content-Length``; 0 if there is none."""
+    return int(headers.get("content-length", "").lstrip("0") or 0)
+
+
 def refuse_body(request: Request, why: str) -> None:
     """Raise Problem if a request has content, which would be ignored."""
     if "transfer-encoding" in request.headers or request.headers.get("content-length", "0") != "0":

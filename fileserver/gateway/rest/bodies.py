@@ -11,12 +11,13 @@ import attrs
 
 from fileserver.client.session import Reply, Upload
 from fileserver.gateway.http.messages import Request
+from fileserver.gateway.rest.arguments import stated_size
 from fileserver.gateway.rest.digests import verified
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.commands import Command
 
-_SMALL_BYTES_MAX: Final = 64 * 1024
+SMALL_BYTES_MAX: Final = 64 * 1024
 _LOOK_SECONDS: Final = 0.2
 """How often to look whether the server has refused an upload while the client is silent."""
 
@@ -80,13 +81,13 @@ async def receive(request: Request, size_max: int, present_bytes: int = 0) -> Bo
     pieces = verified(arriving(), request)
     if "content-range" in request.headers:  # RFC 9110, 14.5. Otherwise a part would replace the whole file.
         raise Problem(HTTPStatus.BAD_REQUEST, "a part of a file can't be written; leave out Content-Range")
-    stated_size = int(request.headers.get("content-length", "").lstrip("0") or 0)
-    check(stated_size)
-    if stated_size > _SMALL_BYTES_MAX:
-        return Body(b"", pieces, stated_size)
+    announced_bytes = stated_size(request.headers)
+    check(announced_bytes)
+    if announced_bytes > SMALL_BYTES_MAX:
+        return Body(b"", pieces, announced_bytes)
     beginning = bytearray()
     async for piece in pieces:
         beginning += piece
-        if len(beginning) > _SMALL_BYTES_MAX:
+        if len(beginning) > SMALL_BYTES_MAX:
             return Body(bytes(beginning), pieces)
     return Body(bytes(beginning))

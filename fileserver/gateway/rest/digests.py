@@ -15,6 +15,10 @@ _HEADERS: Final = ("content-digest", "repr-digest", "digest")
 _ALGORITHMS: Final = {"md5": "md5", "sha": "sha1", "sha-256": "sha256", "sha-512": "sha512"}
 
 
+class CorruptContent(Problem):
+    """The content that has arrived isn't what the client meant to send."""
+
+
 def verified(content: AsyncIterator[bytes], request: Request) -> AsyncIterator[bytes]:
     """Return content that raises Problem in place of its end unless it matches the headers. Raises Problem."""
     headers = request.headers
@@ -43,4 +47,5 @@ async def _hashed(content: AsyncIterator[bytes], stated: list[tuple[str, str]]) 
         yield piece
     for name, value in stated:
         if (actual := b64encode(hashes[name].digest()).decode()) != value:
-            raise Problem(HTTPStatus.BAD_REQUEST, f"nothing was changed: the content's {name} is {actual}, not {value}")
+            why = f"nothing was changed: the content's {name} is {actual}, not {value}"
+            raise CorruptContent(HTTPStatus.BAD_REQUEST, why)

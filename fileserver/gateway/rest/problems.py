@@ -40,7 +40,7 @@ def nothing_at(path: str) -> Problem:
 
 def response_for(error: Exception, request: Request | None) -> Response:
     """Return the response that reports an exception. Caches may not keep it: a missing file can appear."""
-    problem = _problem_for(error)
+    problem = problem_for(error)
     if request is None:  # The client may be a person who types into nc.
         return Response(
             problem.status, {"Content-Type": "text/plain", **problem.headers}, f"{problem.detail}\n".encode()
@@ -57,7 +57,8 @@ def response_for(error: Exception, request: Request | None) -> Response:
     return response
 
 
-def _problem_for(exception: Exception) -> Problem:
+def problem_for(exception: Exception) -> Problem:
+    """Return what an exception means in HTTP."""
     match exception:
         case Problem():
             return exception

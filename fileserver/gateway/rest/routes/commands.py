@@ -10,8 +10,10 @@ from fileserver.gateway.http import content_types
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import attribute_headers
 from fileserver.gateway.rest.arguments import author, checked_name, exptime, parameters
+from fileserver.gateway.rest.idempotency import announce
+from fileserver.gateway.rest.outcomes import Outcome
 from fileserver.gateway.rest.responses import content_response
-from fileserver.gateway.rest.routes.files import delete_file, existing_file, look
+from fileserver.gateway.rest.routes.files import existing_file, look, prepare_deletion
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.commands import Cas, Write
@@ -39,12 +41,14 @@ async def set_value(request: Request, upstream: Upstream, size_max: int) -> Resp
     upstream.author = author(request)
     old, required = await look(request, upstream, name)
     attributes = attribute_headers.after_replacing(name, old.attributes, (), request.headers)
+    response = Response(HTTPStatus.OK, {**_HEADERS}, b"set value")
+    announce(upstream, Outcome.fixed(response))
     if required is None:
         await upstream.change(Write(name, given["val"], seconds, attributes))
     else:
         with existing_file():
             await upstream.change(Cas(name, given["val"], required, seconds, attributes))
-    return Response(HTTPStatus.OK, {**_HEADERS}, b"set value")
+    return response
 
 
 async def get_value(request: Request, upstream: Upstream) -> Response:
@@ -55,5 +59,8 @@ async def get_value(request: Request, upstream: Upstream) -> Response:
 
 async def delete_value(request: Request, upstream: Upstream) -> Response:
     """Delete a file."""
-    await delete_file(request, upstream, _key(parameters(request, "key")))
-    return Response(HTTPStatus.OK, {**_HEADERS}, b"deleted")
+    command, _ = await prepare_deletion(request, upstream, _key(parameters(request, "key")))
+    response = Response(HTTPStatus.OK, {**_HEADERS}, b"deleted")
+    announce(upstream, Outcome.fixed(response))
+    await upstream.change(command)
+    return response

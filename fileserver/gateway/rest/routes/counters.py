@@ -8,10 +8,10 @@ from http import HTTPStatus
 from typing import Final
 
 from fileserver.client.errors import GoneError, NoSuchFileError, VersionError
-from fileserver.client.session import expect
-from fileserver.gateway.http import content_types
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import author, exptime, file_and_parameters, refuse_body
+from fileserver.gateway.rest.idempotency import announce
+from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.rest.preconditions import has_conditions
 from fileserver.gateway.rest.routes.files import look
 from fileserver.gateway.upstreams import Upstream
@@ -22,7 +22,6 @@ from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import COUNTER_BYTES_MAX, COUNTER_MAX, COUNTER_MIN, Name, parse_counter
 from fileserver.model.queries import ReadRange
-from fileserver.protocol.reply_parser import Counted
 
 _ATTEMPTS_MAX: Final = 100
 
@@ -37,11 +36,9 @@ async def increment(request: Request, upstream: Upstream) -> Response:
     command = AddToCounter(name, _amount(given), seconds)
     upstream.author = author(request)
     if has_conditions(request.headers):
-        counted = await _add_conditionally(request, upstream, command)
-    else:
-        counted = expect(Counted, await upstream.change(command))
-    headers = {"ETag": f'"{counted.version}"', "Content-Type": content_types.TEXT, "Cache-Control": "no-store"}
-    return Response(HTTPStatus.OK, headers, b"%d" % counted.number)
+        return await _add_conditionally(request, upstream, command)
+    outcome = announce(upstream, Outcome(Shape.COUNTED, HTTPStatus.OK))
+    return outcome.response(await upstream.change(command))
 
 
 def _amount(given: Mapping[str, bytes]) -> int:
@@ -53,7 +50,7 @@ def _amount(given: Mapping[str, bytes]) -> int:
     return amount
 
 
-async def _add_conditionally(request: Request, upstream: Upstream, command: AddToCounter) -> Counted:
+async def _add_conditionally(request: Request, upstream: Upstream, command: AddToCounter) -> Response:
     """Add to the version that meets the request's conditions.
 
     A transaction returns only a version, which may no longer be readable a moment later. So the old number is read
@@ -63,8 +60,8 @@ async def _add_conditionally(request: Request, upstream: Upstream, command: AddT
         file, _ = await look(request, upstream, command.name)
         with suppress(VersionError, NoSuchFileError, GoneError):
             old_number = await _number_in(upstream, command.name, file.version)
-            version = expect(int, await upstream.change(Check(command.name, file.version), command))
-            return Counted(version, old_number + command.amount)
+            outcome = announce(upstream, Outcome(Shape.COUNTED, HTTPStatus.OK, old_number + command.amount))
+            return outcome.response(await upstream.change(Check(command.name, file.version), command))
     why = "nothing was changed: other clients keep changing the counter; try again, or leave out the If- headers"
     raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, why, {"Retry-After": "1"})
 

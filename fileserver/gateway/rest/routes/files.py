@@ -18,8 +18,11 @@ from fileserver.gateway.http.conditions import requested_range
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import attribute_headers, bodies, instants
 from fileserver.gateway.rest.arguments import author, expires_in, exptime, file_and_parameters, number, refuse_body
+from fileserver.gateway.rest.idempotency import announce
+from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.rest.preconditions import check_unchanged, conditions_in, has_conditions, required_version
 from fileserver.gateway.rest.responses import add_type, content_response, headers_of
+from fileserver.gateway.rest.routes import locks
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.answers import Details, Excerpt
@@ -165,13 +168,15 @@ async def look(
     return details.file, required_version(conditions, details.file)
 
 
-def _changed(reply: Reply, *, existed: bool) -> Response:
-    return Response(HTTPStatus.OK if existed else HTTPStatus.CREATED, {"ETag": f'"{expect(int, reply)}"'})
+def _written(upstream: Upstream, shape: Shape = Shape.VERSION, *, existed: bool) -> Outcome:
+    return announce(upstream, Outcome(shape, HTTPStatus.OK if existed else HTTPStatus.CREATED))
 
 
 async def write(request: Request, upstream: Upstream, size_max: int) -> Response:
     """Answer a PUT."""
-    name, given = file_and_parameters(request, "expires_in")
+    name, given = file_and_parameters(request, "expires_in", "lock")
+    if "lock" in given:
+        return await locks.acquire(request, upstream, name, given, size_max)
     seconds = exptime(request, given) or 0
     upstream.author = author(request)
     attributes = content_types.attributes_for(request.headers.get("content-type"))
@@ -180,20 +185,22 @@ async def write(request: Request, upstream: Upstream, size_max: int) -> Response
     attributes = attribute_headers.after_replacing(name, old.attributes, attributes, request.headers)
     body = await bodies.receive(request, size_max)
     exists = old is not _MISSING
+    outcome = _written(upstream, existed=exists)
     if required is not None:
         with existing_file():
             command = Cas(name, body.content, required, seconds, attributes)
-            return _changed(await body.send(upstream, [command]), existed=exists)
+            return outcome.response(await body.send(upstream, [command]))
     if body.rest is not None:
-        return _changed(await body.send(upstream, [Write(name, b"", seconds, attributes)]), existed=exists)
+        return outcome.response(await body.send(upstream, [Write(name, b"", seconds, attributes)]))
     # Of several clients that create a file at the same time, only one is to be told that it is new. That takes a second
     # attempt if the first one finds another state than expected, which is only possible with small content.
     while True:
         try:
             command = Cas(name, body.content, ANY_VERSION if exists else 0, seconds, attributes)
-            return _changed(await upstream.change(command), existed=exists)
+            return outcome.response(await upstream.change(command))
         except (VersionError, NoSuchFileError) as error:
             exists = isinstance(error, VersionError)
+            outcome = _written(upstream, existed=exists)
 
 
 async def append(request: Request, upstream: Upstream, size_max: int) -> Response:
@@ -204,9 +211,8 @@ async def append(request: Request, upstream: Upstream, size_max: int) -> Respons
     old, required = await look(request, upstream, name)
     body = await bodies.receive(request, size_max, old.size)
     command = Append(name, body.content, size_max, KEEP_EXPTIME if seconds is None else seconds)
-    response = _changed(await _conditionally(upstream, required, command, body), existed=old is not _MISSING)
-    response.headers["Content-Type"] = content_types.TEXT  # OpenAPI describes one response for append and incr.
-    return response
+    outcome = _written(upstream, Shape.APPENDED, existed=old is not _MISSING)
+    return outcome.response(await _conditionally(upstream, required, command, body))
 
 
 async def touch(request: Request, upstream: Upstream) -> Response:
@@ -217,8 +223,11 @@ async def touch(request: Request, upstream: Upstream) -> Response:
         raise Problem(HTTPStatus.BAD_REQUEST, "PATCH needs Expires-In: the seconds from now, or 0 for never")
     refuse_body(request, "PATCH changes only when a file expires; use PUT or POST for content")
     file, required = await look(request, upstream, name, may_create=False)
-    await _conditionally(upstream, required, Touch(name, seconds), bodies.Body())
-    return Response(HTTPStatus.OK, {"ETag": f'"{file.version}"'})
+    if required is None:
+        outcome = _written(upstream, existed=True)
+    else:  # A transaction's result is the store's version.
+        outcome = announce(upstream, Outcome(Shape.TOUCHED, HTTPStatus.OK, file.version))
+    return outcome.response(await _conditionally(upstream, required, Touch(name, seconds), bodies.Body()))
 
 
 async def _conditionally(upstream: Upstream, required: int | None, command: Append | Touch, body: bodies.Body) -> Reply:
@@ -241,16 +250,18 @@ def existing_file() -> Iterator[None]:
 async def delete(request: Request, upstream: Upstream) -> Response:
     """Answer a DELETE."""
     name, _ = file_and_parameters(request)
-    attributes = await delete_file(request, upstream, name)
-    return Response(HTTPStatus.NO_CONTENT, attribute_headers.mode_headers(name, attributes))
+    command, attributes = await prepare_deletion(request, upstream, name)
+    response = Response(HTTPStatus.NO_CONTENT, attribute_headers.mode_headers(name, attributes))
+    announce(upstream, Outcome.fixed(response))
+    await upstream.change(command)
+    return response
 
 
-async def delete_file(request: Request, upstream: Upstream, name: bytes) -> Attributes:
-    """Delete a file if the request's conditions are met. If there are any, return the attributes that it had."""
+async def prepare_deletion(request: Request, upstream: Upstream, name: bytes) -> tuple[Delete, Attributes]:
+    """Check the request's conditions, and return the command. If there are any, also return the file's attributes."""
     upstream.author = author(request)
     old = _MISSING
     required = None
     if has_conditions(request.headers):
         old, required = await look(request, upstream, name, may_create=False)
-    await upstream.change(Delete(name, ANY_VERSION if required is None else required))
-    return old.attributes
+    return Delete(name, ANY_VERSION if required is None else required), old.attributes

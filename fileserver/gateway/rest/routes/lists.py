@@ -10,6 +10,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 import attrs
 
 from fileserver.client.history.log import truncated_at
+from fileserver.client.session import Download, expect
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, compared_path, number, parameters
 from fileserver.gateway.rest.instants import Past, describe, describe_unknown, skips_unknown
@@ -23,6 +24,7 @@ from fileserver.model.keeping.kept import Instant, Partly, Unknown
 from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListFiles, Log
 from fileserver.protocol.details import format_date
+from fileserver.protocol.reply_parser import End
 
 T = TypeVar("T")
 _ALL: Final = 10**15
@@ -86,12 +88,13 @@ class _Page:
             )
         return files
 
-    def end(self) -> Item:
-        """Return what follows the files."""
-        fields: Item = {}
+    def end(self, download: Download) -> Item:
+        """Return what follows the files, once all have been received."""
+        fields: Item = {"version": expect(End, download.item).version}
         if self.folders is not None:
             fields["folders"] = self.folders
         if self.instant is not None:
+            fields["version"] = self.instant.version
             fields["at"] = describe(self.instant)
         if self.unknown is not None:
             fields |= describe_unknown(self.unknown)
@@ -124,7 +127,7 @@ async def list_files(request: Request, upstream: Upstream) -> Response:
             download = await upstream.download(page.query())
     else:
         download = await upstream.download(page.query())
-    return _response(download.pages(FilePage), "files", page.take, page.end)
+    return _response(download.pages(FilePage), "files", page.take, lambda: page.end(download))
 
 
 async def list_changes(request: Request, upstream: Upstream) -> Response:

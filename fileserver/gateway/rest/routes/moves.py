@@ -8,12 +8,14 @@ from urllib.parse import quote
 from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import author, checked_name, destination, file_and_parameters, may_overwrite
+from fileserver.gateway.rest.idempotency import announce
+from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.rest.routes import folders
 from fileserver.gateway.rest.routes.files import look
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.host.process.programs import as_typed
-from fileserver.model.commands import ANY_VERSION, Check, Copy, Proposal, Rename
+from fileserver.model.commands import ANY_VERSION, Check, Copy, Rename
 from fileserver.model.files import Name
 from fileserver.model.names import path_of
 
@@ -56,6 +58,7 @@ def _names(request: Request) -> tuple[Name, Name]:
 async def _transfer(request: Request, upstream: Upstream, command: Rename | Copy) -> Response:
     """Look at both files, and execute the command in a transaction that checks what was seen."""
     overwrites = may_overwrite(request)
+    shape = Shape.RENAMED if isinstance(command, Rename) else Shape.VERSION
     while True:
         _, required = await look(request, upstream, command.name, may_create=False)
         existed = await upstream.lookup(command.target) is not None
@@ -65,12 +68,8 @@ async def _transfer(request: Request, upstream: Upstream, command: Rename | Copy
             Check(command.name, ANY_VERSION if required is None else required),
             Check(command.target, ANY_VERSION if existed else 0),
         )
+        outcome = announce(upstream, Outcome(shape, HTTPStatus.NO_CONTENT if existed else HTTPStatus.CREATED))
         try:
-            version = await upstream.ask(Proposal((*checks, command), is_transaction=True), int)
+            return outcome.response(await upstream.change(*checks, command))
         except (VersionError, NoSuchFileError):
             continue  # Another client was faster. Looking again tells which condition fails, if any.
-        # The result is the transaction's last version, and renaming ends by deleting the source.
-        if isinstance(command, Rename):
-            version -= 1
-        headers = {"ETag": f'"{version}"'}
-        return Response(HTTPStatus.NO_CONTENT if existed else HTTPStatus.CREATED, headers)

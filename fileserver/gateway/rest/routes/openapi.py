@@ -12,15 +12,19 @@ from typing import Any, Final, TypeAlias
 from fileserver import __version__
 from fileserver.client.arguments import DEFAULT_LINK_SECONDS
 from fileserver.gateway.rest.attribute_headers import MODE_PATTERN
+from fileserver.gateway.rest.idempotency import KEY_LENGTH_MAX
 from fileserver.gateway.rest.routes.rules import DAYS_MAX, VERSIONS_MAX
 from fileserver.gateway.rest.routes.versions import LISTED_MAX
+from fileserver.gateway.rest.transaction_steps import STEPS
+from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
 from fileserver.model.files import COUNTER_MAX, COUNTER_MIN, MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
 from fileserver.model.s3.signing import EXPIRES_SECONDS_MAX
 from fileserver.model.users import USER_BYTES_MAX
 
 Json: TypeAlias = dict[str, Any]
 
-_WHOLE: Final[Json] = {"type": "integer", "minimum": 0, "maximum": 10**18 - 1}
+_AMOUNT: Final[Json] = {"type": "integer", "format": "int64", "minimum": COUNTER_MIN, "maximum": COUNTER_MAX}
+_WHOLE: Final[Json] = {"type": "integer", "format": "int64", "minimum": 0, "maximum": 10**18 - 1}
 _SECONDS: Final[Json] = {"type": "integer", "minimum": 0, "maximum": MAX_EXPTIME_SECONDS}
 _EXPIRY: Final[Json] = {"anyOf": [_SECONDS, {"type": "string", "enum": ["keep"]}]}
 _TEXT: Final[Json] = {"type": "string"}
@@ -109,7 +113,34 @@ _CLUSTER: Final[Json] = {
 _PROBLEM: Final = _object(
     {"title": _TEXT, "status": {"type": "integer"}, "detail": _TEXT},
     known_since={**_INSTANT, "description": "with 410 for `at`: from when on the state is known"},
+    path={**_TEXT, "description": "with 412 for a transaction: the file of the first condition that failed"},
+    version={**_WHOLE, "description": "the current version of that file; 0 if it is missing"},
+    step={**_WHOLE, "description": "with 400 for a transaction: the index of the malformed step, from 0"},
+    field={**_TEXT, "description": "the malformed field of that step"},
 )
+
+
+def _step_field(name: str, description: str, schema: Json) -> Json:
+    actions = [action for action, fields in STEPS.items() if name in fields.required + fields.optional]
+    return {name: {**schema, "description": f"for {', '.join(actions)}: {description}"}}
+
+
+# One flat object gives simpler generated clients than a union of eight.
+_STEP: Final = _object(
+    {"do": {**_TEXT, "enum": [*STEPS]}, "path": _PATH},
+    **_step_field("version", "the version that the file must have; 0: it must not exist", _WHOLE),
+    **_step_field("text", "the content, which is stored as UTF-8", _TEXT),
+    **_step_field("base64", "the content, instead of text", _TEXT),
+    **_step_field("by", "the amount; by default 1", _AMOUNT),
+    **_step_field("to", "the new path", _PATH),
+    **_step_field("expires_in", "seconds; 0: never; write and append also take `keep`", _EXPIRY),
+) | {"additionalProperties": False}
+_STEPS: Final[Json] = {
+    "type": "array",
+    "items": {"$ref": "#/components/schemas/Step"},
+    "minItems": 1,
+    "maxItems": TRANSACTION_COMMANDS_MAX,
+}
 
 
 def _headers(*names: str) -> Json:
@@ -132,8 +163,9 @@ _PROBLEMS: Final[Json] = {
     "412": _problem("A condition isn't met.", "ETag"),
     "413": _problem("The file would become too large."),
     "416": _problem("The file is shorter.", "Content-Range"),
+    "422": _problem("The Idempotency-Key was used for another request."),
     "503": _problem("Overloaded, or without a leader. Nothing was changed; try again.", "Retry-After"),
-    "504": _problem("It isn't known whether the change was made."),
+    "504": _problem("It isn't known whether the change was made. With an Idempotency-Key, repeat the request."),
     "507": _problem("A quota would be exceeded."),
 }
 
@@ -147,6 +179,11 @@ def _operation(summary: str, responses: Json, *errors: str, parameters: tuple[st
         "responses": {**responses, **{code: {"$ref": f"#/components/responses/{code}"} for code in codes}},
         **others,
     }
+
+
+def _change(summary: str, responses: Json, *errors: str, parameters: tuple[str, ...] = (), **others: Any) -> Json:
+    """Describe an operation that changes files."""
+    return _operation(summary, responses, *errors, "422", parameters=(*parameters, "Idempotency-Key"), **others)
 
 
 def _ok(description: str, content: Json, *headers: str) -> Json:
@@ -176,6 +213,11 @@ _required: Final = partial(_query, required=True)
 _header: Final = partial(_parameter, "header")
 _HEADER_PARAMETERS: Final = (
     _header("Expires-In", "Seconds until the file expires; 0: never; `keep`: preserve its deadline.", _EXPIRY),
+    _header(
+        "Idempotency-Key",
+        "A unique value, such as a UUID. For an hour, repeating the request changes nothing and gets the same result.",
+        {**_TEXT, "pattern": "^[!-~]([ -~]*[!-~])?$", "maxLength": KEY_LENGTH_MAX},
+    ),
     _header("Keep-Attributes", "Keep all that don't describe the content.", {**_TEXT, "enum": ["true", "false"]}),
     _header("File-Mode", "The attribute mode.", {**_TEXT, "pattern": f"^{MODE_PATTERN}$"}),
     _header(
@@ -223,11 +265,17 @@ _PARAMETERS: Final[Json] = {
     ),
     "expires_in": _query("expires_in", "The same as Expires-In. If both are given, they must agree.", _EXPIRY),
     "new_expiry": _required("expires_in", "Seconds from now; 0: never. Expires-In can have it instead.", _SECONDS),
+    "take_lock": _query(
+        "lock",
+        "Take a lock for `Expires-In` seconds: 201 with the fencing token as ETag, or 412 if it is held.",
+        {**_TEXT, "enum": ["true", ""]},
+        allowEmptyValue=True,
+    ),
     "append": _query("append", "Append the body. Needs no value.", _TEXT, allowEmptyValue=True),
     "incr": _query(
         "incr",
         "Add this to the integer in the file; a missing file counts as 0. An expiry applies only to a new file.",
-        {"type": "integer", "minimum": COUNTER_MIN, "maximum": COUNTER_MAX},
+        _AMOUNT,
     ),
     "delimiter": _query("delimiter", "List `folders` instead of the files in them.", {"enum": ["/", ""]}),
     "format": _query(
@@ -265,7 +313,9 @@ _PARAMETERS: Final[Json] = {
 }
 _CONDITIONS: Final = ("If-Match", "If-None-Match", "If-Unmodified-Since")
 _OF_FILES: Final = ("ETag", "Last-Modified", "Expires-In", "At-Version", "At-Date")
-_BODY: Final[Json] = {"requestBody": {"content": {"application/octet-stream": {"schema": {}}}}}
+_BODY: Final[Json] = {
+    "requestBody": {"content": {"application/octet-stream": {"schema": {**_TEXT, "format": "binary"}}}}
+}
 _WRITTEN: Final[Json] = {"200": _empty("Changed.", "ETag"), "201": _empty("Created.", "ETag")}
 
 
@@ -285,7 +335,7 @@ def _transfer(summary: str, *headers: str) -> Json:
         "204": _empty("The destination existed.", *headers),
     }
     parameters = ("Destination", "Overwrite", *_CONDITIONS, "Client-Name")
-    return _operation(summary, responses, "404", "412", "504", "507", parameters=parameters)
+    return _change(summary, responses, "404", "412", "504", "507", parameters=parameters)
 
 
 def _probe(summary: str, content: Json) -> Json:
@@ -302,7 +352,10 @@ _UNKNOWN: Final[Json] = {
 _LIST: Final = _list_of(
     "files",
     "File",
-    {"next": {"type": ["string", "null"], "description": "the name of the last entry if there are more"}},
+    {
+        "next": {"type": ["string", "null"], "description": "the name of the last entry if there are more"},
+        "version": {**_WHOLE, "description": "a watch after the first page's version misses no change"},
+    },
     folders={"type": "array", "items": _TEXT, "description": "their paths, if there is a delimiter"},
     unknown=_UNKNOWN,
     at={**_INSTANT, "description": "the instant that `at` has chosen; pass its version for further pages"},
@@ -334,28 +387,36 @@ _REVERTED: Final = _object(
 )
 _PURGED: Final[Json] = {"204": _empty("Removed for good.", "Version-Count")}
 _OPERATIONS: Final[Json] = {
-    "GET /files": _operation(
+    "GET /files listFiles": _operation(
         "List files by path, or download them",
         {"200": _ok("The files.", {**_LIST, "application/zip": {"schema": {}}})},
         *("404", "410"),
         parameters=("prefix", "after_name", "limit", "delimiter", "format", "at", "skip_unknown"),
     ),
-    "DELETE /files": _operation(
+    "DELETE /files deleteFiles": _change(
         "Delete all files with a prefix",
         {"204": _empty("Deleted.", "File-Count")},
         "504",
         parameters=("deleted_prefix", "Client-Name"),
     ),
-    "GET /files/{name}": _read("Read a file", _ok("The content.", _ANYTHING, *_OF_FILES)),
-    "HEAD /files/{name}": _read("Look at a file", _empty("It exists.", *_OF_FILES)),
-    "PUT /files/{name}": _operation(
+    "GET /files/{name} readFile": _read("Read a file", _ok("The content.", _ANYTHING, *_OF_FILES)),
+    "HEAD /files/{name} statFile": _read("Look at a file", _empty("It exists.", *_OF_FILES)),
+    "PUT /files/{name} writeFile": _change(
         "Create or replace a file",
         _WRITTEN,
         *("408", "412", "413", "504", "507"),
-        parameters=(*_CONDITIONS, "Expires-In", "expires_in", "Keep-Attributes", "File-Mode", "Client-Name"),
+        parameters=(
+            *_CONDITIONS,
+            "Expires-In",
+            "expires_in",
+            "take_lock",
+            "Keep-Attributes",
+            "File-Mode",
+            "Client-Name",
+        ),
         **_BODY,
     ),
-    "POST /files/{name}": _operation(
+    "POST /files/{name} appendOrIncrement": _change(
         "Append to a file or increment a counter, creating it if necessary",
         {**_WRITTEN, "200": _ok("Changed. After `incr`, the body is the new number.", _PLAIN, "ETag")},
         *("408", "412", "413", "504", "507"),
@@ -363,106 +424,116 @@ _OPERATIONS: Final[Json] = {
         description="Send either `append` with a body, or `incr` without one.",
         **_BODY,
     ),
-    "PATCH /files/{name}": _operation(
+    "PATCH /files/{name} touchFile": _change(
         "Change when a file expires",
         {"200": _empty("Changed. The version stays the same.", "ETag")},
         *("404", "412", "504"),
         parameters=("new_expiry", *_CONDITIONS),
     ),
-    "DELETE /files/{name}": _operation(
+    "DELETE /files/{name} deleteFile": _change(
         "Delete a file",
         {"204": _empty("Deleted.")},
         *("404", "412", "504"),
         parameters=(*_CONDITIONS, "Client-Name"),
     ),
-    "MOVE /files/{name}": _transfer("Rename a file, or a folder if the path ends in /", "ETag", "File-Count"),
-    "COPY /files/{name}": _transfer("Copy a file", "ETag"),
-    "DELETE /versions": _operation(
+    "MOVE /files/{name} moveFile": _transfer("Rename a file, or a folder if the path ends in /", "ETag", "File-Count"),
+    "COPY /files/{name} copyFile": _transfer("Copy a file", "ETag"),
+    "POST /transaction runTransaction": _change(
+        "Apply all steps at one instant, or none",
+        {"200": _ok("Applied. The changes have consecutive versions up to this.", _json(_object({"version": _WHOLE})))},
+        *("408", "409", "412", "413", "504", "507"),
+        parameters=("Client-Name",),
+        requestBody={"required": True, "content": _json({"$ref": "#/components/schemas/Transaction"})},
+    ),
+    "DELETE /versions purgeFolder": _change(
         "Remove all kept versions in a folder, in steps", _PURGED, "409", "504", parameters=("purged_prefix",)
     ),
-    "GET /versions/{name}": _operation(
+    "GET /versions/{name} listVersions": _operation(
         "List the versions of a file that can be read, and its deletions, newest first",
         {"200": _ok("The versions, if any.", _VERSIONS)},
         parameters=("before", "page_limit"),
     ),
-    "DELETE /versions/{name}": _operation(
+    "DELETE /versions/{name} purgeFile": _change(
         "Remove kept versions of a file", _PURGED, "404", "409", "504", parameters=("purged_version",)
     ),
-    "GET /deleted": _operation(
+    "GET /deleted listDeleted": _operation(
         "List the deleted files that have a kept version, by path",
         {"200": _ok("The newest kept version of each.", _DELETED)},
         parameters=("prefix", "after_name", "page_limit"),
     ),
-    "POST /revert": _operation(
+    "POST /revert revertFolder": _change(
         "Make a folder what it was at an instant",
         {"200": _ok("Reverted.", _json(_REVERTED))},
         *("404", "409", "410", "504"),
         parameters=("reverted_prefix", "reverted_at", "skip_unknown", "exclude", "Client-Name"),
     ),
-    "POST /revert/{name}": _operation(
+    "POST /revert/{name} revertFile": _change(
         "Give a file the content and attributes of an earlier version",
         {"204": _empty("Reverted.", "ETag", "Expires-In")},
         *("404", "409", "412", "504"),
         parameters=("reverted_version", *_CONDITIONS, "Client-Name"),
     ),
-    "POST /share/{name}": _operation(
+    "POST /share/{name} shareFile": _operation(
         "Make a link to a file that works without signing in",
         {"200": _ok("A presigned URL of the S3 port.", _json(_LINK))},
         *("404", "504"),
         parameters=("link_expiry", "endpoint"),
     ),
-    "GET /rules": _operation(
+    "GET /rules listRules": _operation(
         "List the rules that keep versions of any file with a prefix",
         {"200": _ok("The rules, by prefix.", _RULES)},
         parameters=("prefix",),
     ),
-    "PUT /rules": _operation(
+    "PUT /rules setRule": _operation(
         "Add or replace a rule",
         {"200": _ok("The result of a dry run.", _json(_REMOVALS)), "204": _empty("Set.")},
         *("409", "504"),
         parameters=("rule_prefix", "days", "versions", "lock", "dry_run"),
     ),
-    "DELETE /rules": _operation(
+    "DELETE /rules endRule": _operation(
         "End a rule; its versions stay", {"204": _empty("Ended.")}, "404", "409", "504", parameters=("rule_prefix",)
     ),
-    "GET /log": _operation(
+    "GET /log listChanges": _operation(
         "List changes, oldest first",
         {"200": _ok("The changes.", _list_of("changes", "Change", {}, truncated_at=_TRUNCATED_AT))},
         "410",
         parameters=("from", "to", "prefix", "client"),
     ),
-    "GET /log/{version}": _operation(
+    "GET /log/{version} readChange": _operation(
         "Read what a change wrote", {"200": _ok("The content.", _ANYTHING, "ETag")}, "404", "410"
     ),
-    "GET /replaced": _operation(
+    "GET /replaced findReplaced": _operation(
         "Find the version of a file that the history keeps only because a change has replaced it",
         {"200": _ok("Its version, or null.", _json({"type": "object"}))},
         parameters=("replaced_path",),
     ),
-    "GET /watch": _operation(
+    "GET /watch watchChanges": _operation(
         "Receive changes as they are made",
         {"200": _ok("Events; the data is a Change, with expires_in.", {"text/event-stream": {"schema": _TEXT}})},
         "410",
         parameters=("prefix", "after_version", "pause", "latest", "Last-Event-ID"),
     ),
-    "GET /set": _operation(
+    "GET /set setValue": _change(
         "Write a file", {"200": _ok("Done.", _PLAIN)}, "504", "507", parameters=("key", "val", "Expires-In")
     ),
-    "GET /get": _operation("Read a file", {"200": _ok("Its content.", _PLAIN)}, "404", parameters=("key",)),
-    "GET /delete": _operation("Delete a file", {"200": _ok("Done.", _PLAIN)}, "404", "504", parameters=("key",)),
-    "GET /livez": _probe("Whether the server works", _PLAIN),
-    "GET /readyz": _probe("Whether the server can serve clients", _PLAIN),
-    "GET /health": _probe("The same as /readyz, and a line for each of the server's problems", _PLAIN),
-    "GET /status": _probe("The state of the server and its cluster", _json({"type": "object"})),
-    "GET /cluster": {
+    "GET /get getValue": _operation("Read a file", {"200": _ok("Its content.", _PLAIN)}, "404", parameters=("key",)),
+    "GET /delete deleteValue": _change(
+        "Delete a file", {"200": _ok("Done.", _PLAIN)}, "404", "504", parameters=("key",)
+    ),
+    "GET /livez getLiveness": _probe("Whether the server works", _PLAIN),
+    "GET /readyz getReadiness": _probe("Whether the server can serve clients", _PLAIN),
+    "GET /health getHealth": _probe("The same as /readyz, and a line for each of the server's problems", _PLAIN),
+    "GET /status getStatus": _probe("The state of the server and its cluster", _json({"type": "object"})),
+    "GET /cluster getCluster": {
         "summary": "The state of all servers, as far as this one can reach them",
         "responses": {
             "200": _ok("The servers.", _list_of("servers", "Server", _CLUSTER)),
             "403": {"$ref": "#/components/responses/403"},
         },
     },
-    "GET /metrics": _probe("Measurements for Prometheus", _PLAIN),
+    "GET /metrics getMetrics": _probe("Measurements for Prometheus", _PLAIN),
 }
+"""By method, path and ``operationId``. Generated clients name their methods after the ids, so never change one."""
 _PLACEHOLDERS: Final = {"{name}": "name", "{version}": "change"}
 """The key in `_PARAMETERS` for what a path can end in."""
 
@@ -470,8 +541,9 @@ _PLACEHOLDERS: Final = {"{name}": "name", "{version}": "change"}
 def _paths() -> Json:
     """Group the operations by their paths."""
     paths: Json = {}
-    for route, operation in _OPERATIONS.items():
-        method, path = route.split()
+    for key, description in _OPERATIONS.items():
+        method, path, operation_id = key.split()
+        operation = {"operationId": operation_id, **description}
         item = paths.setdefault(path, {})
         if parameter := _PLACEHOLDERS.get(path.rpartition("/")[2]):
             item["parameters"] = [{"$ref": f"#/components/parameters/{parameter}"}]
@@ -504,6 +576,8 @@ DESCRIPTION: Final[Json] = {
             "Change": _CHANGE,
             "Server": _SERVER,
             "Problem": _PROBLEM,
+            "Step": _STEP,
+            "Transaction": _object({"steps": _STEPS}) | {"additionalProperties": False},
         },
         "parameters": _PARAMETERS,
         "responses": _PROBLEMS,

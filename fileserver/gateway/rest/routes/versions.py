@@ -18,8 +18,9 @@ from fileserver.client.history.absence import explain_absence
 from fileserver.client.history.purging import purge_fully
 from fileserver.client.reverting import describe_files, revert_version
 from fileserver.client.session import versions_in
-from fileserver.client.sync.revert import revert_all
+from fileserver.client.sync.revert import Plan, revert_all
 from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest import keyed_versions
 from fileserver.gateway.rest.arguments import (
     Prefix,
     author,
@@ -30,8 +31,10 @@ from fileserver.gateway.rest.arguments import (
     parameters,
     refuse_body,
 )
+from fileserver.gateway.rest.idempotency import KeyedUpstream, announce
 from fileserver.gateway.rest.instants import Past, date_us_in, describe, describe_unknown, skips_unknown
 from fileserver.gateway.rest.long_work import in_thread
+from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.rest.preconditions import has_conditions, refuse_conditions
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes.files import look
@@ -40,7 +43,7 @@ from fileserver.host.http.errors import Problem
 from fileserver.host.process.programs import as_typed
 from fileserver.model.commands import ANY_VERSION, Purge
 from fileserver.model.files import VERSION_MAX, Name
-from fileserver.model.keeping.kept import Version
+from fileserver.model.keeping.kept import Instant, Version
 from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListAllVersions, ListVersions
 from fileserver.protocol.details import encode_version
@@ -98,6 +101,7 @@ async def revert_file(request: Request, upstream: Upstream) -> Response:
     required = None
     if has_conditions(request.headers):
         _, required = await look(request, upstream, name)
+    announce(upstream, Outcome(Shape.FILE_REVERTED, HTTPStatus.NO_CONTENT))
     try:
         reverted = await revert_version(upstream, name, version, required)
     except (NoSuchFileError, GoneError):
@@ -127,16 +131,25 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
     revert = partial(
         revert_all, prefix=folder, at=instant.version, exclude=exclude, skips_unknown=skips, date_us=date_us_in(given)
     )
+    rehearsal = keyed_versions.Rehearsal(upstream) if isinstance(upstream, KeyedUpstream) else None
+    session = rehearsal or upstream
     async with past.explaining():
         try:
             if exclude:  # Matching patterns would block the event loop.
-                count, plan = await in_thread(revert, upstream)
+                count, plan = await in_thread(revert, session)
             else:
-                count, plan = await revert(upstream)
+                count, plan = await revert(session)
         except ClientError:
             raise
         except ValueError as error:
             raise Problem(HTTPStatus.BAD_REQUEST, f"exclude: {error}") from None
+        result = _describe_revert(instant, before, count, plan)
+        if rehearsal is not None and rehearsal.proposal is not None:
+            return await keyed_versions.revert_folder(upstream, rehearsal.proposal, result)
+    return json_response(result, "no-store")
+
+
+def _describe_revert(instant: Instant, before: Instant, count: int, plan: Plan) -> dict[str, object]:
     result = {"at": describe(instant), "before": describe(before), "changed": count}
     undo_date = plan.undo_date(before.version)
     if undo_date:
@@ -150,7 +163,7 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
         result["without_expiry"] = len(plan.permanent)
     if plan.expiring:
         result["expiring"] = len(plan.expiring)
-    return json_response(result | describe_unknown(plan.unknown), "no-store")
+    return result | describe_unknown(plan.unknown)
 
 
 def _patterns(given: Mapping[str, bytes]) -> str:
@@ -182,8 +195,10 @@ async def _purge(request: Request, upstream: Upstream, command: Purge) -> Respon
     if has_conditions(request.headers):
         raise Problem(HTTPStatus.BAD_REQUEST, "purging takes no conditions; leave out the If- headers")
     upstream.author = author(request)
+    if isinstance(upstream, KeyedUpstream):
+        return await keyed_versions.purge(upstream, command)
     total = await purge_fully(command, upstream.call, upstream.change)
-    return Response(HTTPStatus.NO_CONTENT, {"Version-Count": str(total)})
+    return keyed_versions.PURGED.response(total)
 
 
 def _folder(given: Mapping[str, bytes]) -> Name:

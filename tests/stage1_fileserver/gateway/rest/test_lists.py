@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from itertools import count
+from unittest.mock import ANY
 from urllib.parse import quote
 
 import pytest
@@ -28,7 +29,7 @@ def test_a_file_in_a_list(web: Web) -> None:
     assert file.pop("expires_in") in (59, 60)
     assert file.pop("modified").endswith("Z")
     assert file == {"name": "one/ü", "path": "one/ü", "version": version, "size": 5}
-    assert web("GET", "/files?prefix=nothing/").json == {"files": [], "next": None}
+    assert web("GET", "/files?prefix=nothing/").json == {"files": [], "version": ANY, "next": None}
 
 
 def test_pages(web: Web) -> None:
