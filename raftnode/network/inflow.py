@@ -9,6 +9,8 @@ import attrs
 class Inflow:
     """Lets those who wait for a large message tell a slow connection from a lost message."""
 
+    has_lane: bool = False
+    """Whether the peer's release has a background lane. It then loses messages only in an interruption."""
     received_bytes: int = 0
     is_halfway: bool = False
     """Whether a message has begun to arrive."""

@@ -700,8 +700,10 @@ class Transport:
         if peer.incoming is not None:  # The peer noticed earlier than this server that the old connection broke.
             self._close_incoming(peer.incoming)
         self._greet(peer, hello)
-        inflow = self.inflows[peer.server_id] if hello.highest_version < LANES_VERSION else None
-        incoming = Incoming(peer, link, FrameDecoder(self.limits.message_bytes_max), hello, inflow)
+        inflow = self.inflows[peer.server_id]
+        inflow.has_lane = hello.highest_version >= LANES_VERSION
+        decoder = FrameDecoder(self.limits.message_bytes_max)
+        incoming = Incoming(peer, link, decoder, hello, None if inflow.has_lane else inflow)
         self._poller.add(link, partial(self._receive, incoming))  # This fails if the system can't watch one more.
         peer.incoming = incoming
         if peer.main.link is None:

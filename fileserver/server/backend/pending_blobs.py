@@ -1,6 +1,7 @@
 """The blobs of one server's uploads, until this server and a majority have flushed them.
 
-The time for them counts from the last success. While there is a leader, a slow network gets extra time for their size.
+An upload times out only if it makes no progress, or has no leader. Older releases and disks report no progress within a
+blob, so the timeout grows with the size.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ SLOWEST_BYTES_PER_SECOND: Final = 256 << 10
 class _Pending:
     done: Callable[[Error | None], None]
     since_us: int
+    """When it began, or last made progress."""
     asked_us: int
     is_stored: bool | None = False
     """Whether this server has flushed the blobs; None while it is trying to."""
@@ -41,6 +43,7 @@ class PendingBlobs:
         self._blobs: Final = blobs
         self._clock: Final = clock
         self._progress_us = 0
+        self._leader_seen_us = 0
 
     def add(self, ids: BlobIds, done: Callable[[Error | None], None]) -> None:
         """Replicate blobs, and call back exactly once. No other caller may be waiting for the same ones."""
@@ -54,16 +57,24 @@ class PendingBlobs:
         clock = self._clock
         now_us = clock.now_us()
         is_full = node.refuses_changes or self._blobs.writer.disk_full is not None
+        if node.raft.leader_id is not None:
+            self._leader_seen_us = now_us
         for ids, pending in [*self.waiting.items()]:
-            size_bytes = 0 if node.raft.leader_id is None else sum(blob_id.size for blob_id in ids)
-            allowed_us = clock.timeout_us + size_bytes * 1_000_000 // SLOWEST_BYTES_PER_SECOND
+            if self._blobs.distributor.has_advanced(ids):
+                pending.since_us = now_us
             if is_full:
                 self._finish(ids, NotApplied(Reason.DISK_FULL))
-            elif clock.unavailable or now_us >= max(pending.since_us, self._progress_us) + allowed_us:
+            elif clock.unavailable or now_us >= self._deadline_us(ids, pending):
                 self._finish(ids, clock.timed_out())
             elif now_us >= pending.asked_us + ASK_AGAIN_US:
                 pending.asked_us = now_us
                 self._ask(ids, pending)
+
+    def _deadline_us(self, ids: BlobIds, pending: _Pending) -> int:
+        progress_us = max(pending.since_us, self._progress_us)
+        transfer_us = sum(blob_id.size for blob_id in ids) * 1_000_000 // SLOWEST_BYTES_PER_SECOND
+        with_leader_us = max(self._leader_seen_us - progress_us, 0)
+        return progress_us + min(transfer_us, with_leader_us) + self._clock.timeout_us
 
     def _ask(self, ids: BlobIds, pending: _Pending) -> None:
         if pending.is_stored is False:

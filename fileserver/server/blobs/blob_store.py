@@ -70,7 +70,7 @@ class BlobStore:
         )
         self.scrubber: Final = Scrubber(directory, store, node, states, self.cache, self.reader, options, runtime)
         self.receiver: Final = BlobReceiver(store, states, fetches, self.writer)
-        self.distributor: Final = BlobDistributor(node, self.receiver, runtime)
+        self.distributor: Final = BlobDistributor(node, self.receiver, self.exchange, runtime)
         self._sweeper: Final = Sweeper(node, states, self.writer, self.exchange, runtime)
         self._expect(store.stagings.promised)
         # The store and the node exist first, because they load the snapshot.

@@ -8,6 +8,10 @@
 So blobs need only the connections that entries need. After these steps, a majority never has to wait at
 :mod:`raftnode.node.entry_gate`, with everybody's changes behind it.
 
+On a slow network, each repeated `SPREAD` repeats the `OFFER`. A member answers `RECEIVING` if data has arrived since
+the last one. While the leader or a majority is receiving, the leader answers `ADVANCING`, which keeps the upload from
+timing out.
+
 The clients of any other member would wait too. So the leader gives the others a moment to keep up, unless they
 missed the last one.
 """
@@ -22,6 +26,7 @@ import attrs
 
 from fileserver.model.blobs import BlobIds
 from fileserver.server.blobs.condition import Condition
+from fileserver.server.blobs.exchange import BlobExchange
 from fileserver.server.blobs.fetch_queue import FirstPeer
 from fileserver.server.blobs.messages import BlobList, Step
 from fileserver.server.blobs.receiver import BlobReceiver
@@ -42,7 +47,11 @@ class _Spread:
     begun_us: int
     ends_us: int
     """When to forget them or, once a majority has them, to answer."""
+    advances: int
+    """`BlobExchange.advances` at the last `SPREAD`."""
     holders: set[int] = attrs.field(factory=set)
+    receivers: set[int] = attrs.field(factory=set)
+    """The members that have reported progress since the last `ADVANCING`."""
     has_arrived: bool = False
     has_majority: bool = False
 
@@ -50,14 +59,16 @@ class _Spread:
 class BlobDistributor:
     """The parts of the leader and the members. :mod:`fileserver.server.backend.pending_blobs` has the upload's."""
 
-    def __init__(self, node: Node, receiver: BlobReceiver, runtime: Runtime) -> None:
+    def __init__(self, node: Node, receiver: BlobReceiver, exchange: BlobExchange, runtime: Runtime) -> None:
+        self._advanced: Final[set[BlobIds]] = set()
         self._node: Final = node
         self._receiver: Final = receiver
+        self._exchange: Final = exchange
         self._now_us: Final = runtime.now_us
         self._uploads: Final[dict[BlobIds, Callable[[], None]]] = {}
         self._spreads: Final[dict[BlobIds, _Spread]] = {}
-        self._storing: Final[set[tuple[int, BlobIds]]] = set()
-        """The offers that this server is working on, with their senders."""
+        self._storing: Final[dict[tuple[int, BlobIds], int]] = {}
+        """The offers that this server is working on, with their senders, and `BlobExchange.advances` at the time."""
         self._late: frozenset[int] = frozenset()
         self._ends_changed: Final = Condition(runtime)
 
@@ -67,9 +78,16 @@ class BlobDistributor:
         if self._node.raft.leader_id is not None:
             self._send(self._node.raft.leader_id, Step.SPREAD, ids)
 
+    def has_advanced(self, ids: BlobIds) -> bool:
+        """Return whether the leader has reported progress since the last call."""
+        has_advanced = ids in self._advanced
+        self._advanced.discard(ids)
+        return has_advanced
+
     def forget(self, ids: BlobIds) -> None:
         """Stop waiting for the answer to `spread`."""
         self._uploads.pop(ids, None)
+        self._advanced.discard(ids)
 
     def receive(self, sender: int, message: BlobList) -> None:
         """Handle a step."""
@@ -80,6 +98,11 @@ class BlobDistributor:
                 self._store(sender, message.ids)
             case Step.STORED:
                 self._stored(sender, message.ids)
+            case Step.RECEIVING:
+                self._receiving(sender, message.ids)
+            case Step.ADVANCING:
+                if message.ids in self._uploads:
+                    self._advanced.add(message.ids)
             case Step.REPLICATED:
                 if replicated := self._uploads.pop(message.ids, None):
                     replicated()
@@ -99,17 +122,25 @@ class BlobDistributor:
         else:
             self._node.send(to, BlobList(step, ids).encode())
 
+    def _report_progress(self, to: int, step: Step, ids: BlobIds) -> None:
+        # Releases without lanes don't know these steps either, and would log a warning for each.
+        if to == self._node.raft.server_id or self._node.inbox.inflows[to].has_lane:
+            self._send(to, step, ids)
+
     # A member
 
     def _store(self, leader: int, ids: BlobIds) -> None:
         def done(has_succeeded: bool) -> None:
-            self._storing.remove((leader, ids))
+            del self._storing[leader, ids]
             if has_succeeded:
                 self._send(leader, Step.STORED, ids)
 
         if (leader, ids) not in self._storing:
-            self._storing.add((leader, ids))
+            self._storing[leader, ids] = self._exchange.advances
             self._receiver.obtain(ids, FirstPeer(leader), done)
+        elif self._storing[leader, ids] < self._exchange.advances:
+            self._storing[leader, ids] = self._exchange.advances
+            self._report_progress(leader, Step.RECEIVING, ids)
 
     # The leader
 
@@ -121,12 +152,24 @@ class BlobDistributor:
         if spread is None:
             if not self._spreads:
                 self._ends_changed.notify_all()
-            spread = self._spreads[ids] = _Spread(origin, now_us, now_us + FORGOTTEN_US)
+            spread = self._spreads[ids] = _Spread(origin, now_us, now_us + FORGOTTEN_US, self._exchange.advances)
             self._receiver.obtain(ids, FirstPeer(origin), partial(self._obtained, ids), partial(self._offer, ids))
         elif not spread.has_majority:
             spread.ends_us = now_us + FORGOTTEN_US
             if spread.has_arrived:
                 self._offer(ids)
+            elif spread.advances < self._exchange.advances:
+                spread.advances = self._exchange.advances
+                self._report_progress(origin, Step.ADVANCING, ids)
+
+    def _receiving(self, member: int, ids: BlobIds) -> None:
+        spread = self._spreads.get(ids)
+        if spread is None:
+            return
+        spread.receivers.add(member)
+        if self._node.raft.configuration.is_quorum(spread.holders | spread.receivers):
+            spread.receivers.clear()
+            self._report_progress(spread.origin, Step.ADVANCING, ids)
 
     def _obtained(self, ids: BlobIds, has_succeeded: bool) -> None:
         if has_succeeded:

@@ -14,6 +14,7 @@ from fileserver.host.blob_format import BlobDamaged, encode_footer
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
 from fileserver.server.blobs.fetch_queue import Fetch
 from fileserver.server.blobs.messages import REQUESTS, BlobMessage, Kind
+from fileserver.server.blobs.progress import InflowWatch
 from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.states import BlobStates
 from fileserver.store.store import Store
@@ -25,6 +26,10 @@ TIMEOUT_US_MIN: Final = 1_000_000
 TIMEOUT_US_MAX: Final = 60_000_000
 _TIMEOUT_FACTOR: Final = 4
 """An answer may take this many times as long as the last one."""
+_RETRANSMISSION_US: Final = 4_000_000
+"""How long a message may pause halfway before other servers are asked. TCP retransmits four times within this."""
+_SILENCE_US_MAX: Final = 10_000_000
+"""How long a request stays open on a silent connection. If the network is to blame, the connection breaks by then."""
 _OVERDUE_MAX: Final = 256
 _LOOK_US: Final = 100_000
 
@@ -38,7 +43,8 @@ class _Request:
     parts: dict[int, tuple[bytes, ...]]
     answered: Signal
     progress_us: int
-    """When the server last answered this request or an earlier one, which this one has to wait for."""
+    """When the server last sent part of the answer, or data that the answer has to wait for."""
+    inflow: InflowWatch
     verdict: Kind | None = None
     """An answer other than blocks."""
 
@@ -57,6 +63,10 @@ class _Search:
         source = self.fetch.source
         return self.outcome is Kind.UNKNOWN and source is not None and source.server != server
 
+    def still_expects(self, requests: list[_Request]) -> bool:
+        """Return whether any of these slow requests is still open, on a connection that can't have lost it."""
+        return any(request.inflow.is_reliable for request in self.slow.values() if request in requests)
+
     def delivered(self) -> list[int]:
         """Return the slow servers that have sent all the requested blocks in the meantime."""
         return [server for server, request in self.slow.items() if not request.unanswered and request.verdict is None]
@@ -68,6 +78,8 @@ class BlobExchange:
     def __init__(self, store: Store, node: Node, states: BlobStates, reader: BlobReader, runtime: Runtime) -> None:
         self.fetched_bytes = 0
         """How much has been received since the start."""
+        self.advances = 0
+        """Grows whenever a fetch makes progress, even within a message."""
         self._store: Final = store
         self._node: Final = node
         self._reader: Final = reader
@@ -99,6 +111,7 @@ class BlobExchange:
         request.unanswered.remove(message.first)
         if message.blocks:
             request.parts[message.first] = message.blocks
+            self.advances += 1
             self.fetched_bytes += sum(map(len, message.blocks))
         else:
             request.verdict = message.kind
@@ -152,7 +165,10 @@ class BlobExchange:
             # A slow server looks like one whose answer was lost. Waiting for it alone could stall the log for a minute,
             # but abandoning it could discard the only copy within reach. So keep listening while retrying the others.
             awaited = set(search.slow)
-            while found is Kind.UNKNOWN and awaited and self._is_needed_by_leader(fetch):
+            requests = [*search.slow.values()]
+            while found is Kind.UNKNOWN and awaited:
+                if not (self._is_needed_by_leader(fetch) or search.still_expects(requests)):
+                    break
                 found = await self._ask_each(search)
                 awaited.intersection_update(search.slow)
             return found
@@ -237,7 +253,8 @@ class BlobExchange:
         if self._node.supported_version(server) is None:
             return False
         sent = {first for first in firsts if self._send(server, BlobMessage(kind, blob_id, first))}
-        self._requests[key] = _Request(sent, parts, runtime.signal(), runtime.now_us())
+        inflow = InflowWatch(self._node.inbox.inflows[server])
+        self._requests[key] = _Request(sent, parts, runtime.signal(), runtime.now_us(), inflow)
         return True
 
     async def _await_answers(self, server: int, blob_id: BlobId, search: _Search | None = None) -> Kind | None:
@@ -249,11 +266,22 @@ class BlobExchange:
         request = self._requests[server, blob_id]
         started_us = runtime.now_us()
         while self._expects_answer(server, request):
-            deadline_us = request.progress_us + self._timeouts_us.get(server, TIMEOUT_US_MIN)
+            inflow = request.inflow
+            if inflow.has_advanced() and inflow.may_be_queued:
+                request.progress_us = runtime.now_us()
+                self.advances += 1
+            patience_us = self._timeouts_us.get(server, TIMEOUT_US_MIN)
+            if inflow.is_halfway:
+                patience_us = max(patience_us, _RETRANSMISSION_US)
+            deadline_us = request.progress_us + patience_us
+            if search is not None and inflow.is_reliable:
+                deadline_us = max(deadline_us, request.progress_us + _SILENCE_US_MAX)
             if runtime.now_us() >= deadline_us or (search is not None and search.delivered()):
                 break
-            if search is not None and search.is_impatient_with(server):
-                move_on_us = max(request.progress_us, started_us) + TIMEOUT_US_MIN
+            if search is not None:
+                if search.is_impatient_with(server):
+                    patience_us = TIMEOUT_US_MIN
+                move_on_us = max(request.progress_us + patience_us, started_us + TIMEOUT_US_MIN)
                 if runtime.now_us() >= move_on_us:
                     search.slow[server] = request
                     return None

@@ -46,6 +46,8 @@ class Step(enum.IntEnum):
     OFFER = 17
     STORED = 18
     REPLICATED = 19
+    RECEIVING = 40
+    ADVANCING = 41
 
 
 class BlobList(NamedTuple):

@@ -21,6 +21,7 @@ from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.states import Trigger
 from fileserver.server.blobs.sweeper import Sweeper
 from fileserver.store.store import Store
+from raftnode.network.inbox import Inbox
 from raftnode.node.trio_runtime import TrioRuntime
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.simulated_disk import SimulatedDisk
@@ -46,6 +47,7 @@ class Server:
         raft = SimpleNamespace(commit_index=0, persisted_index=0, is_leader=False, leader_id=1)
         disk_space = SimpleNamespace(is_full=False, is_using_reserve=False)
         self.node = SimpleNamespace(raft=raft, disk_space=disk_space, supported_version=lambda _server: BLOBS_SINCE)
+        self.node.inbox = Inbox(ignore, ignore)
         self.node.attach = self.node.set_saturated = ignore
         disk, place = SimulatedDisk(), Path("/server")
         disk.make_directory(place)

@@ -371,3 +371,70 @@ def test_a_longer_history_does_not_miss_what_the_shorter_one_has_freed(cluster: 
     cluster.restart(only)
     cluster.run_for(30 * SECOND_US)
     assert server.blobs.writer.damage_count == 0
+
+
+class Trickle:
+    """Holds back all content, while the receivers see its first bytes arrive."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.held = []
+        cluster.network.lets_pass = self.lets_pass
+        for receiver in cluster.ids:
+            for sender in cluster.others(receiver):
+                cluster.server(receiver).node.inbox.inflows[sender].has_lane = True
+
+    def lets_pass(self, sender: int, to: int, message) -> bool:
+        if is_content(message):
+            self.held.append((sender, to, message))
+        return not is_content(message)
+
+    def flow(self, seconds: int, pause_seconds: int = 1) -> None:
+        for _ in range(seconds // pause_seconds):
+            self.cluster.run_for(pause_seconds * SECOND_US)
+            for sender, to, _ in self.held:
+                self.cluster.server(to).node.inbox.inflows[sender].received(1000, is_halfway=True)
+
+    def finish(self) -> None:
+        self.cluster.network.lets_pass = None
+        for sent in self.held:
+            self.cluster.send(*sent)
+
+
+@pytest.mark.full
+@scenario(NEAR)
+def test_a_slow_upload_neither_times_out_nor_is_sent_twice(cluster: Cluster) -> None:
+    leader, follower, _ = roles(cluster)
+    for origin, pause_seconds in (leader, 6), (follower, 1):
+        trickle = Trickle(cluster)
+        ask = cluster.ask(origin, upload(cluster))
+        trickle.flow(18, pause_seconds)  # Beyond `request_timeout`, but before the simulator expires a staging.
+        trickle.finish()
+        cluster.finish_asks(ask)
+        assert ask.ok
+        receivers = [to for _, to, _ in trickle.held]
+        assert len(receivers) == len(set(receivers))
+        cluster.wait_until_equal()
+
+
+@scenario(NEAR)
+def test_a_slow_upload_fails_once_it_stalls(cluster: Cluster) -> None:
+    leader, *_ = roles(cluster)
+    trickle = Trickle(cluster)
+    ask = cluster.ask(leader, upload(cluster))
+    trickle.flow(3)
+    cluster.finish_asks(ask, within_us=18 * SECOND_US)
+    assert ask.reply.line.startswith(b"ERR_INTERNAL not applied")
+    cluster.network.lets_pass = None
+
+
+@scenario(NEAR)
+def test_content_is_requested_again_soon_after_its_connection_breaks(cluster: Cluster) -> None:
+    leader, origin, _ = roles(cluster)
+    trickle = Trickle(cluster)
+    ask = cluster.ask(origin, upload(cluster))
+    trickle.flow(3)
+    cluster.server(leader).node.inbox.inflows[origin].interrupted()
+    cluster.network.lets_pass = None
+    cluster.finish_asks(ask, within_us=3 * SECOND_US)
+    assert ask.ok
