@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import socket
 import ssl
-from collections.abc import Iterable
+from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -18,7 +18,7 @@ from typing import Any, Final
 import attrs
 import trio
 
-from raftnode.buffers import Chunk
+from raftnode.buffers import Chunk, join_small
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.network.tls.names import certified_name, common_name, names_of
 
@@ -106,22 +106,54 @@ class TlsSocket:
                 pieces.append(b"")
         if not pieces:
             raise BlockingIOError
-        if pieces[0] and not pieces[-1]:  # Let the poller report the end, which has arrived together with data.
-            with suppress(OSError):
-                self._socket.shutdown(socket.SHUT_RD)
+        if pieces[0] and not pieces[-1]:
+            self._report_end()
         return b"".join(pieces)
 
     def recv_into(self, buffer: memoryview) -> int:
         """Receive into a buffer, which must have room for more than `RECORD_BYTES_MAX`."""
-        data = self.recv(max(len(buffer) - RECORD_BYTES_MAX, 1))
-        buffer[: len(data)] = data
-        return len(data)
+        if self._is_shut or self._incoming.pending:
+            data = self.recv(max(len(buffer) - RECORD_BYTES_MAX, 1))
+            buffer[: len(data)] = data
+            return len(data)
+        # Decrypt in place. A record that began earlier adds to the plaintext, so the ciphertext needs that head start.
+        room = buffer[RECORD_BYTES_MAX:]
+        received_bytes = self._socket.recv_into(room)
+        return self._decrypt(room[:received_bytes], buffer) if received_bytes else 0
+
+    def _decrypt(self, encrypted: memoryview, buffer: memoryview) -> int:
+        """Decrypt all complete records into a buffer, and return their size. Raises like `recv`."""
+        incoming = self._incoming
+        filled_bytes = 0
+        has_ended = False
+        for start in range(0, len(encrypted), _RECEIVE_BYTES):
+            incoming.write(encrypted[start : start + _RECEIVE_BYTES])
+            try:
+                while incoming.pending and not has_ended:
+                    # The stubs don't know that `read` returns a size when it gets a buffer.
+                    size_bytes: int = self._tls.read(_RECEIVE_BYTES, buffer[filled_bytes:])  # type: ignore[assignment, arg-type]
+                    filled_bytes += size_bytes
+                    has_ended = not size_bytes
+            except ssl.SSLWantReadError:
+                pass
+            except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
+                has_ended = True
+        if has_ended:
+            self._report_end()
+        elif not filled_bytes:
+            raise BlockingIOError
+        return filled_bytes
+
+    def _report_end(self) -> None:
+        """Let the poller report the end of the stream, which may have arrived together with data."""
+        with suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RD)
 
     def send(self, data: Chunk) -> int:
         """Send data; see `sendmsg`."""
         return self.sendmsg((data,))
 
-    def sendmsg(self, buffers: Iterable[Chunk]) -> int:
+    def sendmsg(self, buffers: Collection[Chunk]) -> int:
         """Send some of the data, and return how much.
 
         What has been encrypted can't be taken back. So if the socket has no room for all of it, only the last byte
@@ -131,17 +163,19 @@ class TlsSocket:
             BlockingIOError: there is no room.
             OSError: the connection is broken.
         """
-        data = b"".join(buffers)
         sent_bytes = 0
         if self._unsent:
             if not self._flush():
                 raise BlockingIOError
             sent_bytes = 1
-        while sent_bytes < len(data):
-            self._tls.write(data[sent_bytes : sent_bytes + _SEND_BYTES])
-            sent_bytes = min(sent_bytes + _SEND_BYTES, len(data))
-            if not self._flush():
-                return sent_bytes - 1
+        skipped_bytes = sent_bytes
+        for data in join_small(buffers, _SEND_BYTES) if len(buffers) > 1 else buffers:
+            for start in range(skipped_bytes, len(data), _SEND_BYTES):
+                sent_bytes += self._tls.write(memoryview(data)[start : start + _SEND_BYTES])
+                if not self._flush():
+                    return sent_bytes - 1
+            if data:
+                skipped_bytes = 0
         return sent_bytes
 
     def _flush(self) -> bool:
