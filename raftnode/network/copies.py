@@ -6,6 +6,9 @@ therefore *probes* that member at its known address. If the member answers, the 
 
 That verdict has to outlast the original's next restart, when no probe would find it. A clone is told, records that it
 is a copy, and admits it in every hello. A drill is a cluster of its own, so the servers that it dials record it.
+
+A witness that was cut off from the original may have met the clone first. So a server that a majority accepts rejects
+the verdict.
 """
 
 from __future__ import annotations
@@ -92,6 +95,11 @@ class Copies:
         self._sightings[copy.process] = _Sighting(copy.server_id, tuple(sorted(places)), trio.current_time())
         if len(self._sightings) > _SIGHTINGS_MAX:
             del self._sightings[next(iter(self._sightings))]
+
+    def acquit(self, theirs: Hello) -> None:
+        """Forget a verdict that a process has rejected, now that it alone answers as the member."""
+        if theirs.nonce and not theirs.is_copy:  # Older releases never admit to being a copy.
+            self._sightings.pop(theirs.process, None)
 
     def running(self) -> list[dict[str, object]]:
         """Return the ``id`` and the ``addresses`` of each server whose copy has dialled recently."""

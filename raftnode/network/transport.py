@@ -76,6 +76,7 @@ _ANNOUNCE_SECONDS = 1
 _PROBE_SECONDS = 2
 """Well below the timeout of the handshake that waits for the probe."""
 _COPY = "server {} is a copy that was started while the original was running: stop it, and move its directory away"
+_DISPUTE = "server {} knows another process as server {}: stop the one that is a copy, and move its directory away"
 _DRILL = "`recover` seems to have run on a copy of a server that is still a member, so the original cluster carries on"
 _FORK = "a majority of the members doesn't know this server: it was added just now, or to a copy of the cluster"
 
@@ -396,6 +397,8 @@ class Transport:
         """Raise an error if an answer shows that either side is a copy, and isolate this server if it is the one."""
         has_same_data = theirs.cluster_id == self.identity.cluster_id != 0
         if theirs.found_original and is_trusted and has_same_data and not self.copies.is_copy:
+            if self._may_outvote(theirs.server_id):
+                raise _RefusedError(_DISPUTE.format(theirs.server_id, self.identity.server_id))
             self.copies.is_copy = True
             self.copies.changed.set()
             for peer in self._peers.values():
@@ -404,6 +407,15 @@ class Transport:
             raise _RefusedError(_COPY.format(self.identity.server_id))
         if theirs.is_copy or (has_same_data and self.copies.is_known(theirs)):
             raise OSError(f"only a copy of server {theirs.server_id} answers")
+
+    def _may_outvote(self, witness: int) -> bool:
+        """Return whether a majority may accept this server, although one witness takes it for a copy."""
+        supporters = {self.identity.server_id, *self.connected}
+        if not self.has_moved:  # After a restart, the witness may just be the first to answer.
+            for peer in self._peers.values():
+                if peer.dialled is None and not self._book.attempts[peer.server_id]:
+                    supporters.add(peer.server_id)
+        return self.is_quorum is not None and self.is_quorum(supporters - {witness})
 
     async def _heed_end(self, theirs: Hello, *, is_trusted: bool) -> None:
         """End this server if the other one knows of a real successor. Raises _RefusedError if it may be a drill."""
@@ -513,6 +525,8 @@ class Transport:
                 recipient = NOBODY if self.copies.is_copy else peer.server_id
                 send_hello(link, attrs.evolve(self._hello(), recipient=recipient, is_guess=is_guess))
                 theirs = await receive_hello(link)
+                if is_members_address and theirs.server_id == peer.server_id and not peer.is_connected:
+                    self.copies.acquit(theirs)
                 self._refuse_copies(theirs, is_trusted=is_members_address or self.has_moved)
                 await self._heed_end(theirs, is_trusted=is_members_address or self._is_fellow(theirs))
                 # Learn addresses from any member. A server without a cluster id may belong to another cluster.

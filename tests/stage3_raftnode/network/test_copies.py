@@ -212,3 +212,25 @@ async def test_a_server_that_has_missed_a_change_accepts_the_new_member(nursery,
     await site.boot(*informed, site.machine(1, site.addresses[1]), added)
     connected = added.transport.connected
     assert 1 in connected
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_a_majority_outweighs_a_server_that_has_met_the_clone_first(nursery, autojump_clock, restarts):
+    site = Site(nursery)
+    witness, supporter, original = (site.machine(each, site.addresses[each]) for each in IDS)
+    clone = site.machine(3, site.new_address())
+    site.network.cut(witness.address.host, original.address.host)
+    site.network.cut(supporter.address.host, clone.address.host)
+    site.network.set_delay(10_000, 10_000, supporter.address.host, original.address.host)
+    await site.boot(witness, supporter, original, clone)
+    site.network.heal(witness.address.host, original.address.host)
+    if restarts:
+        await original.stop()
+        await site.boot(original)
+    await trio.sleep(SETTLE_SECONDS)
+    connected = original.transport.connected
+    assert connected == {2}
+    await clone.stop()
+    await trio.sleep(2 * SETTLE_SECONDS)
+    connected = original.transport.connected
+    assert connected == {1, 2}
