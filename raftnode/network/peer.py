@@ -122,6 +122,8 @@ class Incoming:
     inflow: Inflow | None
     """Set if the connection carries the peer's background messages."""
     is_open: bool = True
+    is_active: bool = False
+    """Whether messages have arrived since the peer's urgent lane was last read."""
 
     def note_progress(self, inflow: Inflow, size_bytes: int) -> None:
         """Count received bytes, but not the heartbeats of a peer that has only one connection."""

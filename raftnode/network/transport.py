@@ -772,7 +772,9 @@ class Transport:
 
     def _receive_urgent(self, main: Incoming, lane: Incoming) -> None:
         """Receive urgent messages without needless overtaking: news of a commit is useless before its entry."""
-        self._receive(main)
+        if main.is_active:  # Reads leave the main connection idle, and shouldn't pay for this system call.
+            main.is_active = False
+            self._receive(main)
         self._receive(lane)
 
     def _receive(self, incoming: Incoming) -> None:
@@ -795,6 +797,7 @@ class Transport:
         if incoming.inflow is not None:
             incoming.note_progress(incoming.inflow, size_bytes)
         if messages:
+            incoming.is_active = True
             self.deliver(peer.server_id, messages)
         if not size_bytes:
             self._end_incoming(incoming)
