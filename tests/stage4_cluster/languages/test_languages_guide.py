@@ -1,0 +1,144 @@
+"""Run the examples of docs/other-languages.md, and the corner cases of its JavaScript module."""
+
+import json
+import re
+import shutil
+import socket
+import subprocess
+from pathlib import PurePosixPath
+
+import pytest
+
+from fileserver.client import Client
+from fileserver.lab.bench.local import local_servers
+from tests.support.clusters import ROOT
+
+pytestmark = [
+    pytest.mark.full,
+    *(pytest.mark.skipif(not shutil.which(it), reason=f"{it} isn't installed") for it in ("node", "curl", "openssl")),
+]
+
+GUIDE = (ROOT / "docs/other-languages.md").read_text()
+PRELUDE = """
+import assert from "node:assert/strict";
+import { LockLostError, OutcomeUnknownError, Quintet } from "./quintet.mjs";
+const client = new Quintet(["http://localhost:8180/"]);
+"""
+
+
+def examples(language):
+    return [code for tag, code in re.findall(r"```(\w*)\n(.*?)```", GUIDE, re.DOTALL) if tag == language]
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with local_servers(1, tmp_path / "cluster") as servers:
+        yield servers
+
+
+@pytest.fixture
+def client(cluster):
+    with Client(cluster.addresses) as connected:
+        yield connected
+
+
+def run(cluster, *program, code, check=True):
+    code = re.sub(r"localhost:818\d", str(cluster.config.servers[0].http), code)
+    options = {"cwd": ROOT / "docs/examples", "stdout": subprocess.PIPE, "text": True, "timeout": 60}
+    return subprocess.run([*program, code], check=check, **options).stdout
+
+
+def run_node(cluster, code):
+    return run(cluster, "node", "--input-type=module", "--eval", code=code)
+
+
+def test_the_javascript_example_can_be_repeated(cluster, client):
+    (example,) = examples("js")
+    for visits in ("1", "2"):
+        assert run_node(cluster, example) == "write shop/visits\nwrite shop/report\n"
+        assert client.read("shop/visits").text == visits
+
+
+def test_the_shell_examples(cluster, client):
+    retry, lock, watch = examples("sh")
+    run(cluster, "sh", "-c", code=retry)
+    assert client.read("orders").text == "one pizza;"
+
+    with client.lock("locks/report"):
+        run(cluster, "sh", "-c", code=lock, check=False)
+        assert not client.exists("report")
+    run(cluster, "sh", "-c", code=lock)
+    assert client.read("report").text == "42 orders"
+    assert not client.exists("locks/report")
+
+    assert "event: write" in run(cluster, "sh", "-c", code=watch, check=False)
+
+
+def test_the_conversations(cluster):
+    (address,) = cluster.addresses
+    with socket.create_connection((address.host, address.port), 30) as link, link.makefile() as replies:
+        previous = ""
+        for line in "".join(examples("")).splitlines(keepends=True):
+            if line[0].isupper() or previous.startswith("EVENT"):
+                assert replies.readline() == line
+            else:
+                link.sendall(line.encode())
+            previous = line
+
+
+def test_an_update_changes_only_the_text_of_the_named_file(cluster, client):
+    path = "a/../50%25 +&?#é"
+    client.write(PurePosixPath(path), "\ufeffold", expires_in_seconds=600, attributes={"content-type": "text/csv"})
+    client.write("binary", b"\xff")
+    code = f"""
+        const path = {json.dumps(path)};
+        await assert.rejects(client.update(path, () => undefined), TypeError);
+        await assert.rejects(client.update("binary", (text) => text), TypeError);
+        const listing = await client.list("a/");
+        await client.update(listing.files[0].path, (text) => text + "er");
+    """
+    run_node(cluster, PRELUDE + code)
+    assert client.read("binary").content == b"\xff"
+    file = client.read(PurePosixPath(path))
+    assert file.text == "\ufeffolder"
+    assert file.expires_in_seconds
+    assert client.info(PurePosixPath(path)).attributes == {"content-type": "text/csv"}
+
+
+def test_an_update_starts_over_if_the_file_is_deleted(cluster, client):
+    client.write("file", "old")
+    code = """
+        await client.update("file", async (text) => {
+          if (text !== null) await client.change("DELETE", "/files/file");
+          return `after ${text}`;
+        });
+    """
+    run_node(cluster, PRELUDE + code)
+    assert client.read("file").text == "after null"
+
+
+def test_a_former_holder_leaves_its_successors_lock_alone(cluster, client):
+    code = """
+        const losing = client.withLock("lock", async (lock) => {
+          await client.change("DELETE", "/files/lock");
+          await client.change("PUT", "/files/lock?lock&expires_in=600", { text: "successor" });
+          await lock.transaction([{ do: "write", path: "result", text: "" }]);
+        });
+        await assert.rejects(losing, LockLostError);
+        const waiting = client.withLock("lock", assert.fail, { signal: AbortSignal.timeout(100) });
+        await assert.rejects(waiting, { name: "TimeoutError" });
+    """
+    run_node(cluster, PRELUDE + code)
+    assert client.read("lock").text == "successor"
+    assert not client.exists("result")
+
+
+def test_a_silent_server_is_skipped_and_a_watch_can_be_aborted(cluster):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        code = f"""
+            const silent = "http://127.0.0.1:{silent.getsockname()[1]}";
+            await assert.rejects(new Quintet([silent], {{ timeoutMs: 100 }}).read("file"), OutcomeUnknownError);
+            console.log(await new Quintet([silent, "http://localhost:8180"]).read("file"));
+            for await (const change of client.watch("", 0, {{ signal: AbortSignal.timeout(100) }})) console.log(change);
+        """
+        assert run_node(cluster, PRELUDE + code) == "null\n"
