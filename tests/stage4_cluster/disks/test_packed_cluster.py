@@ -111,3 +111,24 @@ async def test_packed_files_survive_corruption_a_lost_disk_and_a_lost_cluster(
     await restored.start()
     await fs(restored, "restore", tmp_path / "backup")
     await check_files(restored, 1)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(280)
+async def test_files_of_earlier_releases_are_packed_too(aged) -> None:
+    with aged.client(await aged.leader()) as client:
+        before = client.list()
+        names = [*SMALL]
+        for start in range(0, len(names), WRITTEN_AT_ONCE):
+            with client.transaction() as changes:
+                for name in names[start : start + WRITTEN_AT_ONCE]:
+                    changes.write(name, SMALL[name])
+    await aged.shorten_logs()
+    follower = await aged.follower()
+    await aged.refill(follower)
+    assert FIRST_HASHES in max(aged.place(follower).glob("*.snap")).read_bytes()
+    assert "hold the same files" in aged.fs(follower, "verify")
+    with aged.client(follower) as client:
+        for file in before:
+            if file.name != b"filler" and not file.expires_in_seconds:
+                assert client.read(file.name).version == file.version
