@@ -16,6 +16,7 @@ from typing import Any, Final, TypeAlias
 
 from fileserver.client.core.servers import KnownServers
 from fileserver.client.errors import BadRequestError
+from fileserver.client.returned_names import LiteralPath
 from fileserver.config import Address
 from fileserver.config.addresses import parse_hosts
 from fileserver.model import commands, names
@@ -97,6 +98,8 @@ def encode_name(name: AnyName) -> bytes:
     """Encode a name, escaping white space and control characters."""
     if not isinstance(name, str | bytes | bytearray | memoryview):
         name = names.name_of(encode_path(name))
+    elif type(name) is LiteralPath:
+        name = name_of(name)
     try:
         encoded = name.encode() if isinstance(name, str) else bytes(name)
     except UnicodeEncodeError:

@@ -65,6 +65,7 @@ from fileserver.client.results import (
     ruled,
     versioned,
 )
+from fileserver.client.returned_names import returned_name
 from fileserver.client.streaming.local_file import Readable, Writable
 from fileserver.client.streaming.transfers import download, upload
 from fileserver.model import files
@@ -321,7 +322,7 @@ class Operations:
     ) -> tuple[ListedFile, ...]:
         """Return the files whose names start with a prefix, sorted by path: up to ``limit``, ``after`` a name."""
         return tuple(
-            ListedFile(name, file.version, file.size, file.deadline_us // MICROSECONDS)
+            ListedFile(returned_name(name), file.version, file.size, file.deadline_us // MICROSECONDS)
             for name, file in await self._list(ListFiles(encode_prefix(prefix)), after, limit, at, skip_unknown)
         )
 

@@ -7,6 +7,7 @@ from datetime import datetime
 
 import attrs
 
+from fileserver.client.returned_names import returned_name, returned_path, returned_text
 from fileserver.model import files
 from fileserver.model.contents import bytes_of
 from fileserver.model.events import Event, EventKind
@@ -28,12 +29,12 @@ class _Named:
     @property
     def text_name(self) -> str:
         """The name as text. Names are always valid UTF-8."""
-        return self.name.decode()
+        return returned_text(self.name.decode())
 
     @property
     def path(self) -> str:
-        """The name without its escapes: ``a b`` for ``a%20b``."""
-        return path_of(self.name).decode()
+        """The name without its escapes: ``a b`` for ``a%20b``. Like the name, it can be passed to any method."""
+        return returned_path(path_of(self.name).decode())
 
 
 @frozen
@@ -196,6 +197,7 @@ def described(name: bytes, file: files.File) -> FileInfo:
     seconds = file.deadline_us // MICROSECONDS
     attributes = dict(file.attributes)
     identity = file.identity
+    name = returned_name(name)
     return FileInfo(name, file.version, file.size, seconds, date_of(file.modified_us), attributes, identity=identity)
 
 
@@ -204,13 +206,17 @@ def watched(event: Event, *, ends_transaction: bool) -> Change:
     version, kind, name, size_bytes, deadline_us, _, client, content = event
     seconds = deadline_us // MICROSECONDS
     data = bytes_of(content or b"")
-    return Change(version, _WHAT[kind], name, data, seconds, client.decode(), ends_transaction, size_bytes)
+    return Change(
+        version, _WHAT[kind], returned_name(name), data, seconds, client.decode(), ends_transaction, size_bytes
+    )
 
 
 def logged(event: Event) -> LoggedChange:
     """Return the change for an event in the reply to a `log`."""
     version, kind, name, size_bytes, _, clock_us, client, _ = event
-    return LoggedChange(version, _WHAT[kind], name, size_bytes, -clock_us // MICROSECONDS, client.decode())
+    return LoggedChange(
+        version, _WHAT[kind], returned_name(name), size_bytes, -clock_us // MICROSECONDS, client.decode()
+    )
 
 
 def versioned(version: Version) -> FileVersion:

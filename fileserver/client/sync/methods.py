@@ -17,10 +17,11 @@ import anyio
 import anyio.to_thread
 from anyio.from_thread import start_blocking_portal
 
-from fileserver.client.arguments import AnyName, AnyPath, When, encode_path
+from fileserver.client.arguments import AnyName, AnyPath, When, encode_name, encode_path
 from fileserver.client.errors import IncompleteError
 from fileserver.client.options import ClientOptions
 from fileserver.client.results import Summary
+from fileserver.client.returned_names import EscapedBytes, EscapedText, returned_path
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.sync.ends import transfers_to_get, transfers_to_put
 from fileserver.client.sync.get import Get
@@ -28,6 +29,7 @@ from fileserver.client.sync.put import Put
 from fileserver.client.sync.remote import Remote
 from fileserver.client.sync.report import Action
 from fileserver.client.sync.transfer import Rules
+from fileserver.model.names import path_of
 
 
 class Job:
@@ -90,7 +92,7 @@ class Job:
     def changed(self, action: Action, path: bytes, size_bytes: int) -> None:
         """Record a change."""
         _, target_path = self._paths_of(path)
-        target = os.fsdecode(target_path)
+        target = returned_path(os.fsdecode(target_path))
         if action == "delete":
             self._summary.deleted.append(target)
         else:
@@ -104,7 +106,7 @@ class Job:
     def failed(self, path: bytes, why: str) -> None:
         """Record a failure."""
         source_path, _ = self._paths_of(path)
-        self._summary.failed[os.fsdecode(source_path)] = why
+        self._summary.failed[returned_path(os.fsdecode(source_path))] = why
 
     def warn(self, text: str) -> None:
         """Record a warning."""
@@ -118,6 +120,8 @@ def _local(path: AnyPath) -> bytes:
 
 
 def _remote(path: AnyName) -> bytes:
+    if isinstance(path, EscapedBytes | EscapedText):
+        return path_of(encode_name(path))
     # A concrete Path is local, so the caller has probably swapped the source and the target.
     if isinstance(path, PurePosixPath) and not isinstance(path, Path):
         return encode_path(path)

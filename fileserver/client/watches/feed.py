@@ -16,6 +16,7 @@ from itertools import islice
 from typing import Final
 
 from fileserver.client.results import Change, watched
+from fileserver.client.returned_names import returned_name
 from fileserver.model.contents import bytes_of
 from fileserver.model.events import Amendment, Event
 from fileserver.model.files import MICROSECONDS, File, Name
@@ -129,7 +130,7 @@ class Feed:
             change = Change(
                 file.version,
                 "write",
-                name,
+                returned_name(name),
                 bytes_of(file.content),
                 expires_in_seconds=file.exptime(0),
                 ends_transaction=count == len(ordered),

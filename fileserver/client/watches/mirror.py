@@ -21,6 +21,7 @@ from fileserver.client.core.driver import Task, run
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NotAppliedError
 from fileserver.client.forks import OriginalProcess, ProcessMutex
+from fileserver.client.returned_names import LiteralPath
 from fileserver.client.watches.bookmarks import Bookmarks
 from fileserver.client.watches.feed import NEVER_CONFIRMED
 from fileserver.client.watches.snapshot import NO_FILES, Snapshot, is_escaped
@@ -252,7 +253,8 @@ class _MirrorBase(Mapping[str, bytes]):
 
     def __getitem__(self, name: AnyName) -> bytes:
         try:
-            return self._files[name]  # type: ignore[no-any-return]
+            if type(name) is not LiteralPath:  # That may equal the name of another file.
+                return self._files[name]  # type: ignore[no-any-return]
         except KeyError:
             pass
         return self.snapshot()[name]
@@ -271,7 +273,9 @@ class _MirrorBase(Mapping[str, bytes]):
         return self.snapshot().get(name, default)
 
     def __contains__(self, name: object) -> bool:
-        return name in self._files or self.get(name) is not None  # type: ignore[call-overload]
+        if name in self._files and type(name) is not LiteralPath:
+            return True
+        return self.get(name) is not None  # type: ignore[call-overload]
 
     def __len__(self) -> int:
         return len(self.snapshot())

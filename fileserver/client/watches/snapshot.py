@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from fileserver.client.arguments import AnyName, name_of, warn
 from fileserver.client.results import Change
+from fileserver.client.returned_names import LiteralPath
 from fileserver.model.names import stored_name
 
 
@@ -64,6 +65,8 @@ class Snapshot(Mapping[str, bytes]):
         return f"<Snapshot of {len(self)} files at version {self.version}>"
 
     def __getitem__(self, name: AnyName) -> bytes:
+        if type(name) is LiteralPath:
+            name = name_of(name)
         text: Any = name.decode(errors="surrogateescape") if isinstance(name, bytes) else name
         content = self._recent[text] if text in self._recent else self._shared.get(text)
         if content is None:
