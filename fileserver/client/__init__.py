@@ -36,6 +36,7 @@ from fileserver.client.results import (
     Leader,
     ListedFile,
     LoggedChange,
+    NamedFile,
     Rule,
     Summary,
 )
@@ -100,6 +101,7 @@ __all__ = [
     "LockLostError",
     "LoggedChange",
     "Mirror",
+    "NamedFile",
     "NoSuchFileError",
     "NotAppliedError",
     "OutcomeUnknownError",

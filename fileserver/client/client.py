@@ -7,6 +7,7 @@ with Client(["127.0.0.1:8080", "127.0.0.1:8081"]) as client:
 
 from __future__ import annotations
 
+import builtins
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import timedelta
@@ -38,6 +39,7 @@ from fileserver.client.results import (
     Leader,
     ListedFile,
     LoggedChange,
+    NamedFile,
     Rule,
     Summary,
 )
@@ -170,6 +172,14 @@ class Client:
         content may have been written by then.
         """
         return run(self._core.read_into(name, file, version=version, at=at, offset=offset, length=length))
+
+    def read_all(self, prefix: AnyName) -> builtins.list[NamedFile]:
+        """Return the files whose names start with a prefix, with their content, as of one instant and sorted by path.
+
+        Raises:
+            BadRequestError: there are more than 100,000 files or 64 MiB of content. `dump` streams any amount.
+        """
+        return run(self._core.read_all(prefix))
 
     def exists(self, name: AnyName) -> bool:
         """Return whether there is such a file; for a name that ends in ``/``, whether that folder has any files."""

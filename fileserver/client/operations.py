@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import timedelta
@@ -60,6 +61,7 @@ from fileserver.client.results import (
     Leader,
     ListedFile,
     LoggedChange,
+    NamedFile,
     Rule,
     described,
     ruled,
@@ -170,6 +172,16 @@ class Operations:
         else:
             found = await self._send_at(send, query, at)
         return File(found.version, found.size, found.deadline_us // MICROSECONDS)
+
+    async def read_all(self, prefix: AnyName) -> builtins.list[NamedFile]:
+        """Return the files whose names start with a prefix, with their content, as of one instant."""
+        from fileserver.client.streaming.read_all import read_all  # noqa: PLC0415 - few programs need it
+
+        encoded = encode_prefix(prefix)
+        found = await read_all(self.session, encoded)
+        if not found:
+            _warn_of_pattern(encoded)
+        return found
 
     async def exists(self, name: AnyName) -> bool:
         """Return whether there is such a file; for a name that ends in ``/``, whether that folder has any files."""

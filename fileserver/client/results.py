@@ -65,6 +65,18 @@ class ListedFile(_Named):
 
 
 @frozen
+class NamedFile(ListedFile):
+    """An entry in the result of `read_all`."""
+
+    content: bytes
+
+    @property
+    def text(self) -> str:
+        """The content, decoded as UTF-8. Raises UnicodeDecodeError."""
+        return self.content.decode()
+
+
+@frozen
 class FileInfo(_Named):
     """The result of `info`, or an entry in that of `dir`."""
 

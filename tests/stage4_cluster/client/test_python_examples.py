@@ -96,6 +96,7 @@ SCENARIOS = {
     ("transactions.md", "def move"): Scenario(
         before={"account/anna": "70", "account/bob": "30"}, after={"account/anna": "60", "account/bob": "40"}
     ),
+    ("transactions.md", "read_all"): Scenario(before={"account/anna": "70", "account/bob": "30"}, prints="100"),
     ("transactions.md", "ledger"): Scenario(before={"paid/order-17": "30 EUR"}, prints="already recorded"),
     ("transactions.md", "stock-lock"): Scenario(before={"stock/apples": "10"}, after={"stock/apples": "7"}),
     ("transactions.md", "changes.check"): Scenario(after={"shop/orders": "3 apples\n", "shop/last-customer": "anna"}),

@@ -1,0 +1,61 @@
+"""Collects a dump in memory, up to a limit. Nobody sees a partial result, so another server can start over."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from fileserver.client.core.call import Call
+from fileserver.client.core.connection import Connection
+from fileserver.client.core.downloads import Download, pass_on
+from fileserver.client.core.messages import Reply, expect
+from fileserver.client.core.session import Session
+from fileserver.client.errors import BadRequestError
+from fileserver.client.results import NamedFile
+from fileserver.client.returned_names import returned_name
+from fileserver.model.answers import DumpHead, FilePage
+from fileserver.model.contents import bytes_of
+from fileserver.model.files import MICROSECONDS
+from fileserver.model.queries import Dump
+from fileserver.protocol.reply_parser import End
+
+BYTES_MAX = 64 << 20
+FILES_MAX = 100_000
+_ADVICE: Final = "choose a longer prefix, or stream the files with dump()"
+
+
+async def read_all(session: Session, prefix: bytes) -> list[NamedFile]:
+    """Return the files with a prefix as of one instant. Raises BadRequestError above the limits."""
+    call = Call(Dump(prefix))
+    files: list[NamedFile] = []
+
+    async def attempt(connection: Connection) -> Reply:
+        with await Download.begin(connection, call.request, call.retries.silence_seconds, pass_on) as dump:
+            files.extend(await _collect(dump, prefix.decode(errors="replace")))
+            return dump.item
+
+    call.transfer = attempt
+    await session.perform(call)
+    return files
+
+
+async def _collect(dump: Download, prefix: str) -> list[NamedFile]:
+    count = expect(DumpHead, dump.item).files
+    if count > FILES_MAX:
+        raise BadRequestError(
+            f"read_all() returns at most {FILES_MAX:,} files, but {prefix!r} has {count:,}: {_ADVICE}"
+        )
+    files = []
+    total_bytes = 0
+    while not isinstance(await dump.receive(), End):
+        for name, file in expect(FilePage, dump.item).files:
+            total_bytes += file.size
+            if total_bytes > BYTES_MAX:
+                raise BadRequestError(
+                    f"read_all() returns at most {BYTES_MAX >> 20} MiB, but {prefix!r} has more: {_ADVICE}"
+                )
+            pieces = [bytes_of(file.content)]
+            while piece := await dump.read():
+                pieces.append(piece)
+            seconds = file.deadline_us // MICROSECONDS
+            files.append(NamedFile(returned_name(name), file.version, file.size, seconds, b"".join(pieces)))
+    return files
