@@ -8,9 +8,8 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import timedelta
 from functools import partial
 from itertools import starmap
-from mmap import mmap
 from os import PathLike
-from typing import TYPE_CHECKING, Any, Final, TypeGuard, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from fileserver.client.arguments import (
     DEFAULT_LINK_SECONDS,
@@ -68,7 +67,7 @@ from fileserver.client.results import (
     versioned,
 )
 from fileserver.client.returned_names import returned_name
-from fileserver.client.streaming.local_file import Readable, Writable
+from fileserver.client.streaming.local_file import Readable, Writable, inline_content, is_file
 from fileserver.client.streaming.transfers import download, upload
 from fileserver.model import files
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
@@ -216,7 +215,7 @@ class Operations:
             return expect(
                 int, await self.session.call(Proposal((write_command(name, content, expires_in_seconds, attributes),)))
             )
-        command = write_command(name, _inline(content), expires_in_seconds, attributes, keep_expiry=keep_expiry)
+        command = write_command(name, inline_content(content), expires_in_seconds, attributes, keep_expiry=keep_expiry)
         return await self._put(command, content)
 
     async def cas(
@@ -230,7 +229,9 @@ class Operations:
         attributes: Mapping[str, str] | None = None,
     ) -> int:
         """Replace a file if it has the given version, and return the new one. Version 0 means: if there is no file."""
-        command = cas_command(name, version, _inline(content), expires_in_seconds, attributes, keep_expiry=keep_expiry)
+        command = cas_command(
+            name, version, inline_content(content), expires_in_seconds, attributes, keep_expiry=keep_expiry
+        )
         return await self._put(command, content)
 
     async def increment(self, name: AnyName, by: int = 1, *, expires_in_seconds: Seconds | None = 0) -> int:
@@ -247,11 +248,11 @@ class Operations:
         expires_in_seconds: Seconds | None = None,
     ) -> int:
         """Add to the end of a file, creating it if necessary, and return its version."""
-        return await self._put(append_command(name, _inline(content), expires_in_seconds), content)
+        return await self._put(append_command(name, inline_content(content), expires_in_seconds), content)
 
     async def patch(self, name: AnyName, offset: int, content: Content | Readable) -> int:
         """Replace the bytes of a file from an offset on, and return its version. A gap is filled with zeros."""
-        return await self._put(patch_command(name, offset, _inline(content)), content)
+        return await self._put(patch_command(name, offset, inline_content(content)), content)
 
     async def truncate(self, name: AnyName, size: int) -> int:
         """Shorten a file, or extend it with zeros, and return its version."""
@@ -565,7 +566,7 @@ class Operations:
 
     async def _put(self, command: Write | Cas | Append | Patch, content: Content | Readable) -> int:
         """Send a command that has content, and return the file's version."""
-        if not _is_file(content):
+        if not is_file(content):
             return await self._change(command)
         await self._protect_locks(command)
         try:
@@ -580,16 +581,6 @@ def _warn_of_pattern(prefix: bytes) -> None:
     if b"*" in prefix:
         text = prefix.decode(errors="replace")
         warn(f"no name starts with {text!r}: a prefix isn't a pattern, so leave out the '*'")
-
-
-def _is_file(content: object) -> TypeGuard[Readable]:
-    """Return whether content is streamed. A memory map can be read too, but is sent whole."""
-    return hasattr(content, "read") and not isinstance(content, mmap)
-
-
-def _inline(content: Content | Readable) -> Content:
-    """Return the content that a command carries itself: none if it is streamed from a file."""
-    return b"" if _is_file(content) else cast("Content", content)
 
 
 def _read_query(name: AnyName, version: int | None, offset: int, length: int | None) -> Read | ReadRange:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from os import PathLike
 from typing import TYPE_CHECKING
 
@@ -26,11 +26,13 @@ from fileserver.client.arguments import (
     truncate_command,
     write_command,
 )
+from fileserver.client.core.call import Call
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session, raise_if_unsupported
 from fileserver.client.errors import BadRequestError
 from fileserver.client.forks import OriginalProcess
+from fileserver.client.streaming.local_file import Readable, inline_content, is_file
 from fileserver.model.commands import (
     Check,
     CheckIdentity,
@@ -45,6 +47,7 @@ from fileserver.model.commands import (
 
 if TYPE_CHECKING:
     from fileserver.client.locks.fence import Fence
+    from fileserver.client.streaming.attachments import Attachments
 
 
 class _Changes:
@@ -58,6 +61,8 @@ class _Changes:
         self._commands: list[TransactionCommand] | None = None
         """None outside of the block."""
         self._transfers_to_paths: list[Copy | Rename] = []
+        self._attachments: list[Attachments] = []
+        """Only the first is used. Threads that add files at the same time may each append one."""
         self._origin = OriginalProcess()
 
     def _begin(self) -> None:
@@ -67,11 +72,20 @@ class _Changes:
         self._transfers_to_paths = []
         self._origin = OriginalProcess()
 
-    def _add(self, command: TransactionCommand) -> None:
+    def _add(self, command: TransactionCommand, content: Content | Readable = b"") -> None:
         if self._commands is None:
             raise RuntimeError("this change would never be made: add it inside the transaction's `with` block")
         self._origin.check("transaction")
+        if type(content) is not bytes and is_file(content):
+            self._attach(command, content)
         self._commands.append(command)
+
+    def _attach(self, command: TransactionCommand, file: Readable) -> None:
+        from fileserver.client.streaming.attachments import Attachments  # noqa: PLC0415 - few programs need it
+
+        if not self._attachments:
+            self._attachments.append(Attachments(self._session))
+        self._attachments[0].attach(command, file)
 
     def _add_transfer(self, command: Copy | Rename, target: AnyName) -> None:
         self._add(command)
@@ -87,12 +101,18 @@ class _Changes:
 
     async def _end(self, error: BaseException | None) -> None:
         commands, self._commands = self._commands, None
-        if error is not None:
-            return
+        try:
+            if error is None:
+                await self._apply(commands or [])
+        finally:
+            while self._attachments:
+                self._attachments.pop().close()
+
+    async def _apply(self, commands: list[TransactionCommand]) -> None:
         self._origin.check("transaction")  # Otherwise both processes would commit the changes.
         if not commands:
             if self._fence is not None:
-                await self._fence.commit(())
+                await self._fence.commit((), self._call_for)
             return
         if self._session.held_locks or self._transfers_to_paths:
             await self._check_targets(commands)
@@ -107,9 +127,16 @@ class _Changes:
             await log_changed_expiries(self._session, commands)
 
     async def _commit(self, commands: list[TransactionCommand]) -> int:
+        if self._attachments:
+            await self._attachments[0].capture_postponed()
         if self._fence is not None:
-            return await self._fence.commit(commands)
-        return expect(int, await self._session.call(Proposal(tuple(commands), is_transaction=True)))
+            return await self._fence.commit(commands, self._call_for)
+        return expect(int, await self._session.perform(self._call_for(commands)))
+
+    def _call_for(self, commands: Sequence[TransactionCommand]) -> Call:
+        if self._attachments:
+            return self._attachments[0].call_for(commands)
+        return Call(Proposal(tuple(commands), is_transaction=True))
 
     def check(self, name: AnyName, version: int) -> None:
         """Require that a file has this version; 0 means that it doesn't exist."""
@@ -126,39 +153,43 @@ class _Changes:
     def write(
         self,
         name: AnyName,
-        content: Content,
+        content: Content | Readable,
         *,
         expires_in_seconds: Seconds | None = 0,
         keep_expiry: bool = False,
         attributes: Mapping[str, str] | None = None,
     ) -> None:
-        """Create or replace a file."""
-        self._add(write_command(name, content, expires_in_seconds, attributes, keep_expiry=keep_expiry))
+        """Create or replace a file. Here and in `cas`, `append` and `patch`, the content can be a binary file."""
+        command = write_command(name, inline_content(content), expires_in_seconds, attributes, keep_expiry=keep_expiry)
+        self._add(command, content)
 
     def cas(
         self,
         name: AnyName,
         version: int,
-        content: Content,
+        content: Content | Readable,
         *,
         expires_in_seconds: Seconds | None = 0,
         keep_expiry: bool = False,
         attributes: Mapping[str, str] | None = None,
     ) -> None:
         """Replace a file, and require that it has this version; 0 means that it doesn't exist."""
-        self._add(cas_command(name, version, content, expires_in_seconds, attributes, keep_expiry=keep_expiry))
+        command = cas_command(
+            name, version, inline_content(content), expires_in_seconds, attributes, keep_expiry=keep_expiry
+        )
+        self._add(command, content)
 
     def increment(self, name: AnyName, by: int = 1, *, expires_in_seconds: Seconds | None = 0) -> None:
         """Add to a counter. The expiry applies only if this creates the file."""
         self._add(increment_command(name, by, expires_in_seconds))
 
-    def append(self, name: AnyName, content: Content, *, expires_in_seconds: Seconds | None = None) -> None:
+    def append(self, name: AnyName, content: Content | Readable, *, expires_in_seconds: Seconds | None = None) -> None:
         """Add to the end of a file. Without ``expires_in_seconds`` its expiry stays the same."""
-        self._add(append_command(name, content, expires_in_seconds))
+        self._add(append_command(name, inline_content(content), expires_in_seconds), content)
 
-    def patch(self, name: AnyName, offset: int, content: Content) -> None:
+    def patch(self, name: AnyName, offset: int, content: Content | Readable) -> None:
         """Replace the bytes of a file from an offset on, and require that it exists. A gap is filled with zeros."""
-        self._add(patch_command(name, offset, content))
+        self._add(patch_command(name, offset, inline_content(content)), content)
 
     def truncate(self, name: AnyName, size: int) -> None:
         """Shorten a file or extend it with zeros, and require that it exists."""

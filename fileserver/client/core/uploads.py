@@ -84,7 +84,8 @@ class Upload(Loan):
         """Add a command to the transaction. The pieces that follow are its content."""
         assert self._size_bytes is None, "only content of unknown size can end at any point"
         try:
-            await self._send_collected()
+            if self._collected:  # The previous command may take no content.
+                await self._send_collected()
             await self._send(encode(Proposal((command,))), 1)
         except AttemptError as failure:
             raise self._fail(failure) from failure
@@ -95,10 +96,10 @@ class Upload(Loan):
             if not self._proposal.is_transaction:
                 assert not attributes, "the caller has to announce a trailer"
                 return await self._finish([_LINE_END])
-            if self._size_bytes is None:
-                await self._send_collected()
-            else:
+            if self._size_bytes is not None:
                 await self._send([_LINE_END], 0)
+            elif self._collected:
+                await self._send_collected()
             if attributes:
                 await self._send(encode(Trailer(encode_attributes(attributes))), 1)
             await self._take_replies()

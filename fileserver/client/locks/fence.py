@@ -6,7 +6,7 @@ begins with a check of the lock's file, which the cluster evaluates at the same 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from fileserver.client.core.call import Call
@@ -17,7 +17,7 @@ from fileserver.client.errors import LockLostError, NoSuchFileError, NotAppliedE
 from fileserver.client.locks.contender import REPLY_SECONDS
 from fileserver.client.locks.lock import BaseHeldLock
 from fileserver.model.answers import Metadata
-from fileserver.model.commands import Check, Proposal, TransactionCommand
+from fileserver.model.commands import Check, TransactionCommand
 from fileserver.model.names import path_of
 from fileserver.model.queries import GetStatus, Stat
 
@@ -37,9 +37,11 @@ class Fence:
         self._name: Final = self._holding.lock_file.name
         self._version: Final = self._holding.lock_file.version
 
-    async def commit(self, commands: Sequence[TransactionCommand]) -> int:
+    async def commit(
+        self, commands: Sequence[TransactionCommand], call_for: Callable[[Sequence[TransactionCommand]], Call]
+    ) -> int:
         """Apply the commands, and return the last version. Raise LockLostError only if nothing was changed."""
-        call = Call(Proposal((Check(self._name, self._version), *commands), is_transaction=True))
+        call = call_for((Check(self._name, self._version), *commands))
         call.breaks = self._session.servers.breaks
         self._held.check()
         await self._check_cluster()

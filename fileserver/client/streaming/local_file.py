@@ -9,8 +9,10 @@ import os
 import stat
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from mmap import mmap
+from typing import Any, Final, Protocol, TypeGuard, TypeVar, cast
 
+from fileserver.client.arguments import Content
 from fileserver.client.core.driver import Driver, run
 from fileserver.client.core.messages import LONG_BYTES
 
@@ -190,3 +192,13 @@ class FileWriter(_LocalFile):
                 piece = piece[count:] if type(count) is int else b""
         if self._needs_drain:
             await self._call("drain")
+
+
+def is_file(content: object) -> TypeGuard[Readable]:
+    """Return whether content is streamed. A memory map can be read too, but is sent whole."""
+    return hasattr(content, "read") and not isinstance(content, mmap)
+
+
+def inline_content(content: Content | Readable) -> Content:
+    """Return the content that a command carries itself: none if it is streamed from a file."""
+    return b"" if is_file(content) else cast("Content", content)

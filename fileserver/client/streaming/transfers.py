@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from io import BytesIO
 from typing import Final, Protocol
@@ -22,7 +24,7 @@ from fileserver.client.errors import (
 )
 from fileserver.client.streaming.local_file import FileReader, FileWriter, Readable, Writable
 from fileserver.model.answers import Contents, Excerpt
-from fileserver.model.commands import Append, Cas, Patch, Proposal, Write
+from fileserver.model.commands import Append, Cas, Command, Patch, Proposal, Write
 from fileserver.model.files import File
 from fileserver.model.queries import Read, ReadRange
 from fileserver.model.values import replace
@@ -44,10 +46,8 @@ async def upload(session: Session, command: Write | Cas | Append | Patch, file: 
     """Send a command with the content of a file, from its position to its end."""
     reader = FileReader(session.driver, file)
     piece = await reader.read_next(LONG_BYTES)
-    # Appending whatever a growing log has gained is routine, even if that is nothing.
-    may_follow_log = isinstance(command, Append) and not isinstance(file, BytesIO)
-    if not piece and not may_follow_log and await reader.position():
-        warn(f"the {type(file).__name__} is positioned at its end, so the content is empty: call seek(0) first")
+    if not piece:
+        await warn_if_exhausted(command, file, reader)
     if len(piece) < LONG_BYTES:
         return await session.call(Proposal((replace(command, content=piece),)))
     if await reader.measure(len(piece)):
@@ -63,13 +63,28 @@ async def upload(session: Session, command: Write | Cas | Append | Patch, file: 
         raise name_file(error, Proposal((command,))) from error.__cause__
 
 
+async def warn_if_exhausted(command: Command, file: Readable, reader: FileReader) -> None:
+    """Warn if a file has given no content because it wasn't rewound."""
+    # Appending whatever a growing log has gained is routine, even if that is nothing.
+    may_follow_log = isinstance(command, Append) and not isinstance(file, BytesIO)
+    if not may_follow_log and await reader.position():
+        warn(f"the {type(file).__name__} is positioned at its end, so the content is empty: call seek(0) first")
+
+
 async def upload_from(session: Session, proposal: Proposal, source: UploadSource) -> Reply:
     """Send a proposal whose last command gets its content from a source."""
     call = Call(proposal)
     call.transfer = partial(_send_file, call, source)
     call.is_long = True
-    try:
+    with rereading_for(call):
         return await session.perform(call)
+
+
+@contextmanager
+def rereading_for(call: Call) -> Iterator[None]:
+    """Keep a local error from implying that nothing was changed, if an earlier attempt may have succeeded."""
+    try:
+        yield
     except OSError as error:
         if call.retries.maybe_applied:
             raise OutcomeUnknownError(f"the change got no reply, and can't be sent again: {error}") from error
