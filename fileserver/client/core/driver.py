@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager
 from typing import Protocol, TypeVar
 
@@ -107,3 +107,15 @@ class Driver(Protocol):
 
     async def connect(self, server: Address, endpoint: Address, until: float) -> Channel:
         """Connect to ``endpoint``, the IP address and port of a server, and begin TLS if used. Raises AttemptError."""
+
+
+class RacingDriver(Driver, Protocol):
+    """A driver whose `resolve` can return several addresses."""
+
+    async def race(
+        self, server: Address, endpoints: Sequence[Address], until: float
+    ) -> tuple[Address, Awaitable[Channel]]:
+        """Return the first endpoint that accepts a connection. Raises NoConnectionError.
+
+        Await the second result next: it begins TLS, as `connect` does.
+        """

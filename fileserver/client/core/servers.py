@@ -16,12 +16,12 @@ from __future__ import annotations
 
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import closing, suppress
-from typing import Final, Self, TypeAlias
+from typing import Final, Self, TypeAlias, cast
 
 from fileserver.client.core.connection import Connection, cluster_in, lacks_leader
-from fileserver.client.core.driver import Driver
+from fileserver.client.core.driver import Channel, Driver, RacingDriver
 from fileserver.client.core.failures import AttemptError, NoConnectionError, NotAServerError, OtherClusterError
 from fileserver.client.errors import DeniedError
 from fileserver.config import Address
@@ -343,15 +343,29 @@ class Servers:
         driver = self._driver
         endpoints = [Address(host, server.port) for host in await driver.resolve(server.host, until)]
         failure = NoConnectionError("the host has no address")
-        for endpoint in sorted(endpoints, key=self._last_failure):
+        endpoints.sort(key=self._last_failure)
+        while endpoints:
+            endpoint, opening = await self._choose(server, endpoints, until)
+            endpoints.remove(endpoint)
             try:
-                return Connection(driver, await driver.connect(server, endpoint, until), server, endpoint)
+                return Connection(driver, await opening, server, endpoint)
             except NoConnectionError as error:
                 failure = error
                 self._failed_at[endpoint] = driver.now()
                 if driver.now() >= until:
                     break
         raise failure
+
+    async def _choose(
+        self, server: Address, endpoints: list[Address], until: float
+    ) -> tuple[Address, Awaitable[Channel]]:
+        """Return the fastest endpoint, and what opens its channel. Avoid those that it has overtaken from now on."""
+        if len(endpoints) == 1:
+            return endpoints[0], self._driver.connect(server, endpoints[0], until)
+        winner, opening = await cast("RacingDriver", self._driver).race(server, endpoints, until)
+        for overtaken in endpoints[: endpoints.index(winner)]:
+            self._failed_at[overtaken] = self._driver.now()
+        return winner, opening
 
     def _last_failure(self, address: Address) -> float:
         """Return when a server failed; what was long ago doesn't count."""

@@ -6,12 +6,13 @@ import math
 import socket
 import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, TypeVar
 
 from fileserver.client.core.driver import Channel, Flag, Task, run
 from fileserver.client.core.failures import NoConnectionError, raise_if_from_alarm
+from fileserver.client.drivers.racing import race
 from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
 from fileserver.client.forks import process_id
 from fileserver.config import Address
@@ -59,6 +60,16 @@ class BlockingDriver(SystemDriver):
         except OSError as error:
             raise_if_from_alarm(error)
             raise NoConnectionError(str(error.strerror or error)) from error
+        return await self._open(connected, server)
+
+    async def race(
+        self, server: Address, endpoints: Sequence[Address], until: float
+    ) -> tuple[Address, Awaitable[Channel]]:
+        endpoint, connected = await race(endpoints, until, self.sleep)
+        connected.settimeout(_timeout(until - self.now()))
+        return endpoint, self._open(connected, server)
+
+    async def _open(self, connected: socket.socket, server: Address) -> Channel:
         if self._encryption is not None:
             connected = self._encryption.wrap(connected, server)
             with self._encryption.handshake(connected.close, server):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import socket
 import threading
 import time
+from itertools import zip_longest
 
 from fileserver.client.core.failures import NoConnectionError, SlowSetupError
 from fileserver.client.forks import OriginalProcess
@@ -74,8 +75,16 @@ class _Lookup:
     def _run(self) -> None:
         try:
             found = socket.getaddrinfo(self._host, None, type=socket.SOCK_STREAM)
-            self.addresses = tuple(dict.fromkeys(str(place[0]) for *_, place in found))
+            self.addresses = _interleaved([*dict.fromkeys(str(place[0]) for *_, place in found)])
         except (OSError, UnicodeError) as error:
             self.error = str(getattr(error, "strerror", None) or error)
         self._finished_at = time.monotonic()
         self.finished.set()
+
+
+def _interleaved(addresses: list[str]) -> tuple[str, ...]:
+    """Alternate between IPv6 and IPv4, so that a broken family doesn't delay the other. Keep the first address."""
+    families: dict[bool, list[str]] = {}
+    for address in addresses:
+        families.setdefault(":" in address, []).append(address)
+    return tuple(address for pair in zip_longest(*families.values()) for address in pair if address)

@@ -5,12 +5,13 @@ from __future__ import annotations
 import socket
 import ssl
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
 from fileserver.client.core.driver import Channel
 from fileserver.client.core.failures import NoConnectionError
+from fileserver.client.drivers.racing import race
 from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
 from fileserver.config import Address
 from raftnode.portable import socket_error
@@ -78,11 +79,23 @@ class NonBlockingDriver(SystemDriver, ABC):
     _channel: type[NonBlockingChannel]
     """The channel for this driver's event loop."""
 
+    @abstractmethod
+    async def sleep(self, seconds: float, /) -> None: ...
+
     async def connect(self, server: Address, endpoint: Address, until: float) -> Channel:
         try:
             connected = await self._connect(endpoint, until - self.now())
         except OSError as error:
             raise NoConnectionError(str(error.strerror or error)) from error
+        return await self._open(connected, server, until)
+
+    async def race(
+        self, server: Address, endpoints: Sequence[Address], until: float
+    ) -> tuple[Address, Awaitable[Channel]]:
+        endpoint, connected = await race(endpoints, until, self.sleep)
+        return endpoint, self._open(connected, server, until)
+
+    async def _open(self, connected: socket.socket, server: Address, until: float) -> Channel:
         if self._encryption is None:
             return self._channel(connected, server, None)
         encrypted = self._encryption.wrap(connected, server)

@@ -4,7 +4,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 
 import pytest
 
@@ -156,3 +156,22 @@ async def test_a_server_that_failed_is_avoided(frozen: Frozen) -> None:
                 await in_thread(lambda: client.stat("a"))
                 assert frozen.connections() == expected_connections
                 client.close()
+
+
+@pytest.mark.linux("several loopback addresses")
+@pytest.mark.parametrize("count", [1, 8])
+async def test_silent_and_closed_addresses_do_not_hide_a_working_one(hosts: Hosts, count: int) -> None:
+    silent = [f"127.0.1.{number + 1}" for number in range(count)]
+    hosts["server.example"] = lambda: ["127.0.2.1", *silent, "127.0.0.1"]
+    async with scripted(Script(FOUND)) as (address,):
+        with ExitStack() as stack:
+            stack.enter_context(socket.socket()).bind(("127.0.2.1", address.port))
+            for host in silent:  # A listener with a full queue ignores new connections.
+                stack.enter_context(socket.create_server((host, address.port), backlog=0))
+                stack.enter_context(socket.create_connection((host, address.port)))
+            with Client(Address("server.example", address.port), retry=False, timeout_seconds=4) as client:
+                assert await in_thread(lambda: client.stat("a")) == File(3, 2, 0)
+            hosts["server.example"] = lambda: ["127.0.2.1", *silent]
+            client = Client(Address("server.example", address.port), timeout_seconds=0.2)
+            with pytest.raises(library.UnreachableError):
+                await in_thread(lambda: client.stat("a"))
