@@ -21,7 +21,7 @@ from fileserver.client.core.failures import (
 )
 from fileserver.client.core.messages import ERRORS, Reply, encode, exception_for, status_in, successful
 from fileserver.client.core.request_ids import RequestIds
-from fileserver.client.core.stream import Stream
+from fileserver.client.core.stream import STALL_SECONDS, Stream
 from fileserver.client.errors import (
     BadRequestError,
     ClientError,
@@ -161,9 +161,11 @@ class Connection:
         """
         self.is_reusable = False
         self.stream.flow_seconds = self.reply_seconds = 0.0
+        self.stream.content_bytes = 0
         pieces: list[bytes] = []
         sent: list[tuple[Call, int]] = []  # Each call, with the number of replies that it gets.
         for call in calls:
+            self.stream.content_bytes += call.content_bytes
             try:
                 sent.append((call, self.encode(call, len(sent), pieces)))
             except BadRequestError as error:
@@ -277,18 +279,27 @@ class Connection:
             try:
                 await stream.fill(silence_seconds)
             except LateReplyError as error:
-                await self._wait_while_working(error, asked_at, reply_seconds, silence_seconds)
+                await self._wait_while_working(error, reply_seconds, silence_seconds)
             self._last_reply_at = self.now()
             self.reply_seconds += self._last_reply_at - asked_at
         if (item := stream.next_item()) is None:
-            item = await stream.receive(silence_seconds)
+            item = await self._receive_rest(silence_seconds)
         if type(item) not in _LISTING_ITEMS:
             return item
         pages: list[Item] = []
         while type(item) in _LISTING_ITEMS and type(item) is not End:
             pages.append(item)
-            item = await stream.receive(silence_seconds)
+            item = await self._receive_rest(silence_seconds)
         return pages if type(item) is End else item
+
+    async def _receive_rest(self, silence_seconds: float) -> Item:
+        """Receive more of a reply that has begun. A request can't tell in advance that its reply is large."""
+        usual_seconds = self.stream.stall_seconds_max
+        self.stream.stall_seconds_max = max(usual_seconds, STALL_SECONDS)
+        try:
+            return await self.stream.receive(silence_seconds)
+        finally:
+            self.stream.stall_seconds_max = usual_seconds
 
     def listing_seconds(self, request: Request) -> float:
         """Return how long the server may work on a whole listing, even if the timeout is shorter.
@@ -305,28 +316,30 @@ class Connection:
     async def wait_for_listing(self, request: Request, silence_seconds: float) -> None:
         """Wait until the reply to a whole listing begins, as long as the server works."""
         reply_seconds = self.listing_seconds(request)
-        if reply_seconds <= silence_seconds:
-            return
-        asked_at = self.now()
+        if reply_seconds > silence_seconds:
+            await self.wait_for_reply(reply_seconds, silence_seconds)
+
+    async def wait_for_reply(self, reply_seconds: float, silence_seconds: float) -> None:
+        """Wait for more bytes. The times are those of `exchange`."""
         try:
             await self.stream.fill(silence_seconds)
         except LateReplyError as error:
-            await self._wait_while_working(error, asked_at, reply_seconds, silence_seconds)
+            await self._wait_while_working(error, reply_seconds, silence_seconds)
 
-    async def _wait_while_working(
-        self, late: LateReplyError, asked_at: float, reply_seconds: float, silence_seconds: float
-    ) -> None:
+    async def _wait_while_working(self, late: LateReplyError, reply_seconds: float, silence_seconds: float) -> None:
         """Wait for a late reply while the server shows on another connection that it works.
 
         Unless this is a transfer, the request must have arrived: otherwise only this connection may be broken.
         """
-        led_at = asked_at
         stream = self.stream
-        while self.now() < asked_at + reply_seconds:
-            may_stall = self.now() < asked_at + stream.stall_seconds_max
-            if not may_stall and stream.channel.unacknowledged_bytes():
+        reply_seconds = max(reply_seconds, stream.replication_seconds)
+        led_at = progress_at = stream.progress_at  # The request may have taken long to leave the kernel's buffer.
+        while self.now() < progress_at + reply_seconds:
+            waited_seconds = self.now() - progress_at
+            unacknowledged_bytes = stream.channel.unacknowledged_bytes()
+            if unacknowledged_bytes and waited_seconds >= stream.backpressure_seconds:
                 break
-            if await self.has_leader(silence_seconds):
+            if await stream.run_probe(self.has_leader, silence_seconds, waited_seconds):
                 led_at = self.now()
             elif self.now() >= led_at + _ELECTION_SECONDS:
                 raise LateReplyError(f"{self.server}: the server is cut off from the others")
@@ -334,6 +347,8 @@ class Connection:
                 return await stream.fill(silence_seconds)
             except LateReplyError as error:
                 late = error
+            if stream.channel.unacknowledged_bytes() < unacknowledged_bytes:
+                progress_at = stream.progress_at
         raise late
 
     async def has_leader(self, seconds: float) -> bool:

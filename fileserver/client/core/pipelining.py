@@ -27,6 +27,8 @@ CONNECTIONS: Final = 3
 """How many batches of one queue are in flight at a time."""
 BATCH_COMMANDS_MAX: Final = 64
 BATCH_BYTES_MAX: Final = 1 << 20
+_FLOW_SECONDS_MIN: Final = 1.0
+"""A batch that fails after transferring content for this long still counts as progress for those behind it."""
 _deadline_of: Final = attrgetter("retries.deadline")
 _QUEUED_TOO_LONG: Final = "earlier requests have waited for the servers all this time"
 
@@ -128,7 +130,7 @@ class _Queue:
         self._is_starting = False
         """Whether the last batch has yet to take its requests. Meanwhile other tasks can add theirs."""
         self._progress_at = self._driver.now()
-        """When a batch last got replies."""
+        """When a batch last made progress."""
 
     async def submit(self, call: Call) -> None:
         """Wait until a request has a reply or an error."""
@@ -176,8 +178,11 @@ class _Queue:
             self._start_batch()
             if calls:
                 # No request may outlast its timeout. If that cuts the others short, they are sent again.
-                await self._session.attempt(calls, min(calls, key=_deadline_of).retries)
-                if not isinstance(calls[0].error, AttemptError):
+                retries = min(calls, key=_deadline_of).retries
+                deadline = retries.deadline
+                await self._session.attempt(calls, retries)
+                has_flowed = retries.deadline > deadline + _FLOW_SECONDS_MIN
+                if has_flowed or not isinstance(calls[0].error, AttemptError):
                     self._progress_at = self._driver.now()
         except Exception as error:  # noqa: BLE001 - the callers raise it; for example, signing in has failed
             for call in calls:

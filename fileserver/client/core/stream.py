@@ -15,8 +15,17 @@ from fileserver.protocol.reply_parser import Item, ReplyParser
 _LOOK_SECONDS: Final = 0.1
 """How often to look whether sent data still arrives."""
 _JOINED_BYTES_MAX: Final = 256 * 1024
+_LARGE_BYTES: Final = 128 * 1024
+_SLOW_LINK_BYTES_PER_SECOND: Final = 32 * 1024
+BUFFERED_BYTES_MAX: Final = 64 << 20
+"""How much of an upload a server may have received, but not yet replicated."""
+_WINDOW_BYTES: Final = 16 << 20
+"""After this much, a server may stop reading until its peers have caught up."""
+_WINDOW_SECONDS: Final = 120.0
+STALL_SECONDS: Final = 5.0
+"""Any transfer that has lasted this long may pause as long, since TCP backs off for seconds under packet loss."""
 
-Probe: TypeAlias = Callable[[float], Awaitable[object]]
+Probe: TypeAlias = Callable[[float], Awaitable[bool]]
 """Asks a server something on another connection. Raises LateReplyError unless it replies within the given seconds."""
 
 
@@ -33,19 +42,51 @@ class Stream:
 
         Servers pass large content on at the pace of their disks, and giving up on one throws that work away.
         """
+        self.content_bytes = 0
+        """How much content the current requests have sent."""
         self._now: Final = driver.now
         self._server: Final = server
         self._heard_at = 0.0
+        self.progress_at = 0.0
+        """When the current wait began, or data last moved. The answer to a probe doesn't count."""
         self._in_flight: int | None = None
         """How many sent bytes were unacknowledged at the last look; None before the first."""
 
+    @property
+    def replication_seconds(self) -> float:
+        """How long a working server may need to pass the content on, even if the timeout is shorter.
+
+        Only the server sees that progress, and it replies with an error if there is none.
+        """
+        if self.content_bytes <= _LARGE_BYTES:
+            return 0.0
+        return min(self.content_bytes, BUFFERED_BYTES_MAX) / _SLOW_LINK_BYTES_PER_SECOND
+
+    @property
+    def backpressure_seconds(self) -> float:
+        """How long a working server may read nothing. A broken connection looks the same, so this is shorter."""
+        if self.content_bytes < _WINDOW_BYTES:
+            return self.stall_seconds_max
+        return max(self.stall_seconds_max, _WINDOW_SECONDS)
+
+    async def run_probe(self, probe: Probe, silence_seconds: float, waited_seconds: float) -> bool:
+        """Return the probe's answer. It shares a congested link, so progress on this connection overrules its failure."""
+        invested_seconds = min(self.flow_seconds + waited_seconds, max(self.stall_seconds_max, STALL_SECONDS))
+        unacknowledged_bytes = self.channel.unacknowledged_bytes()
+        try:
+            return await probe(max(silence_seconds, invested_seconds))
+        except LateReplyError:
+            if self.channel.is_quiet() and self.channel.unacknowledged_bytes() >= unacknowledged_bytes:
+                raise
+            return True
+
     async def send(self, pieces: Sequence[bytes], silence_seconds: float, probe: Probe | None = None) -> None:
-        """Send all of the pieces. A server that answers the probe may read nothing for up to `stall_seconds_max`."""
+        """Send all of the pieces. A server that answers the probe may read nothing for `backpressure_seconds`."""
         chunks = pieces if len(pieces) == 1 else joined(pieces)
         for data in chunks:
             left: bytes | memoryview = data
             while left:
-                self._heard_at = begun_at = self._now()
+                self._heard_at = self.progress_at = self._now()
                 self._in_flight = None
                 seconds = _LOOK_SECONDS if silence_seconds > _LOOK_SECONDS else silence_seconds  # noqa: FURB136 - faster
                 count = 0
@@ -53,14 +94,13 @@ class Stream:
                     try:
                         count = await self.channel.send(left, seconds)
                     except OSError as error:
-                        may_stall = self._now() < begun_at + self.stall_seconds_max
-                        seconds = await self._next_send_wait(error, silence_seconds, probe if may_stall else None)
-                self.flow_seconds += self._now() - self._heard_at
+                        seconds = await self._next_send_wait(error, silence_seconds, probe)
+                self.flow_seconds += self._now() - self.progress_at
                 left = memoryview(left)[count:] if count < len(left) else b""
 
     async def fill(self, silence_seconds: float) -> None:
         """Wait for more bytes, and feed them to the `parser`. Cancelling this loses nothing."""
-        self._heard_at = self._now()
+        self._heard_at = self.progress_at = self._now()
         self._in_flight = None
         seconds = _LOOK_SECONDS if silence_seconds > _LOOK_SECONDS else silence_seconds  # noqa: FURB136 - faster
         chunk = None
@@ -93,9 +133,10 @@ class Stream:
         try:
             return self._next_wait(error, silence_seconds)
         except LateReplyError:
-            if probe is None:
+            stalled_seconds = self._now() - self.progress_at
+            if probe is None or stalled_seconds >= self.backpressure_seconds:
                 raise
-        await probe(silence_seconds)
+        await self.run_probe(probe, silence_seconds, stalled_seconds)
         self._heard_at = self._now()
         return _LOOK_SECONDS
 
@@ -109,8 +150,8 @@ class Stream:
         before = self._in_flight
         self._in_flight = self.channel.unacknowledged_bytes()
         if before is not None and self._in_flight < before:
-            self.flow_seconds += now - self._heard_at
-            self._heard_at = now
+            self.flow_seconds += now - self.progress_at
+            self._heard_at = self.progress_at = now
         stall_seconds = min(self.flow_seconds, self.stall_seconds_max)
         left_seconds = self._heard_at + max(silence_seconds, stall_seconds) - now
         if left_seconds <= 0:

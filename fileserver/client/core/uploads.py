@@ -19,7 +19,7 @@ from fileserver.client.core.connection import Connection
 from fileserver.client.core.downloads import Loan, Release
 from fileserver.client.core.failures import AttemptError, NoReplyError, NotAServerError
 from fileserver.client.core.messages import LONG_BYTES, Reply, encode, successful
-from fileserver.client.core.stream import joined
+from fileserver.client.core.stream import BUFFERED_BYTES_MAX, joined
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.files import Attributes
 from fileserver.protocol.details import encode_attributes
@@ -32,7 +32,6 @@ _MORE_SECONDS: Final = 0.5
 """How long to collect it at most, so that the connection of a slow sender doesn't look idle."""
 _REPLICATED_BYTES_PER_SECOND: Final = 1 << 20
 """How fast a slow cluster replicates the content that a server has buffered."""
-_BUFFERED_BYTES_MAX: Final = 64 << 20
 
 
 class Upload(Loan):
@@ -44,6 +43,7 @@ class Upload(Loan):
         """``size_bytes`` is None if the size of the content is unknown."""
         assert type(call.request) is Proposal, "only changes have content"
         super().__init__(connection, silence_seconds, release)
+        self._stream.content_bytes = 0
         self._call: Final = call
         self._proposal: Final = call.request
         self._size_bytes: Final = size_bytes
@@ -115,7 +115,7 @@ class Upload(Loan):
         seconds = self._silence_seconds
         reply_seconds = self._call.retries.left_seconds + self._stream.flow_seconds
         if self._call.keeps_connection:  # There is no other attempt, so it would be useless to give up early.
-            seconds += min(size_bytes, _BUFFERED_BYTES_MAX) / _REPLICATED_BYTES_PER_SECOND
+            seconds += min(size_bytes, BUFFERED_BYTES_MAX) / _REPLICATED_BYTES_PER_SECOND
             reply_seconds = seconds
         try:
             replies = [
@@ -161,8 +161,14 @@ class Upload(Loan):
                     await stream.send((data,), self._silence_seconds, connection.has_leader)
                 except NoReplyError as broken:
                     raise await connection.why_not_sent(broken, self._owed_replies + 1) from broken.__cause__
+                stream.content_bytes += len(data)
 
     async def _take_replies(self, leave: int = 0) -> None:
         while self._owed_replies > leave:
             self._owed_replies -= 1
+            if self._stream.parser.is_idle and self._stream.replication_seconds:
+                began_at = self._connection.now()
+                flow_seconds = self._stream.flow_seconds
+                await self._connection.wait_for_reply(self._silence_seconds, self._silence_seconds)
+                self._stream.flow_seconds = flow_seconds + self._connection.now() - began_at
             await self._connection.receive_early(self._silence_seconds, is_last=self._owed_replies < 0)

@@ -115,11 +115,13 @@ def test_a_server_that_stops_receiving_is_left() -> None:
         is_over.set()
 
 
-def test_a_server_may_pause_in_a_long_transfer() -> None:
+@pytest.mark.parametrize("is_streamed", [True, False])
+def test_a_server_may_pause_in_a_long_transfer(is_streamed: bool) -> None:
     """Its disk may be slow. Beginning again would take longer than waiting."""
+    requests = []
 
     def pause_late(connection: socket.socket) -> None:
-        connection.recv(100)
+        requests.append(connection.recv(100))
         connection.sendall(b"CONTENTS 8 %d 0\r\n" % len(LARGE))
         for start in range(0, len(LARGE), 1 << 17):
             time.sleep(0.05 if start + (1 << 17) < len(LARGE) else 0.4)
@@ -128,7 +130,12 @@ def test_a_server_may_pause_in_a_long_transfer() -> None:
         connection.recv(1)
 
     with Server(pause_late) as server, Client([server.address]) as client:
-        client.read_into("a", target := io.BytesIO())
+        target = io.BytesIO()
+        if is_streamed:
+            client.read_into("a", target)
+        else:
+            target.write(client.read("a").content)
+    assert len(requests) == 1
     assert target.getvalue() == LARGE
 
 
@@ -189,3 +196,20 @@ def test_a_file_that_never_gets_through_is_given_up() -> None:
 
     with Server(fail) as address, client_of(address) as client, pytest.raises(library.NotAppliedError):
         client.write("a", LARGE * 10)  # If the system's buffers took all of it, the outcome would be unknown.
+
+
+@pytest.mark.parametrize("size", [200_000, len(LARGE)])
+def test_content_is_not_resent_while_a_working_server_replicates_it(size: int) -> None:
+    attempts = []
+
+    def replicate_slowly(connection: socket.socket) -> None:
+        if received := connection.recv(1 << 17):
+            attempts.append(received)
+            receive_request(connection, size, received)
+            time.sleep(2 * TIMEOUT_SECONDS)
+            connection.sendall(b"OK 8\r\n")
+            connection.recv(1)
+
+    with Server(replicate_slowly) as server, client_of(server) as client:
+        assert client.write("a", LARGE[:size]) == 8
+    assert len(attempts) == 1
