@@ -11,6 +11,9 @@ from typing import Final, TypeAlias
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX
 from fileserver.model.values import value
 
+MAY_BE_APPLIED: Final = ", so the earlier attempt may have been applied"
+"""Follows the number in `Reason.NUMBER_PASSED`. There, released clients take it for a part of the detail."""
+
 
 @unique
 class Reason(Enum):
@@ -176,6 +179,8 @@ class Reason(Enum):
 
     def text(self, *details: int | str) -> str:
         """Return the explanation with these details."""
+        if self is Reason.NUMBER_PASSED:
+            return self.value.format(f"{details[0]}{MAY_BE_APPLIED}")
         return self.value.format(*details)
 
 

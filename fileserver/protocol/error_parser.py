@@ -111,5 +111,6 @@ def _explanation(text: str) -> tuple[Reason, tuple[int | str, ...]]:
         return _PLAIN[text], ()
     for reason, match_details in _templates():
         if match := match_details(text):
-            return reason, tuple(int(each) if _is_number(each) else each for each in match.groups())
+            details = (each.removesuffix(errors.MAY_BE_APPLIED) for each in match.groups())
+            return reason, tuple(int(each) if _is_number(each) else each for each in details)
     return Reason.OTHER, (text,)

@@ -30,6 +30,7 @@ If a reply is lost, the change may have been made or not. To send it again
 safely, begin with a name of your own and a number, one higher each time:
   once anna 1 delete greeting
 The same request again gets the same reply, and the change is made once.
+Only the last reply is remembered, so wait for it before the next number.
 
 Replies:
   OK [<version>]                           the change was made
