@@ -35,6 +35,7 @@ _CRLF: Final = b"\r\n"
 _ATTRIBUTES: Final = b"attributes "
 _LINE_BYTES_SEARCHED: Final = LINE_BYTES_MAX + len(_CRLF)
 _NO_CHANGE_FOLLOWS: Final = "attributes must be followed by write, cas or copy"
+_TRANSFERS: Final = frozenset((commands.Copy, commands.CopyVersion, commands.Rename))
 _match_plain: Final = re.compile(
     rb"""(?:
         read[ ]([!-~]{1,1024})
@@ -76,6 +77,8 @@ class RequestParser(InputBuffer):
         self.accepts_keys = False
         """Whether the client may send `KEYED_PREFIX`."""
         self.has_seen_keys = False
+        self.guards_folders = False
+        """Whether to refuse to rename or copy a file onto a folder's marker, where listings would hide it."""
 
     @property
     def in_request(self) -> bool:
@@ -252,7 +255,10 @@ class RequestParser(InputBuffer):
             has_content = syntax.content_attribute and words[syntax.words_before_content :]
             if has_content:
                 return self._begin_content(prefix, syntax, words)
-            return syntax.build(syntax.parse(prefix, words, self._max_file_bytes))
+            values = syntax.parse(prefix, words, self._max_file_bytes)
+            if syntax.kind in _TRANSFERS and self.guards_folders:
+                _check_target(values["name"], values["target"])
+            return syntax.build(values)
         except LineError as error:
             if error.is_end_unknown:
                 return self._stop(str(error))
@@ -340,6 +346,12 @@ class RequestParser(InputBuffer):
         self._line = b""
         self._syntax = None
         self._details = None
+
+
+def _check_target(name: bytes, target: bytes) -> None:
+    if target.endswith(b"/") and not name.endswith(b"/"):
+        full_name = target + name.rpartition(b"/")[2]
+        raise LineError(f"the target is a folder: give the file's full new name, such as {full_name.decode()}")
 
 
 def _with_details(request: Request, details: SetDetails | BadRequest) -> Request:

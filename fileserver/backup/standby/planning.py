@@ -117,6 +117,8 @@ class WritePlanner:
 
     async def _patched(self, name: Name, original: File, digests: bytes, version: int, base: Base) -> FilePlan | None:
         """Plan to patch a file of the target. Return None if a full write is better, or the only way."""
+        if name.endswith(b"/"):  # Servers refuse to copy a file onto such a name.
+            return None
         fetched = await self._target.fetch({base.name: base.file})
         old = fetched.get(base.name, base.file)
         attributes = dict(self._attributes(original))

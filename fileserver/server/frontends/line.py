@@ -157,6 +157,7 @@ class LineConversation(Conversation[Request]):
             ):
                 request = None  # The general path sends the refusal.
         if request is None:
+            self._parser.guards_folders = not self.is_relayed  # S3 allows any key as the target of a copy.
             super().receive(data)
             return
         self._in_flight = 1
