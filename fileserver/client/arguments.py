@@ -40,6 +40,10 @@ When: TypeAlias = int | datetime | timedelta
 _SECOND: Final = timedelta(seconds=1)
 _YEAR_SECONDS: Final = 365 * 24 * 3600
 DEFAULT_LINK_SECONDS = 24 * 3600
+_SERVED_ATTRIBUTES: Final = frozenset(
+    ("cache-control", "content-disposition", "content-encoding", "content-language", "content-type")
+)
+_match_header: Final = re.compile(r"(cache|content)[-_]?(.+)", re.IGNORECASE).fullmatch
 _is_plain = re.compile(rb"[!-~]{1,%d}" % PATH_BYTES_MAX).fullmatch
 
 
@@ -140,9 +144,15 @@ def name_of(path: AnyName) -> str:
 def encode_attributes(attributes: Mapping[str, str] | None) -> Attributes:
     """Return attributes as a command has them."""
     try:
-        return attributes_of(dict(attributes)) if attributes else ()
+        encoded = attributes_of(dict(attributes)) if attributes else ()
     except ValueError as error:
         raise BadRequestError(str(error)) from None
+    for key, text in encoded:
+        if text and key not in _SERVED_ATTRIBUTES and (match := _match_header(key)):
+            served = f"{match[1]}-{match[2]}".lower()
+            if served in _SERVED_ATTRIBUTES and served not in dict(encoded):
+                warn(f"the attribute {key!r} is stored, but never served as a header: spell it {served!r}")
+    return encoded
 
 
 def encode_prefix(prefix: AnyName) -> bytes:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import builtins
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 from itertools import starmap
@@ -43,7 +44,8 @@ from fileserver.client.arguments import (
 from fileserver.client.core.call import Call
 from fileserver.client.core.messages import expect, files_in, rule_set_in, versions_in
 from fileserver.client.core.session import Session, raise_if_unsupported
-from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError
+from fileserver.client.errors import BadRequestError, ClientError, GoneError, NoSuchFileError
+from fileserver.client.guesses.missing_content import FileWithoutContent
 from fileserver.client.history.past import (
     explaining_gaps,
     find_instant,
@@ -91,6 +93,7 @@ from fileserver.model.commands import (
     Write,
 )
 from fileserver.model.contents import bytes_of
+from fileserver.model.errors import Reason
 from fileserver.model.files import MICROSECONDS, VERSION_MAX
 from fileserver.model.keeping.kept import At, RuleState
 from fileserver.model.queries import (
@@ -170,7 +173,7 @@ class Operations:
                 raise
         else:
             found = await self._send_at(send, query, at)
-        return File(found.version, found.size, found.deadline_us // MICROSECONDS)
+        return FileWithoutContent(found.version, found.size, found.deadline_us // MICROSECONDS)
 
     async def read_all(self, prefix: AnyName) -> builtins.list[NamedFile]:
         """Return the files whose names start with a prefix, with their content, as of one instant."""
@@ -198,7 +201,7 @@ class Operations:
     async def stat(self, name: AnyName) -> File:
         """Return a file without its content. Raises NoSuchFileError."""
         file = expect(Metadata, await self.session.call(Stat(encode_name(name)))).file
-        return File(file.version, file.size, file.deadline_us // MICROSECONDS)
+        return FileWithoutContent(file.version, file.size, file.deadline_us // MICROSECONDS)
 
     async def write(
         self,
@@ -238,7 +241,12 @@ class Operations:
         """Add to a counter, and return the new number. The expiry applies only if this creates the file."""
         command = increment_command(name, by, expires_in_seconds)
         await self._protect_locks(command)
-        return expect(Counted, await self.session.call(Proposal((command,)))).number
+        try:
+            return expect(Counted, await self.session.call(Proposal((command,)))).number
+        except BadRequestError as refusal:
+            if refusal.reason is Reason.NOT_A_COUNTER:
+                await self._explain_counter(refusal, command.name)
+            raise
 
     async def append(
         self,
@@ -361,12 +369,15 @@ class Operations:
         self, prefix: AnyName = b"", *, since: int | None = None, until: int | None = None
     ) -> tuple[LoggedChange, ...]:
         """Return the changes of files whose names start with a prefix, oldest first. Warn if earlier ones are gone."""
-        from fileserver.client.history.log import read_log, warn_if_truncated  # noqa: PLC0415 - few programs need it
+        from fileserver.client.history import log  # noqa: PLC0415 - few programs need it
 
         encoded = encode_prefix(prefix)
-        changes = await read_log(self.session, encoded, check_version(since or 0), check_version(until or 0))
+        changes = await log.read_log(self.session, encoded, check_version(since or 0), check_version(until or 0))
+        for bound in since, until:
+            if mistake := await log.describe_timestamp(self.session, bound or 0):
+                warn(mistake)
         if not since:
-            await warn_if_truncated(self.session, encoded)
+            await log.warn_if_truncated(self.session, encoded)
         return changes
 
     async def keep(
@@ -517,6 +528,14 @@ class Operations:
         absence = await explain_under_rule(self.session, name, version)
         if absence is not None:
             error.why = str(absence)
+
+    async def _explain_counter(self, refusal: BadRequestError, name: bytes) -> None:
+        """Add to an error why content that looks like a number isn't one."""
+        from fileserver.client.guesses.invisible import blame_invisible  # noqa: PLC0415 - only errors need it
+
+        with suppress(ClientError):
+            file = await self.read(name, length=files.COUNTER_BYTES_MAX)
+            blame_invisible(refusal, "the file", file.content)
 
     async def _send_at(self, send: Callable[[_FileQuery], Awaitable[T]], query: _FileQuery, at: When) -> T:
         """Send a query about a file as it was at an instant, and explain a GoneError."""

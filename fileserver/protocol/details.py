@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from codecs import BOM_UTF8
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from itertools import repeat
@@ -96,7 +97,8 @@ def parse_attributes(encoded: bytes) -> Attributes:
     try:
         values = _decode_json(encoded.decode())
     except (ValueError, RecursionError):
-        raise ValueError("the attributes aren't valid JSON in UTF-8") from None
+        advice = ": remove the byte order mark" if encoded.startswith(BOM_UTF8) else ""
+        raise ValueError(f"the attributes aren't valid JSON in UTF-8{advice}") from None
     return attributes_of(values)
 
 

@@ -174,7 +174,7 @@ class AsyncUsers:
         return [Quota(each.prefix, each.bytes_max, each.files_max, each.used_bytes, each.used_files) for each in quotas]
 
     async def set_quota(self, prefix: AnyName, *, bytes_max: int = 0, files_max: int = 0) -> None:
-        """Limit all files whose names begin with a prefix. 0 means any number; with both, there is no quota."""
+        """Replace both limits for the files with a prefix. A limit that is 0 or omitted is removed."""
         limits = whole_number("bytes_max", bytes_max), whole_number("files_max", files_max)
         await self._session.call(Proposal((SetQuota(encode_prefix(prefix), *limits),)))
 
@@ -273,7 +273,7 @@ class Users:
         return run(self._core.quotas())
 
     def set_quota(self, prefix: AnyName, *, bytes_max: int = 0, files_max: int = 0) -> None:
-        """Limit all files whose names begin with a prefix. 0 means any number; with both, there is no quota."""
+        """Replace both limits for the files with a prefix. A limit that is 0 or omitted is removed."""
         run(self._core.set_quota(prefix, bytes_max=bytes_max, files_max=files_max))
 
 

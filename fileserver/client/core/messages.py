@@ -132,6 +132,10 @@ def name_file(error: ClientError, request: Request) -> ClientError:
     if isinstance(error, NoSuchFileError):
         error.args = (f"{error}: {error.name}",)
         _blame_version(error, subject)
+        if not name.isascii():
+            from fileserver.client.guesses.invisible import blame_invisible  # noqa: PLC0415 - only errors need it
+
+            blame_invisible(error, "the name", name)
     return error
 
 

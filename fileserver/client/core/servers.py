@@ -153,7 +153,10 @@ class Servers:
         user, token = credentials
         try:
             await connection.request(_sign_in(user, token), until - self._driver.now(), _SIGN_IN_SECONDS)
-        except DeniedError:
+        except DeniedError as refusal:
+            from fileserver.client.guesses.invisible import blame_invisible  # noqa: PLC0415 - only errors need it
+
+            blame_invisible(refusal, "the user name or the token", f"{user}{token}")
             if isinstance(auth, RenewableAuth):
                 auth.note_sign_in(token, is_accepted=False)
             raise

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import logging
+from typing import Final
 
-from fileserver.client.core.messages import expect
+from fileserver.client.core.messages import expect, status_in
 from fileserver.client.errors import GoneError
 from fileserver.client.history.past import AnySession
 from fileserver.client.results import LoggedChange, logged
 from fileserver.model.answers import EventPage
 from fileserver.model.files import Name
-from fileserver.model.queries import Log
+from fileserver.model.queries import GetStatus, Log
+
+_TIMESTAMP_MIN: Final = 10**9
 
 
 async def read_log(session: AnySession, prefix: Name, since: int = 0, until: int = 0) -> tuple[LoggedChange, ...]:
@@ -41,3 +44,16 @@ async def warn_if_truncated(session: AnySession, prefix: Name) -> None:
     oldest = await truncated_at(session, prefix)
     if oldest:
         logging.getLogger("fileserver.client").warning("%s", describe_truncation(oldest))
+
+
+async def describe_timestamp(session: AnySession, bound: int) -> str:
+    """Return a warning if a bound of the log is a Unix time instead of a version, and otherwise nothing."""
+    if bound < _TIMESTAMP_MIN:
+        return ""
+    latest = status_in(await session.call(GetStatus())).version
+    if bound <= latest + 1:
+        return ""
+    return (
+        f"{bound} looks like a Unix timestamp, but the log is selected by version, and the latest is {latest}: "
+        "pass a version, or filter the changes by their age"
+    )

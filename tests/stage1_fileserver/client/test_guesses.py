@@ -9,7 +9,7 @@ from pathlib import PurePosixPath
 
 import pytest
 
-from fileserver.client import BadRequestError, Client, VersionError
+from fileserver.client import BadRequestError, Client, File, NoSuchFileError, VersionError
 from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
@@ -172,3 +172,32 @@ def test_a_relative_key_of_a_mirror_is_reported(servers):
                 with pytest.warns(UserWarning, match="look up 'app/port'"):
                     assert files.get("port") is None
         client.delete("app/port")
+
+
+def test_the_missing_content_of_stat_warns(client):
+    file = client.stat("in/a")
+    assert {file, client.stat("in/a")} == {File(file.version, 5, 0)}
+    with pytest.warns(UserWarning, match=r"use read\(\)"):
+        assert file.text == ""
+
+
+@pytest.mark.parametrize("key", ["Content-Type", "ContentType", "content_type"])
+def test_a_header_that_would_not_be_served_warns(client, key):
+    with pytest.warns(UserWarning, match="spell it 'content-type'"):
+        client.write("a", "", attributes={key: "text/html"})
+    client.set_attributes("a", {key: "", "content-type": "text/html", "ContentOwner": "anna"})
+
+
+@pytest.mark.parametrize("bound", ["since", "until"])
+def test_a_timestamp_in_place_of_a_version_warns(client, bound):
+    with pytest.warns(UserWarning, match="Unix timestamp"):
+        client.log(**{bound: int(time.time())})
+
+
+def test_errors_name_invisible_characters(client):
+    for encoding in "utf-8-sig", "utf-16":
+        client.write("count", "5".encode(encoding))
+        with pytest.raises(BadRequestError, match="byte order mark"):
+            client.increment("count")
+    with pytest.raises(NoSuchFileError, match="zero width space"):
+        client.read("in/a\u200b")
