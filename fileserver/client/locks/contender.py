@@ -7,6 +7,7 @@ release wakes one waiter. Of the waiters that share a client, only the foremost 
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 import socket
@@ -26,12 +27,15 @@ from fileserver.client.errors import (
     VersionError,
 )
 from fileserver.client.forks import OriginalProcess
-from fileserver.client.locks.election import read_lock
+from fileserver.client.locks.election import read_lock_file
 from fileserver.client.locks.holding import Holding
 from fileserver.client.locks.lock_file import LockFile
 from fileserver.client.locks.lookout import Lookout
 from fileserver.client.locks.queue import Place
 from fileserver.model.commands import Delete, Proposal
+from fileserver.model.contents import bytes_of
+from fileserver.model.lock_marks import is_live_lock
+from fileserver.model.queries import ReadRange
 from fileserver.protocol.requests import Request
 
 REPLY_SECONDS: Final = 3.0
@@ -41,6 +45,10 @@ _REFUSALS_MAX: Final = 3
 """After this many refusals in a row that no rival explains, the error is raised."""
 _HOLDER_BYTES_MAX: Final = 200
 _UNKNOWN_HOLDER: Final = "another client"
+_UNMARKED: Final = (
+    "%s isn't marked as a lock, so it may be data with an expiry. The lock can't be taken until that file is gone: "
+    "use different names for a lock and its data"
+)
 
 
 class _Line(NamedTuple):
@@ -103,6 +111,7 @@ class Contender:
         self._woken = session.driver.event()
         self._lookout: Final = Lookout(session)
         self._refusals = 0
+        self._has_warned = False
 
     async def acquire(self) -> Holding | None:
         """Wait for the lock. Return None if `stop` is called before it is acquired.
@@ -247,9 +256,16 @@ class Contender:
 
     async def _is_held(self) -> bool:
         """Return whether somebody holds the lock, and note who. Raises BadRequestError if the file isn't a lock."""
-        holder = await read_lock(self._call, self.terms.name, _HOLDER_BYTES_MAX)
-        self._holder = _UNKNOWN_HOLDER if holder is None else holder.value.decode("utf-8", "replace")
-        return holder is not None
+        holder = await read_lock_file(self._call, ReadRange(self.terms.name, 0, _HOLDER_BYTES_MAX, with_details=True))
+        if holder is None:
+            self._holder = _UNKNOWN_HOLDER
+            return False
+        self._holder = bytes_of(holder.content).decode("utf-8", "replace")
+        # This can't be an error, because other programs take locks with a plain `cas`.
+        if not is_live_lock(holder.file) and not self._has_warned:
+            self._has_warned = True
+            logging.getLogger("fileserver.client").warning(_UNMARKED, self.terms.name.decode())
+        return True
 
     # Waiting
 

@@ -30,13 +30,20 @@ async def read_lock(call: Callable[[Request], Awaitable[Reply]], name: bytes, by
 
     Raises BadRequestError if the file isn't a lock. Such a file may be huge, so it is never read whole.
     """
+    excerpt = await read_lock_file(call, ReadRange(name, 0, bytes_max))
+    return None if excerpt is None else Leader(bytes_of(excerpt.content), excerpt.file.version)
+
+
+async def read_lock_file(call: Callable[[Request], Awaitable[Reply]], query: ReadRange) -> Excerpt | None:
+    """Like `read_lock`, but return the server's answer."""
+    name = query.name
     try:
-        excerpt = expect(Excerpt, await call(ReadRange(name, 0, bytes_max)))
+        excerpt = expect(Excerpt, await call(query))
     except NoSuchFileError:
         return None
     if not excerpt.file.deadline_us:
         raise BadRequestError(f"{name.decode()} isn't a lock but a file that never expires: use another name")
-    return Leader(bytes_of(excerpt.content), excerpt.file.version)
+    return excerpt
 
 
 async def read_leader(call: Callable[[Request], Awaitable[Reply]], name: bytes) -> Leader | None:

@@ -9,7 +9,7 @@ from pathlib import PurePosixPath
 
 import pytest
 
-from fileserver.client import BadRequestError, Client, File, NoSuchFileError, VersionError
+from fileserver.client import BadRequestError, Client, File, LockHeldError, NoSuchFileError, VersionError
 from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
@@ -201,3 +201,12 @@ def test_errors_name_invisible_characters(client):
             client.increment("count")
     with pytest.raises(NoSuchFileError, match="zero width space"):
         client.read("in/a\u200b")
+
+
+def test_locking_data_with_an_expiry_warns(client, caplog):
+    client.write("session", "cart", expires_in_seconds=600)
+    client.write("held", "anna", expires_in_seconds=600, attributes={"quintet-lock": "1"})
+    for name in "session", "held":
+        with pytest.raises(LockHeldError), client.lock(name, wait_seconds=0.05):
+            pass
+    assert [message.split()[0] for message in caplog.messages if "isn't marked" in message] == ["session"]
