@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import socket
+import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -141,7 +142,8 @@ class _Thread:
         pass
 
     async def join(self) -> None:
-        self._thread.join()
+        if not sys.is_finalizing():  # By then, a daemon thread can neither run nor end.
+            self._thread.join()
 
 
 def _timeout(seconds: float) -> float:

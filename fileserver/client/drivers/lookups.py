@@ -7,6 +7,7 @@ given it up, and later requests use its result.
 from __future__ import annotations
 
 import socket
+import sys
 import threading
 import time
 from itertools import zip_longest
@@ -61,6 +62,9 @@ class _Lookup:
         self._host = host
         self._origin = OriginalProcess()
         self._finished_at = 0.0
+        if sys.is_finalizing():  # Python 3.11 would wait for ever for the thread to start.
+            self._run()
+            return
         try:
             threading.Thread(target=self._run, name=f"lookup of {host}", daemon=True).start()
         except RuntimeError:  # The interpreter is exiting, or there are too many threads.

@@ -11,17 +11,19 @@ which is unknown after a lost reply and differs in a promoted standby.
 from __future__ import annotations
 
 import logging
+import sys
 from contextlib import suppress
 from enum import Enum, auto
 from typing import Final
 
 from fileserver.client.core.call import Call
-from fileserver.client.core.driver import Task
+from fileserver.client.core.driver import Task, run
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, NotAppliedError, VersionError
 from fileserver.client.forks import OriginalProcess
 from fileserver.client.locks.contender import REPLY_SECONDS, Terms
+from fileserver.client.locks.exiting import EXIT_SECONDS, give_up_at_exit
 from fileserver.client.locks.lock_file import RENEWALS
 from fileserver.model.answers import Details
 from fileserver.model.commands import Cas, Check, Delete, Proposal, Touch, Write
@@ -79,6 +81,7 @@ class Announcer:
             if self._driver.is_blocking:  # A thread can't be cancelled, so Ctrl+C would have to wait for its write.
                 await self._create()
                 self._task = self._driver.spawn(self._keep, task_name)
+                give_up_at_exit(self)
             else:
                 self._task = self._driver.spawn(self._create_and_keep, task_name)
                 await self._is_decided.wait()
@@ -94,12 +97,20 @@ class Announcer:
         """Stop renewing and delete the file, even in a cancelled task. During an outage, leave the file to expire."""
         if self._origin.is_inherited:  # The file stands for the parent.
             return
+        if sys.is_finalizing():  # Threads and tasks no longer run.
+            return
         self._is_stopped = True
         with self._driver.shield():
             if self._task is not None and self._home == self._driver.home():
                 await self._end_task(self._task)
             if self._withdrawal is not _Withdrawal.ENDED:
                 await self._withdraw()
+
+    def give_up(self) -> None:
+        """Let the thread delete the file, because the process is exiting."""
+        self._is_stopped = True
+        self._woken.set()
+        run(self._has_ended.wait(EXIT_SECONDS))
 
     async def _end_task(self, task: Task) -> None:
         """Let the task delete the file, after the request in flight, which could otherwise recreate it.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import logging
+import threading
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -13,6 +14,7 @@ from fileserver.client.core.session import Session
 from fileserver.client.errors import ClientError, LockLostError, NotAppliedError, OutcomeUnknownError
 from fileserver.client.forks import OriginalProcess
 from fileserver.client.locks.contender import Contender, Terms, Waiters
+from fileserver.client.locks.exiting import EXIT_SECONDS, give_up_at_exit
 from fileserver.client.locks.holding import Holding
 from fileserver.client.locks.lock import HeldLock, Lock
 
@@ -29,11 +31,20 @@ _CLOSED: Final = "the client was closed during the campaign"
 class _Candidate(Contender):
     """A contender that raises if it is stopped, since a ``with`` statement can't skip its block."""
 
+    def __init__(self, session: Session, terms: Terms, waiters: Waiters) -> None:
+        super().__init__(session, terms, waiters)
+        self.holding: Holding | None = None
+        self.has_left_queue: Final = session.driver.event()
+
     async def acquire(self) -> Holding:
-        holding = await super().acquire()
-        if holding is None:
+        try:
+            self.holding = await super().acquire()
+        finally:
+            if not self._origin.is_inherited:
+                self.has_left_queue.set()
+        if self.holding is None:
             raise ClientError(_CLOSED)
-        return holding
+        return self.holding
 
 
 class Campaign:
@@ -45,8 +56,9 @@ class Campaign:
         self._origin: Final = OriginalProcess()
         self._name: Final = terms.name.decode()
         self._new_candidate: Final = partial(_Candidate, session, terms, waiters)
-        self._candidate: Contender | None = None
+        self._candidate: _Candidate | None = None
         self._is_closed = False
+        self._is_exiting = False
 
     def new_contender(self) -> Contender:
         """Return the contender for the next term."""
@@ -63,6 +75,16 @@ class Campaign:
         if self._candidate is not None:
             self._candidate.stop()
 
+    def give_up(self) -> None:
+        """Resign or leave the queue, because the process is exiting."""
+        self._is_exiting = True
+        self.close()
+        candidate = self._candidate
+        if candidate is not None and candidate.has_sent_change:
+            run(candidate.has_left_queue.wait(EXIT_SECONDS))
+            if candidate.holding is not None:
+                run(candidate.holding.give_up())
+
     def run_blocking(self, function: Callable[[HeldLock], T]) -> T:
         """Campaign for a `Client`."""
         _check_function(function)
@@ -75,7 +97,15 @@ class Campaign:
                     raise TypeError("Client.campaign can't run an async function: use AsyncClient.campaign")
                 return result
 
-        return run(self.repeat(lead))
+        give_up_at_exit(self)
+        try:
+            return run(self.repeat(lead))
+        except ClientError:
+            if self._is_exiting:  # The thread is about to be stopped, and a traceback would only alarm the user.
+                threading.Event().wait()
+            raise
+        finally:
+            self._candidate = None
 
     async def run_async(self, election: AsyncLock, function: Callable[[AsyncHeldLock], Awaitable[T] | T]) -> T:
         """Campaign for an `AsyncClient`. The election must get its contenders from `new_contender`."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from fileserver.client.core.call import Call
@@ -17,6 +18,7 @@ from fileserver.client.errors import (
     VersionError,
 )
 from fileserver.client.forks import OriginalProcess
+from fileserver.client.locks.exiting import EXIT_SECONDS
 from fileserver.client.locks.lock_file import LockFile
 from fileserver.model.commands import Proposal
 
@@ -108,6 +110,14 @@ class Holding:
         except (NotAppliedError, OutcomeUnknownError):
             if self._breaks != self._session.servers.breaks:  # Otherwise the lock will expire.
                 self.check()
+
+    async def give_up(self) -> None:
+        """Try briefly to release the lock, without the help of its thread. The process is exiting."""
+        self._why_lost = "the process is exiting"
+        call = Call(self.lock_file.end(), is_urgent=True)
+        call.breaks = self._breaks
+        with suppress(ClientError):
+            await self._session.perform(call, EXIT_SECONDS)
 
     async def _send(self, request: Proposal) -> Reply:
         call = Call(request, is_urgent=True)

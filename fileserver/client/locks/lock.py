@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -57,6 +58,10 @@ class HeldLock(BaseHeldLock):
     def release(self) -> None:
         """Let others have the lock. Raises LockLostError if it was lost before."""
         if self._holding.origin.is_inherited or self._is_released:
+            return
+        if sys.is_finalizing():  # Python is closing a generator. Threads no longer run, and imports fail.
+            with suppress(Exception):
+                run(self._holding.give_up())
             return
         self._holding.stop()
         run(self._renewals.join())
