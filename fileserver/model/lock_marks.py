@@ -16,6 +16,8 @@ from fileserver.model.keeping.ttls import began_permanent
 from fileserver.model.metadata_table import Origin
 
 LOCK_MARK: Final = ("quintet-lock", "1")
+ANNOUNCER_KEY: Final = "quintet-announcer"
+"""The attribute that an announcement has besides the mark."""
 QUEUE_INFIX: Final = b".waiting-"
 """Follows the lock's name in a waiter's, so that a permission for the lock covers its queue."""
 QUEUE_TOKEN_BYTES: Final = 8

@@ -28,12 +28,11 @@ from fileserver.client.locks.lock_file import RENEWALS
 from fileserver.model.answers import Details
 from fileserver.model.commands import Cas, Check, Delete, Proposal, Touch, Write
 from fileserver.model.files import File
-from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.lock_marks import ANNOUNCER_KEY, LOCK_MARK
 from fileserver.model.queries import Info
 from fileserver.protocol.requests import Request
 
 _logger: Final = logging.getLogger("fileserver.client")
-_OWNER_KEY: Final = "quintet-announcer"
 _ATTEMPTS: Final = 3
 """How many renewals can time out within one lease."""
 _RETRY_SECONDS: Final = 0.2
@@ -56,7 +55,7 @@ class Announcer:
         self._name: Final = terms.name
         self._content: Final = terms.content or b""
         self._seconds: Final = terms.lease_seconds
-        self._owner: Final = (_OWNER_KEY, self._driver.random_bytes(8).hex())
+        self._owner: Final = (ANNOUNCER_KEY, self._driver.random_bytes(8).hex())
         self._attributes: Final = (self._owner, LOCK_MARK)  # The mark keeps reverts from resurrecting the file.
         self._origin: Final = OriginalProcess()
         self._home: Final = self._driver.home()

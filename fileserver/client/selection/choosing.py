@@ -12,7 +12,7 @@ from fileserver.client.errors import DeniedError, NoSuchFileError
 from fileserver.client.history.past import AnySession, check_known, explaining_gaps, find_instant, list_known
 from fileserver.client.history.removals import Removals, find_removals
 from fileserver.client.selection.exclusions import Exclusions
-from fileserver.client.selection.kinds import LOCK, Kind, kind_of
+from fileserver.client.selection.kinds import LOCK, Kind, is_announcement, kind_of
 from fileserver.client.selection.paths import parent_of
 from fileserver.client.session import expect, files_in
 from fileserver.model.answers import Details
@@ -64,6 +64,11 @@ class Selection:
         if self._kind_of(name) is not None:
             return True
         return bool(self._exclusions.patterns) and self.relative(name) in self._exclusions
+
+    def announcements(self) -> dict[Name, File]:
+        """Return the skipped files that are announcements, unless they are excluded."""
+        files = {name: self._listing[name] for name in self.skipped if self.relative(name) not in self._exclusions}
+        return {name: file for name, file in files.items() if is_announcement(file)}
 
     def touched(self) -> dict[Name, File]:
         """Return the chosen files that a touch has given their deadlines under a rule."""

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from fileserver.model.files import File, Name
-from fileserver.model.lock_marks import is_live_lock, was_lock
+from fileserver.model.lock_marks import ANNOUNCER_KEY, is_live_lock, was_lock
 
 
 class Kind(NamedTuple):
@@ -32,3 +32,8 @@ def kind_of(name: Name, file: File, *, is_past: bool = False) -> Kind | None:
         if kind.matches(name, file, is_past):
             return kind
     return None
+
+
+def is_announcement(file: File) -> bool:
+    """Return whether `announce` has written a file. It counts as a `LOCK`, but its content is meant to be read."""
+    return ANNOUNCER_KEY in dict(file.attributes)

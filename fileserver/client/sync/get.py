@@ -27,6 +27,7 @@ from fileserver.client.selection.paths import (
     parent_of,
     parents_of,
 )
+from fileserver.client.sync.announcements import Announcements
 from fileserver.client.sync.checksums import FASTEST, Digests
 from fileserver.client.sync.comparison import has_same_content, has_same_time, is_foreign, needs_memo, remember
 from fileserver.client.sync.local import LocalFile
@@ -63,6 +64,7 @@ class Get:
         self._transfer = transfer
         self._follows: Final = follows
         self._losses: Final = Losses(transfer)
+        self._announcements: Final = Announcements(transfer, follows=follows)
         self._known: dict[bytes, tuple[RemoteFile, LocalFile | None]] = {}
         """Pairs that were found to be the same. Later runs needn't read them again."""
         self._last_files: dict[bytes, list[RemoteFile]] = {}
@@ -97,7 +99,9 @@ class Get:
             raise DeniedError(_PARTLY_READABLE)
         for note in skipping_notes(remote.unknown):
             transfer.report.warn(note)
+        self._announcements.include(remote)
         await self._check_sources(remote)
+        protected = await self._announcements.protected(remote)
         if self._follows and transfer.rules.deletes:
             await self._losses.update(remote)
         self._known = {path: pair for path, pair in self._known.items() if path in remote.files}
@@ -105,7 +109,7 @@ class Get:
         self._skipped = remote.skipped.keys()
         attempt = _Attempt(transfer, self.target, self._known)
         try:
-            await attempt.run(remote, partial, self._losses.paths)
+            await attempt.run(remote, partial, self._losses.paths | protected)
         finally:
             self.has_changed |= attempt.has_changed
             self.target.tidy()

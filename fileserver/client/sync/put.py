@@ -53,7 +53,7 @@ class Put:
         self._rules: Final = transfer.rules
         self._report: Final = transfer.report
         self._local: dict[bytes, LocalFile] = {}
-        self._remote = RemoteTree({}, {}, {}, Unknown())
+        self._remote = RemoteTree({}, {}, {}, Unknown(), {})
         self._parents: set[bytes] = set()
         """The local directories from which something is uploaded."""
 

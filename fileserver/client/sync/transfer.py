@@ -42,6 +42,8 @@ class RemoteTree(NamedTuple):
     excluded: dict[bytes, RemoteFile]
     skipped: dict[bytes, Kind]
     unknown: Unknown
+    announced: dict[bytes, RemoteFile]
+    """The current announcements, which are among the skipped files at first."""
 
     @property
     def paths(self) -> set[bytes]:
@@ -127,13 +129,16 @@ class Transfer:
             top = parent_of(name) if root else name
             return await select(session, name, exclusions, at=at, skips_unknown=skips_unknown, top=top)
 
-        tree = RemoteTree({}, {}, {}, Unknown())
+        tree = RemoteTree({}, {}, {}, Unknown(), {})
         unknown = Unknown()
         for root, selection in (await gathered(selected, self.roots)).items():
             paths = {name: root + path_of(name)[len(self.roots[root]) :] for name in selection.names}
             tree.files.update((paths[name], remote_file(name, file)) for name, file in selection.files.items())
             tree.excluded.update((paths[name], remote_file(name, file)) for name, file in selection.excluded.items())
             tree.skipped.update((paths[name], kind) for name, kind in selection.skipped.items())
+            if at is None:
+                announced = selection.announcements()
+                tree.announced.update((paths[name], remote_file(name, file)) for name, file in announced.items())
             unknown = Unknown(unknown.names + selection.unknown.names, unknown.prefixes + selection.unknown.prefixes)
         return tree._replace(unknown=unknown)
 
