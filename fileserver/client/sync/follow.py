@@ -16,6 +16,7 @@ from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileErr
 from fileserver.client.sync.get import Get
 from fileserver.client.sync.report import Report, reason_for
 from fileserver.client.sync.transfer import Transfer
+from fileserver.client.watches.grace import GracePeriod
 from fileserver.client.watches.watch import AsyncWatch
 
 _QUIET_SECONDS: Final = 0.1
@@ -88,10 +89,13 @@ async def _await_changes(transfer: Transfer, watch: AsyncWatch, *, is_complete: 
             if not is_complete or await transfer.partly_readable():
                 return True
         until = anyio.current_time() + _GROUP_SECONDS_MAX
-        while changes:
-            if changes[0].what == "reset":
+        grace = GracePeriod(transfer.client.session)
+        while changes or grace.is_waiting:
+            if changes and changes[0].what == "reset":
                 return False
-            if anyio.current_time() >= until:
+            if changes and transfer.rules.deletes:
+                await grace.note(changes)
+            if anyio.current_time() >= until and not grace.is_waiting:
                 break
             changes = await watch.wait_for_transaction(_QUIET_SECONDS)
     except ClientError:

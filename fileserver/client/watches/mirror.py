@@ -24,6 +24,7 @@ from fileserver.client.forks import OriginalProcess, ProcessMutex
 from fileserver.client.returned_names import LiteralPath
 from fileserver.client.watches.bookmarks import Bookmarks
 from fileserver.client.watches.feed import NEVER_CONFIRMED
+from fileserver.client.watches.grace import OutageGrace
 from fileserver.client.watches.snapshot import NO_FILES, Snapshot, is_escaped
 from fileserver.client.watches.watch import Watcher
 
@@ -44,9 +45,14 @@ class Mirroring:
     """Keeps a snapshot of the files with one prefix up to date."""
 
     def __init__(
-        self, session: Session, prefix: AnyName, on_update: Callable[[Snapshot], None] = lambda _: None
+        self,
+        session: Session,
+        prefix: AnyName,
+        on_update: Callable[[Snapshot], None] = lambda _: None,
+        *,
+        has_grace: bool = False,
     ) -> None:
-        """``on_update`` gets each new snapshot before it replaces `snapshot`."""
+        """``on_update`` gets each new snapshot before it replaces `snapshot`. For ``has_grace``, see `OutageGrace`."""
         self.key_prefix: Final = encode_prefix(prefix).decode(errors="ignore")  # It may end within a character.
         self.snapshot = Snapshot(0, {}, {}, 0, prefix=self.key_prefix)
         self.error: Exception | None = None
@@ -54,6 +60,7 @@ class Mirroring:
         self._driver: Final = session.driver
         self._prefix: Final = prefix
         self._watcher: Final = Watcher(session, prefix, None, confirm_seconds=CONFIRM_SECONDS)
+        self._grace: Final = OutageGrace(session, self._watcher.feed) if has_grace else None
         self._on_update: Final = on_update
         self._confirmed_at = NEVER_CONFIRMED
         self._retry_seconds = CONFIRM_SECONDS
@@ -145,8 +152,10 @@ class Mirroring:
         try:
             while not self._is_closed:
                 try:
+                    confirmed_at = self._watcher.feed.confirmed_at
                     await self._watcher.receive()
-                    self._publish()
+                    if self._grace is None or not await self._grace.holds_back(confirmed_at):
+                        self._publish()
                     continue
                 except Exception as error:  # noqa: BLE001 - nobody else could handle it; waits raise it
                     self._publish()
@@ -209,7 +218,7 @@ class _MirrorBase(Mapping[str, bytes]):
     _bookmarks: Bookmarks
 
     def __init__(self, session: Session, prefix: AnyName) -> None:
-        self._core = Mirroring(session, prefix, self._show)
+        self._core = Mirroring(session, prefix, self._show, has_grace=True)
         self._snapshot: Snapshot | None = None
         self._files: Any = {}
         _mirrors[id(self)] = self
@@ -358,7 +367,7 @@ class Mirror(_MirrorBase):
             if not inherited.is_orphaned:  # Another thread was faster.
                 return
             self._files = {}
-            core = Mirroring(self._session, self._prefix, self._show)
+            core = Mirroring(self._session, self._prefix, self._show, has_grace=True)
             core.snapshot = inherited.snapshot
             try:
                 run(core.start())
