@@ -70,7 +70,7 @@ class Stream:
         return max(self.stall_seconds_max, _WINDOW_SECONDS)
 
     async def run_probe(self, probe: Probe, silence_seconds: float, waited_seconds: float) -> bool:
-        """Return the probe's answer. It shares a congested link, so progress on this connection overrules its failure."""
+        """Return the probe's answer. The link may be congested, so progress here overrules the probe's failure."""
         invested_seconds = min(self.flow_seconds + waited_seconds, max(self.stall_seconds_max, STALL_SECONDS))
         unacknowledged_bytes = self.channel.unacknowledged_bytes()
         try:

@@ -43,8 +43,10 @@ EVENT = Event(3, EventKind.APPEND, b"a", 2, 10_000_000, 1_000_000, b"", b"lo")
         (errors.invalid("é is two bytes"), "ERR_CMD_ERR é is two bytes\r\n".encode()),
         (
             errors.Invalid(Reason.NUMBER_PASSED, (12,)),
-            b"ERR_CMD_ERR this client has made its change number 12, so the earlier attempt may have been applied "
-            b"already; numbers must increase\r\n",
+            (
+                b"ERR_CMD_ERR this client has made its change number 12, so the earlier attempt may have been applied "
+                b"already; numbers must increase\r\n"
+            ),
         ),
         (errors.Denied(Reason.SIGN_IN_FIRST), b"ERR_DENIED sign in first: auth <user> <token>\r\n"),
         (

@@ -18,7 +18,7 @@ from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client import LoggedChange
 from fileserver.client.arguments import check_version
 from fileserver.client.history.former_names import former_name, last_rename
-from fileserver.client.history.log import describe_truncation, read_log, truncated_at
+from fileserver.client.history.log import describe_timestamp, describe_truncation, read_log, truncated_at
 from fileserver.client.results import local_date, versioned
 from fileserver.client.session import run, versions_in
 from fileserver.model.queries import ListVersions
@@ -62,6 +62,8 @@ def log(
             _show(change, author, as_json)
             last_version = change.version
         sys.stdout.flush()
+        if mistake := run(describe_timestamp(client.session, since or 0)):
+            warn(f"warning: {mistake}")
         oldest = 0 if since else run(truncated_at(client.session, encoded))
         if oldest:
             warn(f"warning: {describe_truncation(oldest)}")
