@@ -16,13 +16,13 @@ from typing import Any, Final, TypeAlias
 
 from fileserver.client.core.servers import KnownServers
 from fileserver.client.errors import BadRequestError
-from fileserver.client.returned_names import LiteralPath
+from fileserver.client.returned_names import LiteralPath, returned_path
 from fileserver.config import Address
 from fileserver.config.addresses import parse_hosts
 from fileserver.model import commands, names
 from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Attributes
 from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, RuleState
-from fileserver.model.names import is_forbidden, is_too_long, path_of, stored_name
+from fileserver.model.names import is_forbidden, is_too_long, stored_name
 from fileserver.model.users import USER_BYTES_MAX
 from fileserver.protocol.details import attributes_of
 from fileserver.protocol.fields import EXPTIME, OFFSET, SIZE, VERSION, Field, LineError
@@ -118,7 +118,7 @@ def encode_name(name: AnyName) -> bytes:
         else:
             encoded = stored_name(encoded)
         if not encoded or is_too_long(encoded):
-            raise BadRequestError(f"a path must have 1 to {PATH_BYTES_MAX} bytes, not {len(path_of(encoded))}")
+            raise BadRequestError(f"a path must have 1 to {PATH_BYTES_MAX} bytes, not {len(names.path_of(encoded))}")
     return encoded
 
 
@@ -139,6 +139,11 @@ def name_of(path: AnyName) -> str:
     if isinstance(path, os.PathLike):
         path = encode_path(path)
     return names.name_of(path.encode() if isinstance(path, str) else path).decode()
+
+
+def path_of(name: AnyName) -> str:
+    """Return the path of the file with this name, such as a mirror's key."""
+    return returned_path(names.path_of(encode_name(name)).decode())
 
 
 def encode_attributes(attributes: Mapping[str, str] | None) -> Attributes:

@@ -4,16 +4,18 @@ import ast
 import inspect
 import queue
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from hashlib import sha256
 from types import SimpleNamespace
 
 import pytest
 
 from fileserver import testing
-from fileserver.client import Client, NoSuchFileError, NotAppliedError
+from fileserver.client import Address, Client, ClientError, NoSuchFileError, NotAppliedError
 from fileserver.lab.bench import recipes as benchmarked
 from tests.support.clusters import READY_SECONDS
 from tests.support.recipes import BLOCKS, SOURCE, load
+from tests.support.relay import Relay
 
 recipes = load()
 
@@ -51,7 +53,7 @@ def test_each_recipe_fits_in_15_lines():
 
 def test_the_benchmark_runs_the_code_of_the_page():
     on_page = functions_in(SOURCE)
-    expected = {name: on_page[name] for name in ("is_allowed", "pick_job", "work", "submit")}
+    expected = {name: on_page[name] for name in ("is_allowed", "pick_job", "work", "run_job", "submit")}
     assert functions_in(inspect.getsource(benchmarked)) == expected
     assert benchmarked.OUTAGE == recipes.OUTAGE
 
@@ -132,3 +134,72 @@ def test_an_idle_worker_blocks_until_a_job_arrives(client, servers):
             recipes.submit(client, "late", "not a number")
         with pytest.raises(ValueError, match="not a number"):
             worker.result()
+
+
+@pytest.mark.parametrize("count", ["0", "-1", "1000\n"])
+def test_the_limiter_repairs_a_counter_without_a_ttl(client, count):
+    name = "limits/" + sha256(b"reset").hexdigest()
+    client.write(name, count)
+    recipes.is_allowed(client, "reset", 3, 600)
+    assert client.stat(name).expires_in_seconds > 0
+
+
+def test_lookalike_names_stay_distinct(client):
+    settings = {"a b": 1, "a%20b": 2}
+    for key in [*settings] * 2:
+        recipes.count_once(client, "lookalikes", key)
+        recipes.submit(client, key, "")
+        recipes.publish_settings(client, settings)
+    assert client.read("lookalikes").text == "2"
+    assert len(client.list("queue/jobs/")) == 2
+    with client.mirror("config/") as mirror:
+        assert recipes.current_settings(mirror) == settings
+
+
+def test_folders_that_an_operator_creates_are_ignored(client):
+    recipes.publish_settings(client, {})
+    for folder in "config/", "services/web/", "queue/jobs/":
+        client.write(folder, "")
+    assert recipes.pick_job(client) is None
+    with client.mirror("config/") as config, client.mirror("services/web/") as services:
+        assert recipes.current_settings(config) == {}
+        assert recipes.addresses(services) == []
+
+
+def test_a_running_job_can_be_edited_or_deleted(client):
+    def handle(content):
+        if content == b"original":
+            client.write("queue/jobs/running", "edited")
+        elif content == b"edited":
+            client.delete("queue/jobs/running")
+            recipes.submit(client, "next", "stop")
+        else:
+            raise InterruptedError
+        return content
+
+    recipes.submit(client, "running", "original")
+    with pytest.raises(InterruptedError):
+        recipes.work(client, handle)
+    assert not client.exists("results/running")
+
+
+def test_publishing_can_be_interrupted_and_repeated(client, servers, tmp_path):
+    def published():
+        return {file.path: file.size_bytes for file in client.read_all("site/")}
+
+    client.write("site/live/old", "1")
+    client.write("site/lively", "1")
+    before = published()
+    with pytest.raises(ValueError, match="no files"):
+        recipes.publish_folder(client, tmp_path / "misspelt", "site/live")
+    (tmp_path / "a%20b").mkdir()
+    (tmp_path / "a%20b/video").write_bytes(bytes(3_000_000))
+    (tmp_path / "index.html").write_text("new")
+    with closing(Relay(Address.parse(servers[0]))) as relay, Client(relay.address, retry=False) as unlucky:
+        relay.cut(2_000_000)
+        with pytest.raises(ClientError):
+            recipes.publish_folder(unlucky, tmp_path, "site/live")
+    assert published() == before
+    for _ in range(2):
+        recipes.publish_folder(client, tmp_path, "site/live")
+        assert published() == {"site/live/a%20b/video": 3_000_000, "site/live/index.html": 3, "site/lively": 1}

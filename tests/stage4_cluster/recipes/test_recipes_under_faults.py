@@ -107,7 +107,7 @@ def test_servers_are_paused_and_then_all_killed(tmp_path):
         (["semaphore"], "range(slots)", "range(slots + 1)", "admitted too many"),
         (["queue", "producer"], 'commit.write(f"results', 'client.write(f"results', "recorded twice"),
         (["limiter"], "<= limit", "<= limit + 1", "exceeded the limit"),
-        (["counter"], '{event_id}", 0', '{secrets.token_hex()}", 0', "wasn't counted once"),
+        (["counter"], '{event_id}"), 0', '{secrets.token_hex()}"), 0', "wasn't counted once"),
     ],
     ids=["singleton", "fencing", "semaphore", "queue", "limiter", "counter"],
 )
