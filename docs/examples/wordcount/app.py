@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Annotated
 
 import anyio
@@ -64,8 +64,13 @@ async def limit_rate(request: Request) -> None:
     """Count the request in a one-minute window that all workers share, and reject it if it exceeds the limit."""
     limit = current_settings(request.state.config).jobs_per_minute
     address = request.client.host if request.client else "local"
-    count = await request.state.client.increment(f"limits/{address.encode().hex()}", expires_in_seconds=60)
-    if count > limit:
+    client = request.state.client
+    name = f"limits/{address.encode().hex()}"
+    if await client.increment(name, expires_in_seconds=60) > limit:
+        with suppress(NoSuchFileError):
+            counter = await client.stat(name)
+            if not counter.expires_in_seconds:  # Somebody has reset it with a plain write.
+                await client.touch(name, 60)
         raise HTTPException(429, f"The limit is {limit} jobs per minute; try again later")
 
 

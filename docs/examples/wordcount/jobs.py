@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import anyio
 
-from fileserver.client import AsyncClient, AsyncMirror, LockHeldError, LockLostError, NoSuchFileError
+from fileserver.client import AsyncClient, AsyncMirror, LockHeldError, LockLostError, NoSuchFileError, VersionError
 from wordcount.settings import current_settings
 
 LEASE_SECONDS = 3
@@ -37,8 +37,8 @@ async def work(client: AsyncClient, config: AsyncMirror) -> None:
         # The watch starts before the search, so no new job or expired claim can slip between them.
         async with client.watch("queue/", with_content=False) as changes:
             while job := await pick(client):
-                # Another worker may have claimed the job, taken it over or finished it.
-                with suppress(LockHeldError, LockLostError, NoSuchFileError):
+                # Another worker may have claimed the job, taken it over or finished it. Or it was edited.
+                with suppress(LockHeldError, LockLostError, NoSuchFileError, VersionError):
                     await process(client, config, job)
             await changes.wait()
 
@@ -47,8 +47,9 @@ async def pick(client: AsyncClient) -> str | None:
     """Choose one of the oldest unclaimed jobs at random, so that workers rarely collide."""
     claims = await client.list("queue/claims/")
     oldest = await client.list("queue/jobs/", limit=len(claims) + CANDIDATES)
-    unclaimed = {file.path.removeprefix("queue/jobs/") for file in oldest}
-    unclaimed -= {file.path.removeprefix("queue/claims/") for file in claims}
+    unclaimed = {file.text_name.removeprefix("queue/jobs/") for file in oldest}
+    unclaimed -= {file.text_name.removeprefix("queue/claims/") for file in claims}
+    unclaimed.discard("")  # The folder's own marker isn't a job.
     if not unclaimed:
         return None
     return random.choice(list(unclaimed))
@@ -62,6 +63,6 @@ async def process(client: AsyncClient, config: AsyncMirror, job: str) -> None:
         words = len(file.text.split())
         await anyio.sleep(delay_seconds)
         async with client.transaction(lock=claim) as commit:
-            commit.delete(f"queue/jobs/{job}")
+            commit.delete(f"queue/jobs/{job}", file.version)
             commit.write(f"results/{job}", str(words), expires_in_seconds=RESULT_TTL_SECONDS)
             commit.write(f"unreported/{job}", str(words))

@@ -41,7 +41,7 @@ async def lead(client: AsyncClient, term: AsyncHeldLock) -> None:
         report.reporter_pid = os.getpid()
         # The cluster rejects this transaction if we were deposed, so we can't overwrite a successor's report.
         async with client.transaction(lock=term) as commit:
-            for finished in await client.list("unreported/", limit=BATCH_SIZE):
+            for finished in await client.list("unreported/", after="unreported/", limit=BATCH_SIZE):
                 file = await client.read(finished.name)
                 report.jobs += 1
                 report.words += int(file.content)

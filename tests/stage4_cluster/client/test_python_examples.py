@@ -43,6 +43,10 @@ class Scenario:
     """Whether to end the program once it has printed that."""
     then: str = ""
     """Code that uses what the example has defined."""
+    again: dict[str, str] | None = None
+    """What replaces `after` once the example has run twice, if it is meant to have an effect each time."""
+    refusal: str = ""
+    """The exception with which a second run ends."""
 
 
 WITH_BUCKET = """import boto3
@@ -50,8 +54,13 @@ keys = {"aws_access_key_id": "any", "aws_secret_access_key": "any"}
 s3 = boto3.client("s3", "us-east-1", endpoint_url=client.status()["s3_url"], **keys)
 s3.create_bucket(Bucket="site")"""
 SCENARIOS = {
-    ("README.md", "invoices/"): Scenario(before={"invoices/1": ""}, after={"invoices/2": "30 EUR"}, prints="invoice 2"),
+    ("README.md", "invoices/"): Scenario(  # An operator has archived the first invoice.
+        before={"invoices/2": "old"}, after={"invoices/2": "old", "invoices/3": "30 EUR"}, prints="invoice 3"
+    ),
     ("client.md", '"counter"'): Scenario(before={"counter": "4"}, prints="b'5'"),
+    ("client.md", "rate/anna"): Scenario(
+        before={"rate/anna": "100"}, then="assert client.stat('rate/anna').expires_in_seconds"
+    ),
     ("client.md", "squares/"): Scenario(after={"squares/99": "9801"}, prints="b'144'"),
     ("client.md", "shop/currency"): Scenario(prints="b'shop/price' b'3'\nb'shop/currency' b'EUR'"),
     ("client.md", "video.mp4"): Scenario(
@@ -61,7 +70,7 @@ SCENARIOS = {
     ("client.md", "drafts/"): Scenario(after={"letters/to%20do": "call the bank"}, prints="to%20do letters/to do"),
     ("client.md", "client.put"): Scenario(
         before={"www/old": ""},
-        given="from pathlib import Path; Path('public').mkdir(); Path('public/a').write_text('new')",
+        given="from pathlib import Path; Path('public').mkdir(exist_ok=True); Path('public/a').write_text('new')",
         prints="['www/a'] ['www/old'] 0 3 []",
         then="assert Path('copy/a').read_text() == 'new'",
     ),
@@ -94,14 +103,22 @@ SCENARIOS = {
     ),
     ("security.md", "TlsFiles"): Scenario(then="print(client.write('a', 'x'))", prints="1"),
     ("transactions.md", "def move"): Scenario(
-        before={"account/anna": "70", "account/bob": "30"}, after={"account/anna": "60", "account/bob": "40"}
+        before={"account/anna": "70", "account/bob": "30"},
+        after={"account/anna": "60", "account/bob": "40"},
+        again={"account/anna": "50", "account/bob": "50"},
     ),
     ("transactions.md", "read_all"): Scenario(before={"account/anna": "70", "account/bob": "30"}, prints="100"),
     ("transactions.md", "ledger"): Scenario(before={"paid/order-17": "30 EUR"}, prints="already recorded"),
-    ("transactions.md", "stock-lock"): Scenario(before={"stock/apples": "10"}, after={"stock/apples": "7"}),
-    ("transactions.md", "changes.check"): Scenario(after={"shop/orders": "3 apples\n", "shop/last-customer": "anna"}),
+    ("transactions.md", "stock-lock"): Scenario(
+        before={"stock/apples": "10"}, after={"stock/apples": "7"}, again={"stock/apples": "4"}
+    ),
+    ("transactions.md", "shop/closed"): Scenario(
+        after={"shop/orders": "3 apples\n", "shop/last-customer": "anna"}, again={"shop/orders": "3 apples\n" * 2}
+    ),
     ("transactions.md", "changes.rename_all"): Scenario(
-        before={"site/live/index": "old", "site/staged/index": "new"}, after={"site/live/index": "new"}
+        before={"site/live/index": "old", "site/staged/index": "new"},
+        after={"site/live/index": "new"},
+        refusal="NoSuchFileError",
     ),
     ("watching.md", "config.snapshot()"): Scenario(prints="b'3' b'EUR'"),
     ("watching.md", "in group"): Scenario(prints="['shop/price', 'shop/currency']"),
@@ -180,6 +197,20 @@ def test_example(page, code, request, tmp_path):
                 assert process.wait() == 0, output
                 assert scenario.prints in output
         assert {name: client.read(name).content.decode() for name in scenario.after} == scenario.after
+        names = {file.name for file in client.list()}
+        if scenario.is_endless or not names:
+            return
+
+        # A second run, as after a lost reply, must neither hang nor lose files.
+        with Process(
+            [sys.executable, "-m", *module], cwd=tmp_path, env=environment, stderr=subprocess.PIPE, text=True
+        ) as process:
+            errors = process.stderr.read()
+            assert bool(process.wait()) == bool(scenario.refusal), errors
+            assert scenario.refusal in errors
+        assert names <= {file.name for file in client.list()}
+        expected = scenario.again or scenario.after
+        assert {name: client.read(name).text for name in expected} == expected
 
 
 @pytest.mark.parametrize("key", [*SCENARIOS, *ELSEWHERE], ids=" ".join)
