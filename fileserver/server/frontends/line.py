@@ -106,6 +106,8 @@ class LineConversation(Conversation[Request]):
     """One client's conversation in the line protocol."""
 
     PROTOCOL = "line"
+    guards_folders = True
+    """See `RequestParser.guards_folders`. The gateway is exempt, because S3 allows any key as a copy's target."""
 
     def __init__(self, service: Service, notify: Callable[[], None], address: str, max_file_bytes: int) -> None:
         self._parser: Final = RequestParser(max_file_bytes)
@@ -157,7 +159,7 @@ class LineConversation(Conversation[Request]):
             ):
                 request = None  # The general path sends the refusal.
         if request is None:
-            self._parser.guards_folders = not self.is_relayed  # S3 allows any key as the target of a copy.
+            self._parser.guards_folders = self.guards_folders and not self.is_relayed
             super().receive(data)
             return
         self._in_flight = 1

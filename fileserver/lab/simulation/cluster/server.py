@@ -974,6 +974,7 @@ class SimulatedServer:
         )
         if isinstance(connection, _StrictLine):
             connection.is_relayed = is_relayed
+            connection.guards_folders = False  # The store still gets such commands, from S3 and from older servers.
         self._clients[connection] = client
         return connection
 
