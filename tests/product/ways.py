@@ -10,6 +10,7 @@ import ssl
 from collections.abc import Iterable
 from contextlib import ExitStack, closing, suppress
 from http.client import HTTPSConnection
+from io import BytesIO
 from pathlib import Path
 from urllib.parse import quote, urlsplit
 
@@ -91,7 +92,7 @@ class Blocking(Way):
 
     def write_if_missing(self, path, other_path, content):
         with self.client.transaction() as transaction:
-            transaction.write(path, content)
+            transaction.write(path, BytesIO(content))
             transaction.check(other_path, 0)
 
     def append(self, path, content):
