@@ -179,9 +179,10 @@ class Reason(Enum):
 
     def text(self, *details: int | str) -> str:
         """Return the explanation with these details."""
+        template: str = self.value
         if self is Reason.NUMBER_PASSED:
-            return self.value.format(f"{details[0]}{MAY_BE_APPLIED}")
-        return self.value.format(*details)
+            template = template.replace("{}", "{}" + MAY_BE_APPLIED)
+        return template.format(*details)
 
 
 @value

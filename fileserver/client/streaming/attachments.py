@@ -124,12 +124,12 @@ class Attachments:
         writer = FileWriter(driver, self._spool)
         start = self._spool.tell()
         size_bytes = 0
-        bytes_max = 0
+        bytes_max = None
         while piece := await reader.read_next(LONG_BYTES):
             size_bytes += len(piece)
             if size_bytes > _COPIED_BYTES_MAX:  # An endless stream must not fill the local disk.
                 bytes_max = bytes_max or status_in(await self._session.call(GetStatus())).max_file_bytes
-                if 0 < bytes_max < size_bytes:
+                if bytes_max and size_bytes > bytes_max:
                     raise BadRequestError(Reason.TRANSACTION_TOO_LARGE.text(bytes_max))
             await writer.write([piece])
         if not size_bytes:

@@ -12,14 +12,13 @@ from contextlib import suppress
 from itertools import takewhile
 from typing import Final
 
+from fileserver.client.core.messages import versions_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import ClientError
 from fileserver.client.results import Change
 from fileserver.client.selection.kinds import is_announcement
 from fileserver.client.watches.feed import Feed
-from fileserver.model.answers import Details
-from fileserver.model.keeping.kept import At
-from fileserver.model.queries import Info
+from fileserver.model.queries import ListVersions
 
 GRACE_SECONDS = 5.0
 OUTAGE_SECONDS = 2.0
@@ -53,11 +52,11 @@ class GracePeriod:
         self._missing.difference_update(latest)
         expiries = [change for change in latest.values() if change.what == "expire"][: self._lookups_left]
         self._lookups_left -= len(expiries)
-        queries = [Info(change.name, version=At(change.version - 1)) for change in expiries]
+        queries = [ListVersions(change.name, limit=1, before=change.version) for change in expiries]
         with suppress(ClientError):  # When in doubt, show the expiry.
             for reply in await self._session.ask_all(queries):
-                if isinstance(reply, Details) and is_announcement(reply.file):
-                    self._missing.add(reply.name)
+                if not isinstance(reply, ClientError):
+                    self._missing.update(last.name for last in versions_in(reply) if is_announcement(last.file))
 
 
 class OutageGrace:
