@@ -16,7 +16,7 @@ from typing import Any, Final, TypeAlias
 
 from fileserver.client.core.servers import KnownServers
 from fileserver.client.errors import BadRequestError
-from fileserver.client.returned_names import LiteralPath, returned_path
+from fileserver.client.results import LiteralPath, returned_path
 from fileserver.config import Address
 from fileserver.config.addresses import parse_hosts
 from fileserver.model import commands, names

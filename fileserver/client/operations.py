@@ -45,7 +45,6 @@ from fileserver.client.core.call import Call
 from fileserver.client.core.messages import expect, files_in, rule_set_in, versions_in
 from fileserver.client.core.session import Session, raise_if_unsupported
 from fileserver.client.errors import BadRequestError, ClientError, GoneError, NoSuchFileError
-from fileserver.client.guesses.missing_content import FileWithoutContent
 from fileserver.client.history.past import (
     explaining_gaps,
     find_instant,
@@ -65,10 +64,10 @@ from fileserver.client.results import (
     NamedFile,
     Rule,
     described,
+    returned_name,
     ruled,
     versioned,
 )
-from fileserver.client.returned_names import returned_name
 from fileserver.client.streaming.local_file import Readable, Writable, inline_content, is_file
 from fileserver.client.streaming.transfers import download, upload
 from fileserver.model import files
@@ -173,7 +172,7 @@ class Operations:
                 raise
         else:
             found = await self._send_at(send, query, at)
-        return FileWithoutContent(found.version, found.size, found.deadline_us // MICROSECONDS)
+        return _FileWithoutContent(found.version, found.size, found.deadline_us // MICROSECONDS)
 
     async def read_all(self, prefix: AnyName) -> builtins.list[NamedFile]:
         """Return the files whose names start with a prefix, with their content, as of one instant."""
@@ -201,7 +200,7 @@ class Operations:
     async def stat(self, name: AnyName) -> File:
         """Return a file without its content. Raises NoSuchFileError."""
         file = expect(Metadata, await self.session.call(Stat(encode_name(name)))).file
-        return FileWithoutContent(file.version, file.size, file.deadline_us // MICROSECONDS)
+        return _FileWithoutContent(file.version, file.size, file.deadline_us // MICROSECONDS)
 
     async def write(
         self,
@@ -610,6 +609,43 @@ def _read_query(name: AnyName, version: int | None, offset: int, length: int | N
         return Read(encoded, version)
     count = VERSION_MAX if length is None else check_count("length", length)
     return ReadRange(encoded, check_count("offset", offset), count, version)
+
+
+class _FileWithoutContent(File):
+    """The result of `stat` and `read_into`. It acts like a plain `File`, but warns if its empty content is used."""
+
+    __slots__ = ()
+
+    if not TYPE_CHECKING:  # Type checkers don't let a property replace a field.
+
+        @property
+        def content(self) -> bytes:
+            """No bytes, whatever the file has."""
+            if self.size_bytes:
+                warn("stat() and read_into() return no content, although this file has some: use read()")
+            return b""
+
+        @content.setter
+        def content(self, _: bytes) -> None:
+            """Let the inherited constructor assign its default."""
+
+    def __eq__(self, other: object) -> bool:
+        return self._plain() == other
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __hash__(self) -> int:
+        return hash(self._plain())
+
+    def __repr__(self) -> str:
+        return repr(self._plain())
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return File, (self.version, self.size_bytes, self.expires_in_seconds)
+
+    def _plain(self) -> File:
+        return File(self.version, self.size_bytes, self.expires_in_seconds)
 
 
 class Scan:

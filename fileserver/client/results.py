@@ -1,13 +1,18 @@
-"""Files and their changes, as the clients return them."""
+"""Files and their changes, as the clients return them.
+
+The text ``a%20b`` is the name of one file and the path of another. Most methods take names, but `put` and `get` take
+paths. So ambiguous results get a subclass that says which they are. All others stay plain, because some serializers
+reject subclasses.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import datetime
+from typing import Final
 
 import attrs
 
-from fileserver.client.returned_names import returned_name, returned_path, returned_text
 from fileserver.model import files
 from fileserver.model.contents import bytes_of
 from fileserver.model.events import Event, EventKind
@@ -18,6 +23,47 @@ from fileserver.model.values import frozen
 from fileserver.protocol.details import date_of
 
 _WHAT = {kind: kind.name.lower() for kind in EventKind}
+_PERCENT: Final = ord("%")
+
+
+class LiteralPath(str):
+    """A path that looks as if it had escapes."""
+
+    __slots__ = ()
+
+
+class EscapedText(str):
+    """A name with escapes, as text."""
+
+    __slots__ = ()
+
+
+class EscapedBytes(bytes):
+    """A name with escapes."""
+
+    __slots__ = ()
+
+
+def returned_name(name: bytes) -> bytes:
+    """Return a name for a result."""
+    if _PERCENT in name and path_of(name) != name:
+        return EscapedBytes(name)
+    return name
+
+
+def returned_text(name: str) -> str:
+    """Return a name as text for a result."""
+    return EscapedText(name) if "%" in name and _has_escapes(name) else name
+
+
+def returned_path(path: str) -> str:
+    """Return a path for a result."""
+    return LiteralPath(path) if "%" in path and _has_escapes(path) else path
+
+
+def _has_escapes(text: str) -> bool:
+    encoded = text.encode(errors="replace")
+    return path_of(encoded) != encoded
 
 
 class _Named:

@@ -16,7 +16,7 @@ from fileserver.client.errors import (
     UnsupportedError,
     VersionError,
 )
-from fileserver.client.returned_names import returned_text
+from fileserver.client.results import returned_text
 from fileserver.config import Address
 from fileserver.model import errors
 from fileserver.model.answers import FilePage, RulePage, Status, VersionPage

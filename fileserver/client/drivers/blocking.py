@@ -13,7 +13,6 @@ from typing import Any, Final, TypeVar
 
 from fileserver.client.core.driver import Channel, Flag, Task, run
 from fileserver.client.core.failures import NoConnectionError, raise_if_from_alarm
-from fileserver.client.drivers.racing import race
 from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
 from fileserver.client.forks import process_id
 from fileserver.config import Address
@@ -66,6 +65,8 @@ class BlockingDriver(SystemDriver):
     async def race(
         self, server: Address, endpoints: Sequence[Address], until: float
     ) -> tuple[Address, Awaitable[Channel]]:
+        from fileserver.client.drivers.racing import race  # noqa: PLC0415 - it takes time, and few hosts need it
+
         endpoint, connected = await race(endpoints, until, self.sleep)
         connected.settimeout(_timeout(until - self.now()))
         return endpoint, self._open(connected, server)

@@ -10,8 +10,7 @@ from fileserver.client.core.downloads import Download, pass_on
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError
-from fileserver.client.results import NamedFile
-from fileserver.client.returned_names import returned_name
+from fileserver.client.results import NamedFile, returned_name
 from fileserver.model.answers import DumpHead, FilePage
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS

@@ -20,8 +20,7 @@ from anyio.from_thread import start_blocking_portal
 from fileserver.client.arguments import AnyName, AnyPath, When, encode_name, encode_path
 from fileserver.client.errors import IncompleteError
 from fileserver.client.options import ClientOptions
-from fileserver.client.results import Summary
-from fileserver.client.returned_names import EscapedBytes, EscapedText, returned_path
+from fileserver.client.results import EscapedBytes, EscapedText, Summary, returned_path
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.sync.ends import transfers_to_get, transfers_to_put
 from fileserver.client.sync.get import Get

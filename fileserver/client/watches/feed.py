@@ -15,8 +15,7 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Final
 
-from fileserver.client.results import Change, watched
-from fileserver.client.returned_names import returned_name
+from fileserver.client.results import Change, returned_name, watched
 from fileserver.model.contents import bytes_of
 from fileserver.model.events import Amendment, Event
 from fileserver.model.files import MICROSECONDS, File, Name

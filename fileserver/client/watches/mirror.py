@@ -21,7 +21,7 @@ from fileserver.client.core.driver import Task, run
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NotAppliedError
 from fileserver.client.forks import OriginalProcess, ProcessMutex
-from fileserver.client.returned_names import LiteralPath
+from fileserver.client.results import LiteralPath
 from fileserver.client.watches.bookmarks import Bookmarks
 from fileserver.client.watches.feed import NEVER_CONFIRMED
 from fileserver.client.watches.grace import OutageGrace

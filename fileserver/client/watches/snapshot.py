@@ -12,8 +12,7 @@ from os import PathLike
 from typing import Any, Final
 
 from fileserver.client.arguments import AnyName, name_of, warn
-from fileserver.client.results import Change
-from fileserver.client.returned_names import LiteralPath
+from fileserver.client.results import Change, LiteralPath
 from fileserver.model.names import stored_name
 
 
