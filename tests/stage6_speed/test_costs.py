@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 import trio
 
+from fileserver.lab.simulation.cluster.tcp import Channel
 from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.network import LinkQuality
@@ -76,10 +77,10 @@ class CountingServer(SimulatedServer):
             runtime.busy_us = runtime.now_us
         return runtime
 
-    def send(self, to: int, message: bytes, *, urgent: bool = False) -> bool:
+    def transmit(self, to: int, message: bytes, channel: Channel) -> None:
         self.counts["messages"] += 1
         self.counts["forwarded"] += isinstance(decode(message).message, Proposals)
-        return super().send(to, message, urgent=urgent)
+        super().transmit(to, message, channel)
 
     def _turn(self) -> None:
         self.counts["turns"] += 1

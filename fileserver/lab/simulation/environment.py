@@ -114,7 +114,8 @@ class Environment:
         self.initial_names: Iterator[bytes] = (b"file-%d" % number for number in range(load.initial_files))
         """Files that a client has yet to write when the run begins."""
         is_reliable = not (options.link_quality.loss or options.link_quality.long_delays or options.old_servers)
-        self.is_calm = is_reliable and options.faults == (FaultKind.CONTENT_ROT,)
+        is_fast = options.link_quality.bytes_per_second is None
+        self.is_calm = is_reliable and is_fast and options.faults == (FaultKind.CONTENT_ROT,)
         """Whether nothing keeps a server from fetching a blob."""
         self.free_bytes = _FREE_BYTES[seed % len(_FREE_BYTES)] if load.corner_cases and seed >= _FIRST_SEED else None
         """The servers' free memory, which sets their budget for unread replies. If it is known, clients read slowly."""

@@ -202,6 +202,14 @@ class FaultKind(enum.Enum):
     """Some machines or all restart with new addresses, or with each other's."""
 
 
+class BadLink(enum.Enum):
+    """A kind of link that may only slow a cluster down."""
+
+    SLOW = "slow"
+    LOSSY = "lossy"
+    DISTANT = "distant"
+
+
 RARE: Final = (
     FaultKind.LOST_DISK,
     FaultKind.MEMBERS,
@@ -261,6 +269,8 @@ class RunOptions:
     """Whether each server draws tiny limits at each start, so that the servers pack different files."""
     old_majority: bool = False
     """Whether the majority comes back with its files after the fault ``recovery``."""
+    bad_links: tuple[BadLink, ...] = ()
+    """The links on which the cluster has to stay live after its recovery."""
     blobs: BlobOptions = BlobOptions(memory_bytes=1 << 30)  # noqa: RUF009 - it is frozen
     blob_bytes: int = BLOB_BYTES_MAX
     """How much of an upload goes into each blob."""
@@ -315,6 +325,12 @@ class RunOptions:
         if drawn.raft.append_bytes_max * drawn.raft.inflight_messages_max < SMALL_WINDOW_BYTES:
             return attrs.evolve(drawn, turn_us=min(drawn.turn_us, 1_000))
         return drawn
+
+    @property
+    def suits_bad_links(self) -> bool:
+        """Whether large writes can cross a bad link before they time out, and snapshots in a moderate time."""
+        has_large_chunks = self.raft.snapshot_chunk_bytes >= CHUNK_BYTES_MIN_FOR_LARGE_SNAPSHOTS
+        return has_large_chunks and self.request_timeout_us >= 15_000_000
 
     def reconfigured(self, rng: Random, *, has_large_state: bool) -> RunOptions:
         """Draw other values for what an operator can set in cluster.json."""

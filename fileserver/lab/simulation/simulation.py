@@ -2,7 +2,8 @@
 
 A run has two phases. During the first, faults happen; the cluster may be slow, but never wrong. Then all faults end,
 and the cluster has to recover (:mod:`fileserver.lab.simulation.recovery`). In the end, a backup of the cluster is
-restored (:mod:`fileserver.lab.simulation.backup`).
+restored (:mod:`fileserver.lab.simulation.backup`), and some runs go on over bad links
+(:mod:`fileserver.lab.simulation.bad_links`).
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import ClassVar
 from unittest.mock import patch
 
 from fileserver.lab.simulation.backup import check_backup
+from fileserver.lab.simulation.bad_links import check_bad_links
 from fileserver.lab.simulation.checks import kept, model
 from fileserver.lab.simulation.checks.model import ABANDONED_SECONDS, IDLE_SECONDS
 from fileserver.lab.simulation.clients.careless_client import CarelessClient
@@ -172,6 +174,7 @@ class Simulation:
             self.loop.run_until(duration_us)
             self.heal_and_check()
             check_backup(next(server for server in self.servers.values() if server.up))
+            check_bad_links(self.environment, self.servers)
 
     def start(self) -> None:
         """Start all servers and clients."""

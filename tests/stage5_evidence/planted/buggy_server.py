@@ -10,6 +10,7 @@ from unittest.mock import patch
 
 import attrs
 
+from fileserver.lab.simulation.cluster.tcp import Channel
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.run import Failure, Trial, run
@@ -32,7 +33,7 @@ USUAL = settings.parse(
     "expires=0.0 pipelined=0.0 greedy=0.0 big=0.0 medium=0.0 lists=0.0 folders=0.0 edits=0.0 "
     "programs=0 followers=0 lockers=0 memcached=0 careless=0 verifiers=0 uploaders=0 keepers=0 publishers=0 "
     "mounts=0 cached-mounts=0 old-servers=0.0 shared=0.0 corner-cases=no old-majority=no tunnel=no standbys=0 "
-    "released-only=no updaters=0 services=0 sites=none racers=0 protectors=0"
+    "released-only=no updaters=0 services=0 sites=none racers=0 protectors=0 bandwidth=none bad-links=none"
 )
 """The conditions of all runs that look for a bug. Each bug changes a few of them, so that it shows soon."""
 
@@ -71,11 +72,10 @@ class BuggyServer(SimulatedServer):
         """Return what the node is told to do instead of this."""
         return ready
 
-    def send(self, to: int, message: bytes, *, urgent: bool = False) -> bool:
+    def transmit(self, to: int, message: bytes, channel: Channel) -> None:
         """See SimulatedServer."""
         for data in _changed(message, self.sends):
-            super().send(to, data, urgent=urgent)
-        return True
+            super().transmit(to, data, channel)
 
     def receive(self, sender: int, message: bytes) -> None:
         """See SimulatedServer."""

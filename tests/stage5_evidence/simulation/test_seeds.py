@@ -23,7 +23,8 @@ pytestmark = [pytest.mark.full, pytest.mark.computing]
 
 SECOND_US = 1_000_000
 AS_FOUND = settings.parse(
-    "shared=0 corner-cases=no old-majority=no tunnel=no standbys=0 updaters=0 services=0 sites=none racers=0"
+    "shared=0 corner-cases=no old-majority=no tunnel=no standbys=0 updaters=0 services=0 sites=none racers=0 "
+    "bandwidth=none bad-links=none"
 )
 """Switches off what seeds didn't draw yet when they were chosen for what they do."""
 

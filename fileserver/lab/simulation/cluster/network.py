@@ -1,17 +1,20 @@
 """The links between servers. Each direction can be slow, lossy or cut, and can repeat or reorder messages.
 
 This network is worse than the product's own transport, which keeps the order, and loses only what was in flight when a
-connection broke.
+connection broke. But it has unlimited bandwidth, and no message holds up another. So a link can also behave like TCP
+(:mod:`fileserver.lab.simulation.cluster.tcp`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from functools import partial
 from random import Random
 
 import attrs
 
 from fileserver.lab.simulation.cluster.simulated_time import Loop
+from fileserver.lab.simulation.cluster.tcp import Channel, TcpLink, Transfer
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.sites import Sites
 from fileserver.lab.torture.network.shapes import Links
@@ -34,6 +37,10 @@ class LinkQuality:
     in_order: bool = True
     sites: tuple[Sites, ...] = ()
     """The network picks one of these, and adds its steady delay to every message."""
+    bytes_per_second: int | None = None
+    """If set, links behave like TCP, and ``loss``, ``repeats``, ``long_delays`` and ``in_order`` don't apply."""
+    packet_loss: float = 0.0
+    """The fraction of packets that TCP has to retransmit."""
 
 
 class SimulatedNetwork:
@@ -46,6 +53,13 @@ class SimulatedNetwork:
         """The links that are cut; each direction is a link."""
         self.sent = 0
         self.lost = 0
+        self.on_sent: Callable[[int, int, bytes], None] | None = None
+        """Called with the sender, the receiver and the message."""
+        self.on_background_data: Callable[[int, int, int, bool], None] = lambda *_: None
+        """Called with the sender, the receiver, the size of a burst, and whether its message is still incomplete."""
+        self.on_reset: Callable[[int, int], None] = lambda *_: None
+        """Called with the sender and the receiver of TCP connections that have broken."""
+        self._tcp_links: dict[tuple[int, int], TcpLink] = {}
         self._loop = loop
         self._rng = rng
         self._deliver = deliver
@@ -70,13 +84,22 @@ class SimulatedNetwork:
         self.link_quality = LinkQuality()
         self._sites = None
         self._calm_since_us = self._loop.now_us
+        self._reset(list(self._tcp_links))
 
-    def send(self, sender: int, receiver: int, message: bytes, leaves_us: int) -> None:
+    def send(self, sender: int, receiver: int, message: bytes, leaves_us: int, channel: Channel = Channel.MAIN) -> None:
         """Carry a message that leaves its sender at ``leaves_us``, now or soon."""
         self.sent += 1
         link = (sender, receiver)
         link_quality = self.link_quality
         rng = self._rng
+        if self.on_sent is not None:
+            self.on_sent(sender, receiver, message)
+        if link_quality.bytes_per_second and link not in self.cut:
+            arrived = partial(self._arrive, link, message, leaves_us, self._clusters)
+            transfer = Transfer(len(message), arrived, lost=partial(self._lose, link, message, leaves_us))
+            tcp_link = self._tcp_link(link, link_quality.bytes_per_second)
+            self._loop.at(leaves_us, partial(tcp_link.send, transfer, channel))
+            return
         if link in self.cut or (link_quality.loss and rng.random() < link_quality.loss):
             self._lose(link, message, leaves_us)
             return
@@ -84,14 +107,38 @@ class SimulatedNetwork:
         if link_quality.repeats and rng.random() < link_quality.repeats:
             self._carry(link, message, leaves_us)
 
+    def _tcp_link(self, link: tuple[int, int], bytes_per_second: int) -> TcpLink:
+        if link not in self._tcp_links:
+            self._tcp_links[link] = TcpLink(
+                loop=self._loop,
+                rng=self._rng,
+                bytes_per_second=bytes_per_second,
+                packet_loss=self.link_quality.packet_loss,
+                draw_delay_us=partial(self._draw_delay_us, link),
+                background_arrived=partial(self.on_background_data, *link),
+            )
+        return self._tcp_links[link]
+
+    def _reset(self, links: Iterable[tuple[int, int]]) -> None:
+        for link in links:
+            self._tcp_links.pop(link).close()
+            self.on_reset(*link)
+
+    def reset_connections(self, server: int) -> None:
+        """Break the TCP connections from and to a server."""
+        self._reset([link for link in self._tcp_links if server in link])
+
+    def _draw_delay_us(self, link: tuple[int, int]) -> int:
+        quality = self.link_quality
+        delay_us = int(quality.delay_us_min + self._rng.random() * (quality.delay_us_max - quality.delay_us_min))
+        if self._sites is not None:
+            delay_us += self._sites.delay_us(link)
+        return delay_us
+
     def _carry(self, link: tuple[int, int], message: bytes, leaves_us: int) -> None:
         link_quality = self.link_quality
         rng = self._rng
-        arrives_us = leaves_us + int(
-            link_quality.delay_us_min + rng.random() * (link_quality.delay_us_max - link_quality.delay_us_min)
-        )
-        if self._sites is not None:
-            arrives_us += self._sites.delay_us(link)
+        arrives_us = leaves_us + self._draw_delay_us(link)
         if link_quality.long_delays and rng.random() < link_quality.long_delays:
             arrives_us += rng.randrange(link_quality.long_delay_us_max)
         elif link_quality.in_order:
@@ -124,4 +171,5 @@ class SimulatedNetwork:
     def cut_exactly(self, links: Links) -> None:
         """Cut exactly these links. Messages in flight there are lost."""
         self.cut = links
+        self._reset([link for link in self._tcp_links if link in links])
         self._watcher.cut(self._loop.now_us, links)

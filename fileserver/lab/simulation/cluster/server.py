@@ -26,6 +26,7 @@ from fileserver.lab.simulation.cluster.damaged_view import DamagedView
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
 from fileserver.lab.simulation.cluster.simulated_time import Action
+from fileserver.lab.simulation.cluster.tcp import Channel
 from fileserver.lab.simulation.cluster.wall_clocks import WallClocks
 from fileserver.lab.simulation.environment import Cluster, Environment, config_of
 from fileserver.lab.simulation.options import FaultKind, RunOptions
@@ -60,9 +61,7 @@ from fileserver.store.tables.history.history import History
 from raftnode.attachments import ApplicationMessage
 from raftnode.disk_tasks.snapshot_keeper import load_limit
 from raftnode.network import codec, handshake
-from raftnode.network.date_report import DateReport
 from raftnode.network.inbox import Inbox
-from raftnode.network.proposals import Proposals
 from raftnode.node.node import APPLY_SLICE_US, Node
 from raftnode.node.options import NodeOptions
 from raftnode.node.turns import Turns
@@ -75,6 +74,7 @@ from raftnode.storage.simulated_disk import SimulatedCrash
 from raftnode.storage.storage import Storage
 from raftnode.versions import FIRST_VERSION, ClusterVersion
 from statemachine.interface.events import Stretch
+from statemachine.interface.messages import Message
 
 DIRECTORY = Path("/data")
 REPLY_LATENCY_US = 200
@@ -767,6 +767,7 @@ class SimulatedServer:
         if self.up:
             self._end(power_cut=power_cut)
             environment = self.environment
+            environment.network.reset_connections(self.server_id)
             environment.tell("end", self._name, why)
             environment.watcher.ended(environment.loop.now_us, self.server_id, why)
             for other in self.others_up():
@@ -865,21 +866,26 @@ class SimulatedServer:
 
     def send(self, to: int, message: bytes, *, urgent: bool = False) -> bool:
         """See Sender."""
-        environment = self.environment
-        decoded = codec.decode(message).message
-        if isinstance(decoded, ApplicationMessage):
-            self.blob_files.check_sent(decode(decoded), self._servers[to].blob_files)
-        elif not isinstance(decoded, Proposals | DateReport):
-            self.cluster.raft_checker.sent(self.server_id, to, decoded)
-            self.cluster.durability.sent(self.server_id, to, decoded)
-        environment.note("sends", self.server_id, message)
-        leaves_us = environment.loop.now_us + self.disk.spent_us + self.work_us
-        environment.network.send(self.server_id, to, message, leaves_us)
+        self.transmit(to, message, Channel.URGENT if urgent else Channel.MAIN)
         return True
 
     def send_in_background(self, to: int, message: bytes) -> bool:
         """See Sender."""
-        return self.send(to, message)
+        self.transmit(to, message, Channel.BACKGROUND)
+        return True
+
+    def transmit(self, to: int, message: bytes, channel: Channel) -> None:
+        """Check a message, and hand it to the network."""
+        environment = self.environment
+        decoded = codec.decode(message).message
+        if isinstance(decoded, ApplicationMessage):
+            self.blob_files.check_sent(decode(decoded), self._servers[to].blob_files)
+        elif isinstance(decoded, Message):
+            self.cluster.raft_checker.sent(self.server_id, to, decoded)
+            self.cluster.durability.sent(self.server_id, to, decoded)
+        environment.note("sends", self.server_id, message)
+        leaves_us = environment.loop.now_us + self.disk.spent_us + self.work_us
+        environment.network.send(self.server_id, to, message, leaves_us, channel)
 
     def set_peers(self, addresses: Mapping[int, str], members_index: int) -> None:
         """See Sender. The simulated network connects all servers."""

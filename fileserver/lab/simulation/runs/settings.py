@@ -20,7 +20,7 @@ from typing import Any, Final, Protocol, TypeAlias
 
 import attrs
 
-from fileserver.lab.simulation.options import MOUNT_WEIGHTS, WEIGHTS, FaultKind, Load, RunOptions
+from fileserver.lab.simulation.options import MOUNT_WEIGHTS, WEIGHTS, BadLink, FaultKind, Load, RunOptions
 from fileserver.lab.sites import Sites
 from fileserver.model.blobs import BLOB_BYTES_MAX
 from raftnode.storage.simulated_disk import Survival
@@ -59,6 +59,11 @@ FIRST_SEED_WITH_SERVICES: Final = 100
 SITES: Final = 0.3
 FIRST_SEED_WITH_SITES: Final = 100
 """In this share of the runs with several servers, from this seed on, the servers are far apart and requests overlap."""
+TCP: Final = 0.3
+BAD_LINKS: Final = 0.5
+FIRST_SEED_WITH_TCP: Final = 100
+"""From this seed on, links behave like TCP in the first share of the runs. The second share ends with a bad link, of
+the runs whose limits allow bulk data on one."""
 PACKING: Final = 0.8
 FIRST_SEED_WITH_PACKING: Final = 100
 """In this share of the runs from this seed on, servers pack even a few files."""
@@ -254,6 +259,9 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("long-delays", _Part.LINKS, "long_delays", _Share()),
         Setting("long-delay-us", _Part.LINKS, "long_delay_us_max", _TIME),
         Setting("in-order", _Part.LINKS, "in_order", _YesOrNo()),
+        Setting("bandwidth", _Part.LINKS, "bytes_per_second", _WholeOrNone(1_000, 1 << 40)),
+        Setting("packet-loss", _Part.LINKS, "packet_loss", _Share()),
+        Setting("bad-links", _Part.OPTIONS, "bad_links", _Names({each.value: each for each in BadLink}, may_be_none=True)),
         Setting("clients", _Part.LOAD, "clients", _Whole(1, 10_000)),
         Setting("think-us", _Part.LOAD, "think_us", _TIME),
         Setting("patience-us", _Part.LOAD, "patience_us", _TIME),
@@ -356,7 +364,25 @@ def draw(seed: int) -> Scenario:
         options = options.with_much_large_content()
     if (load.big or load.medium) and rng.random() < 0.5:
         options = attrs.evolve(options, faults=(*options.faults, FaultKind.CONTENT_ROT))
-    return Scenario(options.with_large_state(load.initial_files) if load.has_large_state else options, load)
+    if load.has_large_state:
+        options = options.with_large_state(load.initial_files)
+    return Scenario(_with_tcp(options, seed), load)
+
+
+def _with_tcp(options: RunOptions, seed: int) -> RunOptions:
+    if seed < FIRST_SEED_WITH_TCP:
+        return options
+    rng = Random(f"tcp {seed}")
+    if rng.random() < TCP:
+        link_quality = attrs.evolve(
+            options.link_quality,
+            bytes_per_second=rng.choice((250_000, 1_250_000, 12_500_000)),
+            packet_loss=rng.choice((0.0, 0.01, 0.08)),
+        )
+        options = attrs.evolve(options, link_quality=link_quality)
+    if rng.random() < BAD_LINKS and options.suits_bad_links:
+        options = attrs.evolve(options, bad_links=(rng.choice(list(BadLink)),))
+    return options
 
 
 def _with_protection(load: Load, seed: int) -> Load:

@@ -27,6 +27,8 @@ CALM: Mapping[str, Value] = {
     "in-order": True,
     "delay-us-max": 1_000,
     "sites": (),
+    "bandwidth": None,
+    "bad-links": (),
     "racers": 0,
     "big": 0.0,
     "medium": 0.0,

@@ -21,6 +21,7 @@ from typing import TypeAlias
 
 import attrs
 
+from fileserver.lab.simulation.cluster.tcp import Channel
 from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.cluster.faults import FaultInjector
 from fileserver.lab.simulation.cluster.network import LinkQuality, SimulatedNetwork
@@ -129,7 +130,7 @@ class ScriptedNetwork(SimulatedNetwork):
     lets_pass: LetsPass | None = None
     traffic: Traffic | None = None
 
-    def send(self, sender: int, receiver: int, message: bytes, leaves_us: int) -> None:
+    def send(self, sender: int, receiver: int, message: bytes, leaves_us: int, channel: Channel = Channel.MAIN) -> None:
         """See SimulatedNetwork."""
         if self.lets_pass is not None or self.traffic is not None:
             decoded = codec.decode(message).message
@@ -139,7 +140,7 @@ class ScriptedNetwork(SimulatedNetwork):
                 self.traffic.sent.append((sender, receiver, decoded))
             if self.lets_pass is not None and not self.lets_pass(sender, receiver, decoded):
                 return
-        super().send(sender, receiver, message, leaves_us)
+        super().send(sender, receiver, message, leaves_us, channel)
 
 
 class _Hands(FaultInjector):
