@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import deque
+
 from statemachine.interface.messages import (
     NO_ROUND,
     AppendEntries,
@@ -32,8 +34,10 @@ class Following(RoleState):
         """When the leader last showed that it lives."""
         self._round_number = -1
         """The latest of the leader's rounds."""
-        self._asked: dict[int, int] = {}
-        """The barriers that the leader was asked about, and when."""
+        self._asked: deque[int] = deque()
+        """The barriers that the leader was asked about, oldest first."""
+        self._waiting_since_us = 0
+        """Since when no answer has come, and no question was repeated."""
         self._first_barrier = raft.generator.getrandbits(62)
         """Added to the numbers of barriers in messages, so an answer from before a restart matches no barrier."""
 
@@ -50,7 +54,7 @@ class Following(RoleState):
         candidate: convert to candidate" (Figure 3.1).
         """
         raft = self.raft
-        self._fail_old_reads()  # A learner stays in this role however long its leader is silent.
+        self._fail_reads_if_leader_is_silent()
         if raft.now_us < raft.election_timer.deadline_us:
             return
         if raft.may_lead:
@@ -121,7 +125,7 @@ class Following(RoleState):
             return
         self._heard_round(message.round_number)
         if self._asked:
-            self._fail_old_reads()
+            self._ask_again_if_unanswered(sender)
         if message.prev_log_index >= log.base_index:
             if log.term_at(message.prev_log_index) != message.prev_log_term:
                 self.refuse_entries(sender, message, message.round_number)
@@ -209,30 +213,41 @@ class Following(RoleState):
         if self.leader_id is None:
             self.raft.output.barriers_failed.append(barrier)
             return
-        self._asked[barrier] = self.raft.now_us
+        if not self._asked:
+            self._waiting_since_us = self.raft.now_us
+        self._asked.append(barrier)
         self.raft.answer(self.leader_id, ReadIndex(self.raft.current_term, self._first_barrier + barrier))
 
+    def _ask_again_if_unanswered(self, leader_id: ServerId) -> None:
+        """Repeat the latest question, in case it or its answer was lost. The first answer counts, however late."""
+        raft = self.raft
+        if raft.now_us - self._waiting_since_us > raft.options.election_timeout_us_min:
+            self._waiting_since_us = raft.now_us
+            raft.answer(leader_id, ReadIndex(raft.current_term, self._first_barrier + self._asked[-1]))
+
     def read_index_result(self, sender: ServerId, message: ReadIndexResult) -> None:
-        """Pass on the leader's answer. Everything up to its index is committed."""
-        barrier = message.barrier - self._first_barrier
-        if self._asked.pop(barrier, None) is None:
+        """Pass on the leader's answer. Everything up to its index is committed.
+
+        It settles older barriers too, since their reads also began before the question was sent.
+        """
+        answered = message.barrier - self._first_barrier
+        if answered not in self._asked:
             return
-        if message.read_index == 0:
-            self.raft.output.barriers_failed.append(barrier)
-            return
-        self.raft.output.barriers.append(BarrierConfirmed(barrier, message.read_index))
+        self._waiting_since_us = self.raft.now_us
+        barrier = None
+        while barrier != answered:
+            barrier = self._asked.popleft()
+            if message.read_index == 0:
+                self.raft.output.barriers_failed.append(barrier)
+            else:
+                self.raft.output.barriers.append(BarrierConfirmed(barrier, message.read_index))
         self._learn_commit_index(message.read_index)
 
     def _fail_reads(self) -> None:
         self.raft.output.barriers_failed.extend(self._asked)
         self._asked.clear()
 
-    def _fail_old_reads(self) -> None:
-        """Give up reads that were asked about an election timeout ago: the question or the answer was lost."""
-        oldest_us = self.raft.now_us - self.raft.options.election_timeout_us_min
-        while self._asked:
-            barrier, asked_us = next(iter(self._asked.items()))
-            if asked_us >= oldest_us:
-                break
-            del self._asked[barrier]
-            self.raft.output.barriers_failed.append(barrier)
+    def _fail_reads_if_leader_is_silent(self) -> None:
+        """Keep questions from piling up at a learner, which stays in this role however long its leader is silent."""
+        if self.raft.now_us >= self.raft.election_timer.deadline_us:
+            self._fail_reads()

@@ -20,7 +20,7 @@ the question arrives. If these two are a quorum, as with three voters, a round w
 * **Other terms.** A question from a later term deposes the leader before it gets here. One from an earlier term is
   valid evidence, although its sender abandons the read on learning the current term.
 * **Delayed and duplicated questions** prove nothing about reads that began after they were sent. So a question confirms
-  only its own barrier, and a follower never adds reads to a barrier that it has asked about. It never reuses a number
+  no younger barrier, and a follower never adds reads to a barrier that it has asked about. It never reuses a number
   either: they start at a random 62-bit value for each leader and after each restart.
 * **Unsaved votes.** A crash can take a follower back to the last term that it saved. But a vote is sent or counted only
   once it is on disk, so the forgotten one has elected nobody.
