@@ -735,7 +735,9 @@ class Node:
         if data is None:
             self._step(SnapshotReplaced(wanted.to))
         else:
-            self._send([Outgoing(wanted.to, wanted.with_data(data), urgent=False)])
+            flags = self.disk_space.own_flags() | self._watching_flag
+            message = codec.encode(wanted.with_data(data), self.clock.now_us(), flags)
+            self._transport.send_in_background(wanted.to, message)
 
     # What the disk's tasks report
 

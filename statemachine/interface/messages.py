@@ -107,6 +107,7 @@ class InstallSnapshot:
     offset: int
     """Position of ``data`` in the snapshot's file, in bytes."""
     data: bytes
+    """Empty if the leader only asks whether everything before ``offset`` has arrived."""
     done: bool
     """This is the last chunk."""
     round_number: int

@@ -16,6 +16,7 @@ from typing import Final
 
 import attrs
 
+from statemachine.interface.messages import NO_ROUND
 from statemachine.state.disk import SnapshotMeta
 
 
@@ -55,7 +56,7 @@ class Progress:
     """When the follower last acknowledged new entries, or was last sent something while nothing was in flight, or was
     last asked whether everything has arrived."""
     position_due: bool = False
-    """In REPLICATE: ask the follower, in order after all entries, whether they have arrived."""
+    """Ask the follower, in order after all entries or chunks, whether they have arrived."""
     acknowledged_round: int = 0
     """The latest of the leader's rounds that the follower has answered."""
     commit_sent: int = 0
@@ -75,6 +76,8 @@ class Progress:
     """In SNAPSHOT: the leader's round when ``snapshot_offset`` last grew."""
     snapshot_sent: int = 0
     """In SNAPSHOT: the end of the last chunk that was sent."""
+    chunk_round: int = 0
+    """In SNAPSHOT: the leader's round when that chunk was sent."""
     chunks_max: int = 1
     """In SNAPSHOT: how many chunks may be in flight. It grows with each that arrives."""
 
@@ -83,6 +86,16 @@ class Progress:
         """Whether the follower may get entries later: its log agrees, and it waits for nothing."""
         wants_nothing = self.commit_wanted <= self.commit_sent and self.entries_wanted < self.next_index
         return self.state is REPLICATE and wants_nothing and not self.position_due
+
+    @property
+    def first_index_needed(self) -> int:
+        """From where on the leader should keep its log for the follower.
+
+        That includes entries in flight. Otherwise a heartbeat would claim them, overtake them, and be refused.
+        """
+        if self.snapshot is not None:
+            return self.snapshot.last_included_index + 1
+        return self.match_index + 1 if self.inflight else self.next_index
 
     def probe(self, next_index: int) -> None:
         """Start to probe at ``next_index - 1``."""
@@ -112,9 +125,20 @@ class Progress:
         self.continue_snapshot(0)
 
     def continue_snapshot(self, offset: int) -> None:
-        """Send the chunk at this offset next, and wait for the answer: others may be lost, or only late."""
+        """Send the chunk at this offset next, and wait for the answer: those after it may be lost."""
         self.snapshot_offset = self.snapshot_sent = offset
         self.chunks_max = 1
+        self.position_due = False
+
+    def has_lost_chunks(self, wanted_offset: int, round_number: int) -> bool:
+        """Return whether an answer that shows no progress proves a loss.
+
+        Otherwise it is only late, and going back for it would lead to more late answers.
+        """
+        if wanted_offset < self.snapshot_offset:  # The follower has restarted, or has refused the snapshot.
+            return round_number > self.snapshot_round or round_number == NO_ROUND
+        was_asked_after_all_chunks = round_number > self.chunk_round
+        return was_asked_after_all_chunks and wanted_offset < self.snapshot_sent
 
     def sent(self, last_index: int, size: int, now_us: int) -> None:
         """Note that a message with entries up to ``last_index`` was sent."""

@@ -14,14 +14,13 @@ A follower that is watching waits for everything: it gets each entry and each ne
 
 Heartbeats are sent on time whatever else is sent, because entries may take long to arrive. They claim only what the
 follower has acknowledged, so they may overtake entries without being refused. For the same reason a missing answer is
-no reason to send entries again: the leader asks, in order after the entries, whether they have arrived.
+no reason to send entries or chunks again: the leader asks, in order after them, whether they have arrived.
 """
 
 from __future__ import annotations
 
 from statemachine.interface.events import EntriesRead
 from statemachine.interface.messages import (
-    NO_ROUND,
     AppendEntries,
     AppendEntriesResult,
     Committed,
@@ -152,9 +151,12 @@ class Replication:
         self._raft.send(server, message, urgent=False)
 
     def _ask_for_position(self, server: ServerId, progress: Progress) -> None:
-        """Ask whether all entries have arrived."""
+        """Ask whether everything has arrived, with an empty message that continues where the last one ended."""
         progress.position_due = False
-        self._raft.send(server, self._append_entries(progress.next_index - 1), urgent=False)
+        if progress.snapshot is None:
+            self._raft.send(server, self._append_entries(progress.next_index - 1), urgent=False)
+        else:
+            self._send_chunk(server, progress.snapshot, progress.snapshot_sent, length=0, done=False)
 
     def _send_commit_index(self, server: ServerId, progress: Progress) -> None:
         """Tell a follower that waits for the commit index, unless it knows."""
@@ -234,12 +236,20 @@ class Replication:
         window_bytes = progress.chunks_max * raft.options.snapshot_chunk_bytes
         end = max(snapshot.size, 1)  # Even an empty snapshot takes a chunk.
         while progress.snapshot_sent < min(end, progress.snapshot_offset + window_bytes):
-            self._send_chunk(server, progress, snapshot)
+            self._send_next_chunk(server, progress, snapshot)
 
-    def _send_chunk(self, server: ServerId, progress: Progress, snapshot: SnapshotMeta) -> None:
+    def _send_next_chunk(self, server: ServerId, progress: Progress, snapshot: SnapshotMeta) -> None:
         raft = self._raft
         offset = progress.snapshot_sent
         length = min(raft.options.snapshot_chunk_bytes, snapshot.size - offset)
+        self._send_chunk(server, snapshot, offset, length, done=offset + length == snapshot.size)
+        if offset == progress.snapshot_offset:
+            progress.progressed_us = raft.now_us
+        progress.snapshot_sent = max(offset + length, 1)
+        progress.chunk_round = self.round_number
+
+    def _send_chunk(self, server: ServerId, snapshot: SnapshotMeta, offset: int, length: int, *, done: bool) -> None:
+        raft = self._raft
         header = InstallSnapshot(
             term=raft.current_term,
             leader_id=raft.server_id,
@@ -247,21 +257,15 @@ class Replication:
             last_included_term=snapshot.last_included_term,
             offset=offset,
             data=b"",
-            done=offset + length == snapshot.size,
+            done=done,
             round_number=self.round_number,
         )
-        if offset == progress.snapshot_offset:
-            progress.progressed_us = raft.now_us
-        progress.snapshot_sent = max(offset + length, 1)
         raft.output.chunks_to_send.append(ChunkToSend(server, header, length))
 
     # Answers
 
     def chunk_answered(self, progress: Progress, message: InstallSnapshotResult) -> None:
-        """Send the chunks that the follower wants next, or continue with the log after an installed snapshot.
-
-        An answer from before the last progress is late. Going back for it would lead to more late answers.
-        """
+        """Send the chunks that the follower wants next, or continue with the log after an installed snapshot."""
         snapshot = progress.snapshot
         if snapshot is None or message.last_included_index != snapshot.last_included_index:
             return
@@ -276,9 +280,7 @@ class Replication:
             progress.chunks_max = min(progress.chunks_max + 1, self._raft.options.inflight_chunks_max)
             progress.progressed_us = self._raft.now_us
             self.is_due = True
-        elif message.offset < progress.snapshot_offset and (
-            message.round_number > progress.snapshot_round or message.round_number == NO_ROUND
-        ):
+        elif progress.has_lost_chunks(message.offset, message.round_number):
             progress.continue_snapshot(message.offset)
             self.is_due = True
 
@@ -388,9 +390,7 @@ class Replication:
                 progress.probe_sent = False
             elif progress.progressed_us >= lost_before_us:
                 continue
-            elif progress.state is SNAPSHOT:
-                progress.continue_snapshot(progress.snapshot_offset)
-            elif progress.inflight:
+            elif progress.state is SNAPSHOT or progress.inflight:
                 progress.progressed_us = raft.now_us
                 progress.position_due = True
 
