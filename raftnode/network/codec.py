@@ -33,11 +33,11 @@ import attrs
 from raftnode.attachments import ApplicationMessage
 from raftnode.buffers import Chunk
 from raftnode.network.date_report import DateReport
-from raftnode.network.proposals import Proposals, Propose
+from raftnode.network.proposals import ProposalMessage, ProposalQuery, Proposals, ProposalStatus, Propose
 from statemachine.interface import messages
 from statemachine.interface.immutable import immutable
 
-PeerMessage: TypeAlias = messages.Message | Proposals | ApplicationMessage | DateReport
+PeerMessage: TypeAlias = messages.Message | ProposalMessage | ApplicationMessage | DateReport
 """All that servers say to each other."""
 
 PROPOSALS_COUNT_MAX = 4096
@@ -121,6 +121,8 @@ _LAYOUTS: Final = (
     _layout(11, messages.Committed),
     _layout(17, ApplicationMessage),
     _layout(18, DateReport),
+    _layout(35, ProposalQuery),
+    _layout(36, ProposalStatus),
 )
 _PROPOSALS: Final = 16
 _NUMBERS_PER_PROPOSAL: Final = 3

@@ -6,7 +6,7 @@ its session and sequence number whether they have applied it (thesis 6.3).
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, TypeAlias
 
 from statemachine.interface.immutable import immutable
 
@@ -36,3 +36,24 @@ class Proposals:
     """Several proposals in one message."""
 
     items: tuple[Propose, ...]
+
+
+@immutable
+class ProposalQuery:
+    """Ask the leader, in order after a batch, whether it has that batch. Releases up to 0.8.0 don't answer."""
+
+    session: int
+    sequence: int
+    attempt: int
+    """How often the sender has sent its batches again. An answer about an earlier attempt is outdated."""
+
+
+@immutable
+class ProposalStatus:
+    """The answer to a ProposalQuery."""
+
+    attempt: int
+    is_missing: bool
+
+
+ProposalMessage: TypeAlias = Proposals | ProposalQuery | ProposalStatus

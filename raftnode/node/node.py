@@ -32,7 +32,7 @@ from raftnode.disk_tasks.snapshot_keeper import SnapshotKeeper, load_at_start
 from raftnode.network import codec
 from raftnode.network.date_report import DateReport
 from raftnode.network.inbox import Inbox, LinkChange
-from raftnode.network.proposals import OPENS_SESSION, Proposals
+from raftnode.network.proposals import OPENS_SESSION, ProposalMessage, ProposalQuery, Proposals, ProposalStatus
 from raftnode.node.catching_up import CatchingUp
 from raftnode.node.entry_gate import EntryGate
 from raftnode.node.options import NodeOptions
@@ -72,7 +72,7 @@ APPLY_SLICE_US: Final = 4_000
 """How long entries are applied before the node looks at messages again."""
 APPLY_COUNT: Final = 64
 """How many entries are fetched from the log at once."""
-_FOR_APPLICATION: Final = (ApplicationMessage, DateReport)
+_NOT_FOR_RAFT: Final = (ApplicationMessage, DateReport, ProposalQuery, ProposalStatus)
 
 
 class _Leader(NamedTuple):
@@ -453,8 +453,7 @@ class Node:
                 self.raft.step(PeerConnected(server_id), now_us)
                 for callback in self.on_connected:
                     callback(server_id)
-                if server_id == self.raft.leader_id:
-                    self._proposer.connected_to_leader()
+                self._proposer.connected(server_id)
             else:
                 self.raft.step(PeerDisconnected(server_id), now_us)
                 self.disk_space.disconnected(server_id)
@@ -488,8 +487,8 @@ class Node:
             self._receive_entries(sender, message, envelope.clock_us, now_us)
         elif isinstance(message, ReadIndexResult):
             self._receive_answer(sender, message, envelope.clock_us, now_us)
-        elif isinstance(message, _FOR_APPLICATION):
-            self._pass_to_application(sender, message)
+        elif isinstance(message, _NOT_FOR_RAFT):
+            self._pass_on(sender, message)
         else:
             is_watching = (envelope.flags & codec.WATCHING_FLAG) != 0
             was_watching = sender in self.raft.watching
@@ -499,8 +498,14 @@ class Node:
                 self.clock.hear_voter(self.raft, message, envelope.clock_us, now_us)
             self.raft.step(Receive(sender, message), now_us)
 
-    def _pass_to_application(self, sender: int, message: ApplicationMessage | DateReport) -> None:
-        if isinstance(message, DateReport):
+    def _pass_on(self, sender: int, message: ApplicationMessage | DateReport | ProposalQuery | ProposalStatus) -> None:
+        if isinstance(message, ProposalQuery):
+            is_held = self._gate is not None and sender in self._gate.held_proposals
+            if not is_held:
+                self._proposer.receive_query(sender, message)
+        elif isinstance(message, ProposalStatus):
+            self._proposer.receive_status(message)
+        elif isinstance(message, DateReport):
             self.on_date_report(sender, message)
         elif message.kind in self.receivers:
             self.receivers[message.kind](sender, message)
@@ -727,8 +732,8 @@ class Node:
                 data = codec.encode(encoded_of, clock_us, flags)
             self._transport.send(outgoing.to, data, urgent=outgoing.urgent)
 
-    def _send_proposals(self, leader_id: int, proposals: Proposals) -> None:
-        self._transport.send(leader_id, codec.encode(proposals, self.clock.now_us(), self.disk_space.own_flags()))
+    def _send_proposals(self, to: int, message: ProposalMessage) -> None:
+        self._transport.send(to, codec.encode(message, self.clock.now_us(), self.disk_space.own_flags()))
 
     def _send_chunk(self, wanted: ChunkToSend) -> None:
         data = self._snapshots.read_chunk(wanted)

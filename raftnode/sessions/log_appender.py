@@ -100,6 +100,13 @@ class LogAppender:
             self._queue.append((sender, proposal))
             self._queued_bytes += len(proposal.payload)
 
+    def has(self, session: int, sequence: int) -> bool:
+        """Return whether a batch is queued, or was appended in this term, or is applied."""
+        progress = self._replica.sessions.get(session)
+        applied = 0 if progress is None else progress.sequence
+        is_queued = any((each.session, each.sequence) == (session, sequence) for _, each in self._queue)
+        return is_queued or sequence <= max(applied, self._appended.get(session, 0))
+
     def expect_again(self, session: int) -> None:
         """Accept a session's batches anew: a replica has found one missing."""
         self._appended.pop(session, None)

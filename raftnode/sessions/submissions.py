@@ -85,6 +85,16 @@ class Submissions:
         return len(self._proposed)
 
     @property
+    def in_flight_bytes(self) -> int:
+        """The size of these batches."""
+        return sum(self._window_bytes.values())
+
+    @property
+    def is_oldest_sent(self) -> bool:
+        """Whether the first of them has gone out since the last :meth:`send_again`."""
+        return self._next_to_send > 0
+
+    @property
     def acknowledged(self) -> int:
         """The sequence number up to which all results are known."""
         return self._sequence - len(self._proposed)

@@ -21,7 +21,7 @@ from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 from raftnode.network.codec import BadMessage
 from raftnode.network.date_report import DateReport
-from raftnode.network.proposals import Proposals
+from raftnode.network.proposals import ProposalQuery, Proposals, ProposalStatus
 from statemachine.interface.messages import (
     AppendEntries,
     AppendEntriesResult,
@@ -408,7 +408,7 @@ def _kind_and_words(data: bytes) -> tuple[str, str]:
             kind = "snapshots"
         case ReadIndex() | ReadIndexResult():
             kind = "reads"
-        case Proposals():
+        case Proposals() | ProposalQuery() | ProposalStatus():
             kind = "proposals"
         case _:
             kind = "votes"

@@ -21,7 +21,7 @@ from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 from raftnode.network.codec import BadMessage
 from raftnode.network.date_report import DateReport
-from raftnode.network.proposals import Proposals
+from raftnode.network.proposals import ProposalQuery, Proposals, ProposalStatus
 from statemachine.interface.messages import (
     AppendEntries,
     AppendEntriesResult,
@@ -222,6 +222,16 @@ def _(message: ReadIndexResult) -> str:
 def _(message: Proposals) -> str:
     items = ", ".join(f"{item.session}.{item.sequence}" for item in message.items)
     return f"propose {items}"
+
+
+@describe_message.register
+def _(message: ProposalQuery) -> str:
+    return f"has batch {message.sequence} of session {message.session} arrived?"
+
+
+@describe_message.register
+def _(message: ProposalStatus) -> str:
+    return "the batch is missing" if message.is_missing else "the batch has arrived"
 
 
 @describe_message.register

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftnode.attachments import ApplicationMessage
 from raftnode.network.codec import PeerMessage
 from raftnode.network.date_report import DateReport
-from raftnode.network.proposals import Proposals, Propose
+from raftnode.network.proposals import ProposalQuery, Proposals, ProposalStatus, Propose
 from statemachine.interface.messages import (
     AppendEntries,
     AppendEntriesResult,
@@ -43,6 +43,8 @@ MESSAGES: list[PeerMessage] = [
     DateReport(1_800_000_000_000_000, 0, wants_answer=True),
     ApplicationMessage(3, ()),
     ApplicationMessage(3, (b"head", b"", b"block")),
+    ProposalQuery(5, 1, 2),
+    ProposalStatus(2, is_missing=True),
     Proposals(()),
     Proposals((Propose(5, 1, 0, b"one"), Propose(5, 2, 1, b""))),
 ]

@@ -78,7 +78,7 @@ def test_a_session_is_asked_for_again_in_time() -> None:
     server.raft.now_us += RESEND_US
     server.propose()
     assert server.take_sent() == [Propose(OPENS_SESSION, NONCE, 0, b"")]
-    server.proposer.connected_to_leader()
+    server.proposer.connected(server.raft.leader_id)
     server.propose()
     assert len(server.take_sent()) == 1
 
@@ -245,7 +245,7 @@ def test_batches_are_sent_again_to_the_next_leader_and_on_the_next_connection() 
     server.follow(3)
     server.propose()
     assert [item.sequence for item in server.take_sent()] == [1]
-    server.proposer.connected_to_leader()
+    server.proposer.connected(server.raft.leader_id)
     server.propose()
     assert [item.sequence for item in server.take_sent()] == [1]
 
