@@ -301,7 +301,8 @@ class SnapshotKeeper:
         """Return from which index on followers still get entries instead of the snapshot."""
         kept = [latest_index + 1 - (latest_index - previous_index) // KEPT_FRACTION]
         for follower in self._followers_to_keep_for():
-            kept.append(self._raft.progress[follower].first_index_needed)
+            progress = self._raft.progress[follower]
+            kept.append(progress.next_index if progress.snapshot is None else progress.snapshot.last_included_index + 1)
         return min(kept)
 
     def _followers_to_keep_for(self) -> list[ServerId]:

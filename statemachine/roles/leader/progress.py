@@ -87,16 +87,6 @@ class Progress:
         wants_nothing = self.commit_wanted <= self.commit_sent and self.entries_wanted < self.next_index
         return self.state is REPLICATE and wants_nothing and not self.position_due
 
-    @property
-    def first_index_needed(self) -> int:
-        """From where on the leader should keep its log for the follower.
-
-        That includes entries in flight. Otherwise a heartbeat would claim them, overtake them, and be refused.
-        """
-        if self.snapshot is not None:
-            return self.snapshot.last_included_index + 1
-        return self.match_index + 1 if self.inflight else self.next_index
-
     def probe(self, next_index: int) -> None:
         """Start to probe at ``next_index - 1``."""
         self.state = PROBE

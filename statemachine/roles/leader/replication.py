@@ -19,6 +19,8 @@ no reason to send entries or chunks again: the leader asks, in order after them,
 
 from __future__ import annotations
 
+import attrs
+
 from statemachine.interface.events import EntriesRead
 from statemachine.interface.messages import (
     AppendEntries,
@@ -99,14 +101,23 @@ class Replication:
             has_entries = self._send_entries(server, progress)
             needs_contact = contact and not has_entries and not is_deferred
             if heartbeat or needs_contact:
-                # Below the log's beginning nothing can be claimed. The follower answers all the same.
-                acknowledged = max(progress.match_index, raft.log.base_index)
-                raft.send(server, self._append_entries(acknowledged))
+                raft.send(server, self._heartbeat(progress))
             if progress.position_due:
                 self._ask_for_position(server, progress)
             if progress.commit_wanted > progress.commit_sent or server in raft.watching:
                 self._send_commit_index(server, progress)
         self._built.clear()
+
+    def _heartbeat(self, progress: Progress) -> AppendEntries:
+        """Return a message that claims only what the follower has acknowledged, as far as the log reaches back."""
+        base_index = self._raft.log.base_index
+        if progress.match_index >= base_index:
+            return self._append_entries(progress.match_index)
+        heartbeat = self._append_entries(base_index)
+        if progress.inflight:
+            # These entries were compacted on their way. Claiming them would earn a refusal, and a needless snapshot.
+            return attrs.evolve(heartbeat, prev_log_index=0, prev_log_term=0)
+        return heartbeat
 
     def _send_entries(self, server: ServerId, progress: Progress) -> bool:
         """Send what a follower lacks, as far as its window allows. Return whether entries were sent.
