@@ -22,6 +22,8 @@ from statemachine.state.core import Core
 REVIEW_US: Final = 10_000
 ROUND_BYTES: Final = 2 << 10
 """Entries of this size are about as much work as one more round."""
+GATHERED_ROUNDS: Final = 5
+"""A round of reads that had to gather counts as this many."""
 BURST_ROUNDS: Final = 25
 """A leader is busy once it is this many rounds ahead of the pace that ``Options.busy_round_us`` sets."""
 
@@ -51,7 +53,15 @@ class MajorityFirst:
         """Count a round of new entries."""
         self._write_rounds += 1
         self._appended_at_us = self._raft.now_us
-        self.add_load(size_bytes)
+        self._add_load(self._raft.options.busy_round_us * (ROUND_BYTES + size_bytes) // ROUND_BYTES)
+
+    def reads_begun(self) -> None:
+        """Count a round of reads.
+
+        A leader that is short of CPU time gathers many reads into each round, so their rate understates the load.
+        """
+        rounds = 1 if self._raft.overlaps_reads else GATHERED_ROUNDS
+        self._add_load(rounds * self._raft.options.busy_round_us)
 
     def all_committed(self) -> None:
         """Count the duration of a short round as load, if no other overlapped it.
@@ -63,12 +73,12 @@ class MajorityFirst:
             self._drained_at_us += duration_us
         self._write_rounds = 0
 
-    def add_load(self, size_bytes: int) -> None:
-        """Count a round of reads or of new entries. Begin the reviews if that makes the leader busy."""
+    def _add_load(self, load_us: int) -> None:
+        """Fill the bucket. Begin the reviews if that makes the leader busy."""
         raft = self._raft
         if self._drained_at_us < raft.now_us:
             self._drained_at_us = raft.now_us
-        self._drained_at_us += raft.options.busy_round_us * (ROUND_BYTES + size_bytes) // ROUND_BYTES
+        self._drained_at_us += load_us
         if self.review_at_us is None and raft.options.majority_first and self._is_busy:
             self.review_at_us = raft.now_us
 

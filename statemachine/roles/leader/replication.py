@@ -78,7 +78,7 @@ class Replication:
             self._heartbeat_due = True
             self._heartbeat_index = self._raft.log.last_index
         else:
-            self.majority_first.add_load(size_bytes=0)
+            self.majority_first.reads_begun()
 
     def send(self) -> None:
         """Send each follower all that it needs and can take now."""
