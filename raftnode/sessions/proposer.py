@@ -15,7 +15,7 @@ from typing import Final
 import attrs
 
 from raftnode.cluster_clock import MISSED_US_MIN
-from raftnode.network.proposals import OPENS_SESSION, ProposalMessage, ProposalQuery, ProposalStatus, Proposals, Propose
+from raftnode.network.proposals import OPENS_SESSION, ProposalMessage, ProposalQuery, Proposals, ProposalStatus, Propose
 from raftnode.pacing import NEVER_US
 from raftnode.sessions.log_appender import LogAppender
 from raftnode.sessions.replica import BatchApplied, BatchOutOfSequence, Outcome, Replica, SessionOpened, SessionsEnded

@@ -18,12 +18,12 @@ from typing import Any
 import pytest
 import trio
 
-from fileserver.lab.simulation.cluster.tcp import Channel
 from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.network import LinkQuality
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
 from fileserver.lab.simulation.cluster.server import SimulatedServer
+from fileserver.lab.simulation.cluster.tcp import Channel
 from fileserver.lab.simulation.options import Load, RunOptions
 from fileserver.lab.simulation.simulation import Simulation
 from fileserver.model.commands import Write

@@ -91,6 +91,8 @@ class Simulation:
         )
         self.loop = self.environment.loop
         self.network = self.environment.network
+        self.network.on_background_data = self._note_inflow
+        self.network.on_reset = self._note_reset
         self.consistency = self.environment.consistency
         self.servers: dict[int, SimulatedServer] = {}
         for server_id in range(1, self.environment.options.servers + 1):
@@ -207,6 +209,16 @@ class Simulation:
             return False
         server.receive(sender, message)
         return True
+
+    def _note_inflow(self, sender: int, receiver: int, size_bytes: int, is_halfway: bool) -> None:
+        server = self.servers[receiver]
+        if server.up:
+            server.node.inbox.inflows[sender].received(size_bytes, is_halfway=is_halfway)
+
+    def _note_reset(self, sender: int, receiver: int) -> None:
+        for one, other in ((sender, receiver), (receiver, sender)):
+            if self.servers[one].up:
+                self.servers[one].node.inbox.inflows[other].interrupted()
 
     def _restart(self, server: SimulatedServer) -> None:
         self.faults.restart(server)

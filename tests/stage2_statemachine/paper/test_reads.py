@@ -190,13 +190,25 @@ def test_a_followers_read_fails_when_the_connection_to_its_leader_breaks(event: 
     assert step(raft, event).barriers_failed == [1]
 
 
-def test_a_followers_read_fails_when_it_is_not_answered() -> None:
-    """The question or its answer was lost."""
+def test_a_follower_repeats_its_latest_question_and_accepts_a_late_answer() -> None:
+    raft = states.follower(term=5)
+    [(_, first)] = sent(step(raft, ReadBarrier(1)))
+    [(_, second)] = sent(step(raft, ReadBarrier(2), ELECTION_TIMEOUT_US))
+    ready = receive(raft, 2, AppendEntries(5, 2, 0, 0, 0, (), 0, 1), 1)
+    assert ready.barriers_failed == []
+    assert [message for _, message in sent(ready) if isinstance(message, ReadIndex)] == [second]
+    assert (2, second) not in sent(receive(raft, 2, AppendEntries(5, 2, 0, 0, 0, (), 0, 2), 1))
+    assert receive(raft, 2, ReadIndexResult(5, first.barrier, 7)).barriers == [BarrierConfirmed(1, 7)]
+
+
+def test_an_answer_settles_older_barriers_but_no_younger_ones() -> None:
     raft = states.follower(term=5)
     step(raft, ReadBarrier(1))
-    step(raft, ReadBarrier(2), ELECTION_TIMEOUT_US)
-    ready = receive(raft, 2, AppendEntries(5, 2, 0, 0, 0, (), 0, 1), 1)
-    assert ready.barriers_failed == [1]
+    [(_, second)] = sent(step(raft, ReadBarrier(2)))
+    step(raft, ReadBarrier(3))
+    answer = ReadIndexResult(5, second.barrier, 7)
+    assert receive(raft, 2, answer).barriers == [BarrierConfirmed(1, 7), BarrierConfirmed(2, 7)]
+    assert receive(raft, 2, answer).barriers == []
 
 
 def test_an_answer_from_before_a_restart_confirms_nothing() -> None:

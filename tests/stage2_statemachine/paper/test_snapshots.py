@@ -104,6 +104,48 @@ def test_more_chunks_are_on_their_way_with_each_that_arrives() -> None:
     assert sent_after == [[0], [10, 20], [30, 40], [50], [60]]
 
 
+def next_question(raft: Raft) -> InstallSnapshot:
+    """Let time pass until the leader asks what has arrived."""
+    chunks = []
+    while not chunks:
+        raft.step(Timeout(), raft.deadline_us)
+        accept(raft, 3)
+        chunks = raft.ready().chunks_to_send
+    [question] = chunks
+    assert question.length == 0
+    assert not question.header.done
+    return question.header
+
+
+def test_a_slow_chunk_and_a_slow_installation_cause_no_repeats() -> None:
+    """Timeouts for these have caused endless transfers (camunda#11496, ClickHouse/NuRaft#121)."""
+    raft = leader_with_snapshot(size=20)
+    receive_refusal(raft)
+    assert offsets(raft) == [0]
+    questions = [next_question(raft) for _ in range(5)]
+    answer_chunk(raft, 10)
+    assert offsets(raft) == [10]
+    for question in questions:
+        answer_chunk(raft, 10, round_number=question.round_number)
+        assert offsets(raft) == []
+    for _ in range(5):
+        next_question(raft)
+    answer_chunk(raft, 0, installed=True)
+    assert raft.progress[2].match_index == 3
+
+
+def test_a_heartbeat_that_overtakes_compacted_entries_is_accepted() -> None:
+    raft = states.leader(term=4)
+    accept(raft, 2, 3)
+    saved(raft, step(raft, Submit((b"slow",))))
+    accept(raft, 3)
+    step(raft, SnapshotTaken(2, 4, 5, 3))
+    raft.step(Timeout(), raft.deadline_us)
+    [heartbeat] = [message for to, message in sent(raft.ready()) if to == 2]
+    [(_, answer)] = sent(receive(states.follower((4,), term=4), 2, heartbeat))
+    assert answer.success
+
+
 def test_after_a_lost_chunk_the_snapshot_continues_where_the_follower_wants() -> None:
     raft = leader_with_snapshot(size=100, inflight_chunks_max=3)
     receive_refusal(raft)
@@ -112,12 +154,13 @@ def test_after_a_lost_chunk_the_snapshot_continues_where_the_follower_wants() ->
     assert offsets(raft) == [10, 20]
     answer_chunk(raft, 10)  # to the chunk at 20
     assert offsets(raft) == []
-    again: list[int] = []
-    while not again:
-        raft.step(Timeout(), raft.deadline_us)
-        accept(raft, 3)
-        again = offsets(raft)
-    assert again == [10], "a late answer is no reason to send everything twice"
+    first = next_question(raft)
+    second = next_question(raft)
+    assert first.offset == second.offset == 30
+    answer_chunk(raft, 10, round_number=first.round_number)
+    assert offsets(raft) == [10]
+    answer_chunk(raft, 10, round_number=second.round_number)
+    assert offsets(raft) == [], "this question is older than the repeated chunk"
     answer_chunk(raft, 20)
     assert offsets(raft) == [20, 30]
 
@@ -189,7 +232,7 @@ def test_heartbeats_go_on_during_a_snapshot() -> None:
     assert (2, AppendEntries(4, 1, 3, 1, 0, (), 4, 1)) in sent(raft.ready())
 
 
-def test_a_chunk_is_sent_again_when_it_is_not_answered() -> None:
+def test_the_leader_asks_after_a_chunk_that_is_not_answered() -> None:
     raft = leader_with_snapshot()
     receive_refusal(raft)
     snapshot_chunks(raft)

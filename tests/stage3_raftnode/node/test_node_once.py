@@ -59,20 +59,21 @@ async def test_frequent_leader_changes(autojump_clock: MockClock) -> None:
         assert len(cluster.servers[1].items) == 100
 
 
-async def test_lost_proposals_are_sent_again(autojump_clock: MockClock) -> None:
+@pytest.mark.parametrize("lost", [b"lost", b"lost" * 500], ids=["small", "large"])
+async def test_lost_proposals_are_sent_again(autojump_clock: MockClock, lost: bytes) -> None:
     async with open_cluster(3) as cluster:
         leader = await cluster.wait_leader()
         server = cluster.others(leader)[0]
         await server.append(b"first")
         cluster.network.set_loss(1.0, server.host, leader.host)
-        pending = server.submit(b"lost")
+        pending = server.submit(lost)
         await trio.sleep(0.0005)
         cluster.network.set_loss(0.0, server.host, leader.host)
         begun = trio.current_time()
         await cluster.until(lambda: pending.ended)
         assert proposer.RESEND_US / 1e6 * 0.9 < trio.current_time() - begun < proposer.RESEND_US / 1e6 * 1.5
         await cluster.settle()
-        assert server.items == [b"first", b"lost"]
+        assert server.items == [b"first", lost]
 
 
 async def test_a_gap_is_filled_before_what_follows(autojump_clock: MockClock) -> None:

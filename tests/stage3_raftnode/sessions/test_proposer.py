@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from raftnode.attachments import NEEDS_ATTACHMENTS
-from raftnode.network.proposals import OPENS_SESSION, Proposals, Propose
+from raftnode.network.proposals import OPENS_SESSION, ProposalQuery, Proposals, ProposalStatus, Propose
 from raftnode.pacing import NEVER_US
 from raftnode.sessions import entries
 from raftnode.sessions.entries import EntryKind
@@ -235,6 +235,65 @@ def test_batches_are_sent_again_when_nothing_comes_of_them() -> None:
     server.raft.now_us = RESEND_US // 2 + RESEND_US
     server.propose()
     assert [item.sequence for item in server.take_sent()] == [2]
+
+
+def follower_with_large_batch() -> Server:
+    server = follower()
+    server.submit(bytes(100_000))
+    server.propose()
+    server.take_sent()
+    return server
+
+
+def next_query(server: Server) -> ProposalQuery:
+    server.raft.now_us += RESEND_US
+    server.propose()
+    [(_, query)] = server.sent
+    server.sent.clear()
+    assert isinstance(query, ProposalQuery)
+    return query
+
+
+def test_a_large_batch_is_sent_again_only_if_the_leader_lacks_it() -> None:
+    server = follower_with_large_batch()
+    for _ in range(10):
+        server.proposer.receive_status(ProposalStatus(next_query(server).attempt, is_missing=False))
+    for query in [next_query(server), next_query(server)]:
+        server.proposer.receive_status(ProposalStatus(query.attempt, is_missing=True))
+        server.propose()
+    assert [item.sequence for item in server.take_sent()] == [1]
+
+
+def test_a_large_batch_is_sent_again_to_a_leader_that_ignores_queries() -> None:
+    server = follower_with_large_batch()
+    for _ in range(5):
+        next_query(server)
+    server.raft.now_us += RESEND_US
+    server.propose()
+    assert [item.sequence for item in server.take_sent()] == [1]
+
+
+@pytest.mark.parametrize(("reconnected", "expected"), [(3, ProposalQuery), (1, Proposals)])
+def test_a_leader_that_was_silent_gets_copies_only_on_a_new_connection(reconnected: int, expected: type) -> None:
+    server = follower_with_large_batch()
+    server.follow(None)
+    server.proposer.connected(reconnected)
+    server.follow(1)
+    server.propose()
+    assert [type(message) for _, message in server.sent] == [expected]
+
+
+def test_only_the_leader_tells_whether_a_batch_has_arrived() -> None:
+    server = leader()
+    query = ProposalQuery(session=9, sequence=1, attempt=4)
+    server.proposer.receive_query(3, query)
+    server.proposer.receive(3, Proposals((Propose(9, 1, 0, b"a"),)))
+    server.proposer.receive_query(3, query)
+    server.propose()
+    server.proposer.receive_query(3, query)
+    server.follow(2)
+    server.proposer.receive_query(3, query)
+    assert server.sent == [(3, ProposalStatus(4, is_missing)) for is_missing in (True, False, False)]
 
 
 def test_batches_are_sent_again_to_the_next_leader_and_on_the_next_connection() -> None:
@@ -529,7 +588,7 @@ class World(RuleBasedStateMachine):
 
     @rule(server_id=servers_ids)
     def reconnect(self, server_id: int) -> None:
-        self.servers[server_id].proposer.connected_to_leader()
+        self.servers[server_id].proposer.connected(self.leader_id)
 
     @rule(server_id=servers_ids, source=servers_ids)
     def install(self, server_id: int, source: int) -> None:

@@ -4,6 +4,7 @@ Each bug is a class of server (:class:`~tests.stage5_evidence.planted.buggy_serv
 passes an interface, and leaves the code on both sides alone:
 
 * ``messages``: what a server sends to and receives from other servers
+* ``links``: priorities and timers that fail only on a bad link; most of these patch the product
 * ``disk``: what the file system does
 * ``application``: how committed entries change the files
 * ``history``, ``past``: transactions, watches, and what servers remember of earlier changes

@@ -10,8 +10,8 @@ from unittest.mock import patch
 
 import attrs
 
-from fileserver.lab.simulation.cluster.tcp import Channel
 from fileserver.lab.simulation.cluster.server import SimulatedServer
+from fileserver.lab.simulation.cluster.tcp import Channel
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.run import Failure, Trial, run
 from fileserver.lab.simulation.runs.settings import Values

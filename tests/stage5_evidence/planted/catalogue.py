@@ -18,6 +18,7 @@ from tests.stage5_evidence.planted import (
     folders,
     history,
     kept,
+    links,
     lost_disks,
     lost_majority,
     meetings,
@@ -43,6 +44,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
     name_of(bug): bug
     for module in (
         messages,
+        links,
         disk,
         application,
         history,

@@ -9,7 +9,7 @@ import pytest
 from fileserver.lab.simulation.checks.model import batch_in
 from fileserver.lab.simulation.clients.racing_client import FILE as RACED_FILE
 from fileserver.lab.simulation.cluster.server import WatchedMachine
-from fileserver.lab.simulation.options import FaultKind
+from fileserver.lab.simulation.options import BadLink, FaultKind
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.run import Trial, run
 from fileserver.lab.simulation.simulation import Simulation
@@ -100,6 +100,12 @@ def test_requests_overlap_between_distant_servers_under_faults(sites: Sites) -> 
     answered = [each for each in simulation.environment.history if each.reply and each.request.name == RACED_FILE]
     overlaps = sum(later.request.called_us < earlier.returned_us for earlier, later in pairwise(answered))
     assert overlaps > len(answered) / 2
+
+
+@pytest.mark.parametrize("kind", BadLink)
+def test_a_bad_link_only_slows_things_down(kind: BadLink) -> None:
+    values = USUAL | settings.parse(f"servers=5 faults=none bad-links={kind.value}")
+    assert run(Trial(seed=1, duration_us=SECOND_US, values=values)).failure is None
 
 
 LARGE_CONTENT = (

@@ -261,7 +261,9 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("in-order", _Part.LINKS, "in_order", _YesOrNo()),
         Setting("bandwidth", _Part.LINKS, "bytes_per_second", _WholeOrNone(1_000, 1 << 40)),
         Setting("packet-loss", _Part.LINKS, "packet_loss", _Share()),
-        Setting("bad-links", _Part.OPTIONS, "bad_links", _Names({each.value: each for each in BadLink}, may_be_none=True)),
+        Setting(
+            "bad-links", _Part.OPTIONS, "bad_links", _Names({each.value: each for each in BadLink}, may_be_none=True)
+        ),
         Setting("clients", _Part.LOAD, "clients", _Whole(1, 10_000)),
         Setting("think-us", _Part.LOAD, "think_us", _TIME),
         Setting("patience-us", _Part.LOAD, "patience_us", _TIME),

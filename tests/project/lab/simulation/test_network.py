@@ -7,6 +7,7 @@ import pytest
 
 from fileserver.lab.simulation.cluster.network import LinkQuality, SimulatedNetwork
 from fileserver.lab.simulation.cluster.simulated_time import Loop
+from fileserver.lab.simulation.cluster.tcp import RETRANSMISSION_TIMEOUT_US, Channel
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.sites import Sites
 
@@ -132,3 +133,50 @@ def test_when_it_is_calm_nothing_late_comes_any_more() -> None:
     quick = send(setting, network, 100)
     assert sorted(setting.fates.losses) == sorted(late)
     assert setting.delivered == quick
+
+
+@pytest.mark.parametrize(
+    ("large", "small", "overtakes"),
+    [
+        (Channel.MAIN, Channel.MAIN, False),
+        (Channel.BACKGROUND, Channel.BACKGROUND, False),
+        (Channel.MAIN, Channel.URGENT, True),
+        (Channel.BACKGROUND, Channel.MAIN, True),
+    ],
+)
+def test_only_another_connection_overtakes_a_send_buffer(large: Channel, small: Channel, overtakes: bool) -> None:
+    setting = Setting(LinkQuality(bytes_per_second=100_000))
+    network = setting.network()
+    network.send(*LINK, bytes(100_000), 0, large)
+    network.send(*LINK, b"small", 0, small)
+    setting.loop.run_until(990_000)
+    assert setting.delivered == ([b"small"] if overtakes else [])
+    setting.loop.run_until(1_010_000)
+    assert len(setting.delivered) == 2
+
+
+def test_connections_share_the_bandwidth() -> None:
+    setting = Setting(LinkQuality(bytes_per_second=100_000))
+    network = setting.network()
+    for channel in (Channel.MAIN, Channel.BACKGROUND):
+        network.send(*LINK, bytes(100_000), 0, channel)
+    setting.loop.run_until(3_000_000)
+    assert [at_us for at_us, _ in setting.fates.arrivals] == pytest.approx([2_000_000] * 2, rel=0.05)
+
+
+def test_a_lost_packet_delays_everything_behind_it() -> None:
+    setting = Setting(LinkQuality(bytes_per_second=10_000_000, packet_loss=0.08))
+    messages = send(setting, setting.network(), 1_000)
+    assert setting.delivered == messages
+    assert sum(at_us > RETRANSMISSION_TIMEOUT_US for at_us, _ in setting.fates.arrivals) > 800
+
+
+def test_a_reset_loses_the_send_buffer() -> None:
+    setting = Setting(LinkQuality(bytes_per_second=100_000))
+    network = setting.network()
+    network.send(*LINK, bytes(100_000), 0)
+    setting.loop.run_until(500_000)
+    network.reset_connections(2)
+    messages = send(setting, network, 1)
+    assert setting.delivered == messages
+    assert setting.fates.losses == [bytes(100_000)]

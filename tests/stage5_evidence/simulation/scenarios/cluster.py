@@ -21,11 +21,11 @@ from typing import TypeAlias
 
 import attrs
 
-from fileserver.lab.simulation.cluster.tcp import Channel
 from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.cluster.faults import FaultInjector
 from fileserver.lab.simulation.cluster.network import LinkQuality, SimulatedNetwork
 from fileserver.lab.simulation.cluster.server import SimulatedServer
+from fileserver.lab.simulation.cluster.tcp import Channel
 from fileserver.lab.simulation.options import Load, RunOptions
 from fileserver.lab.simulation.simulation import Simulation
 from fileserver.lab.simulation.watcher import Watcher
