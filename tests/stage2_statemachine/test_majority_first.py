@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from statemachine.interface.configuration import Configuration
-from statemachine.interface.events import PeerDisconnected, PeerWatching, ReadBarrier, Submit, Timeout
+from statemachine.interface.events import OverlapReads, PeerDisconnected, PeerWatching, ReadBarrier, Submit, Timeout
 from statemachine.interface.messages import AppendEntries, Committed, ReadIndex
 from statemachine.interface.options import Options
 from tests.stage2_statemachine.states import FIVE, MS, accept, follower, leader, receive, save_all, saved, sent, step
@@ -108,6 +108,7 @@ def test_all_get_large_entries_at_once(raft):
 @pytest.mark.parametrize("event", [READ, WRITE])
 def test_all_are_served_under_moderate_load_and_in_short_bursts(event):
     raft = idle_leader()
+    step(raft, OverlapReads(is_enabled=True))
     assert load(raft, event, interval_us=3 * MS, rounds=200) == {2, 3, 4, 5}
     assert load(raft, event, interval_us=MS, rounds=20) == {2, 3, 4, 5}
 
@@ -141,6 +142,7 @@ def test_few_large_batches_make_a_leader_busy():
 
 def test_all_are_served_soon_after_the_load_falls(raft):
     assert load(raft, READ, interval_us=100, rounds=500) == {2, 3}
+    step(raft, OverlapReads(is_enabled=True))
     assert load(raft, READ, interval_us=20 * MS, rounds=5) == {2, 3, 4, 5}
 
 
@@ -216,3 +218,9 @@ def test_a_follower_far_behind_gets_everything_that_was_due_with_a_heartbeat():
         accept(raft, late, index=index)
         ready = raft.ready()
     assert not served(ready)
+
+
+def test_a_leader_that_has_to_gather_reads_is_busy_with_fewer_rounds():
+    raft = idle_leader()
+    step(raft, OverlapReads(is_enabled=False))
+    assert len(load(raft, READ, interval_us=4 * MS, rounds=30)) == 2

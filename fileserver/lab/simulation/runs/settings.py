@@ -366,8 +366,7 @@ def draw(seed: int) -> Scenario:
         options = options.with_much_large_content()
     if (load.big or load.medium) and rng.random() < 0.5:
         options = attrs.evolve(options, faults=(*options.faults, FaultKind.CONTENT_ROT))
-    if load.has_large_state:
-        options = options.with_large_state(load.initial_files)
+    options = options.with_large_state(load.initial_files) if load.has_large_state else options
     return Scenario(_with_tcp(options, seed), load)
 
 
