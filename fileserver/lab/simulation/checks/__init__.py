@@ -29,5 +29,6 @@ Throughout a run, the simulator checks that:
   for a file arrives in the one that has replaced it, and the revert of a folder changes no locked file.
 * With the option ``old-majority``, the cluster that ``recover`` has made takes nothing from the old servers.
   Those stop as soon as one of them reaches the new cluster.
+* With the option ``bad-links``, a slow, lossy or long link fails no request, and causes no election and no resending.
 * With the option ``tunnel``, a program sends nothing but ``status`` to another cluster at its members' addresses.
 """
