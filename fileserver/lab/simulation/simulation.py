@@ -54,6 +54,7 @@ from fileserver.store.commands import changes, compaction, kept_handlers
 from fileserver.store.tables import purges, staging_table
 from fileserver.store.tables.history import name_index
 from fileserver.store.tables.kept import rule_table, version_table
+from raftnode.network.inflow import Inflow
 from raftnode.node import entry_gate
 
 WINDOW_BYTES = 150_000
@@ -92,6 +93,7 @@ class Simulation:
         self.loop = self.environment.loop
         self.network = self.environment.network
         self.network.on_background_data = self._note_inflow
+        self.network.on_connected = self._note_connection
         self.network.on_reset = self._note_reset
         self.consistency = self.environment.consistency
         self.servers: dict[int, SimulatedServer] = {}
@@ -215,10 +217,19 @@ class Simulation:
         if server.up:
             server.node.inbox.inflows[sender].received(size_bytes, is_halfway=is_halfway)
 
+    def _note_connection(self, sender: int, receiver: int) -> None:
+        for inflow in self._inflows_between(sender, receiver):
+            inflow.has_lane = True
+
     def _note_reset(self, sender: int, receiver: int) -> None:
+        for inflow in self._inflows_between(sender, receiver):
+            inflow.has_lane = False  # The next link may be one that loses messages silently.
+            inflow.interrupted()
+
+    def _inflows_between(self, sender: int, receiver: int) -> Iterator[Inflow]:
         for one, other in ((sender, receiver), (receiver, sender)):
             if self.servers[one].up:
-                self.servers[one].node.inbox.inflows[other].interrupted()
+                yield self.servers[one].node.inbox.inflows[other]
 
     def _restart(self, server: SimulatedServer) -> None:
         self.faults.restart(server)

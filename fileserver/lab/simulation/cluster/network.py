@@ -57,6 +57,8 @@ class SimulatedNetwork:
         """Called with the sender, the receiver and the message."""
         self.on_background_data: Callable[[int, int, int, bool], None] = lambda *_: None
         """Called with the sender, the receiver, the size of a burst, and whether its message is still incomplete."""
+        self.on_connected: Callable[[int, int], None] = lambda *_: None
+        """Called with the sender and the receiver whenever a TCP connection takes a message."""
         self.on_reset: Callable[[int, int], None] = lambda *_: None
         """Called with the sender and the receiver of TCP connections that have broken."""
         self._tcp_links: dict[tuple[int, int], TcpLink] = {}
@@ -97,6 +99,7 @@ class SimulatedNetwork:
         if link_quality.bytes_per_second and link not in self.cut:
             arrived = partial(self._arrive, link, message, leaves_us, self._clusters)
             transfer = Transfer(len(message), arrived, lost=partial(self._lose, link, message, leaves_us))
+            self.on_connected(sender, receiver)
             tcp_link = self._tcp_link(link, link_quality.bytes_per_second)
             self._loop.at(leaves_us, partial(tcp_link.send, transfer, channel))
             return
@@ -158,6 +161,8 @@ class SimulatedNetwork:
 
     def _lose(self, link: tuple[int, int], message: bytes, left_us: int) -> None:
         self.lost += 1
+        if self.link_quality.bytes_per_second:  # TCP loses nothing silently.
+            self.on_reset(*link)
         self._watcher.lost(left_us, self._loop.now_us, link[0], link[1], message)
 
     def hang_up(self, server: int, sends_until_us: int = 0) -> None:

@@ -27,6 +27,8 @@ BURST_BYTES: Final = 3 * PACKET_BYTES
 """What a connection sends in one turn. Single packets would take too long to simulate."""
 BACKLOG_BYTES: Final = 8 << 10
 """With more than this in flight on the main connection, urgent messages take their own."""
+CONGESTED_US: Final = 10_000_000
+"""They keep doing so for this long."""
 RETRANSMISSION_TIMEOUT_US: Final = 200_000
 TIMEOUT_SHARE: Final = 0.25
 """This share of the lost packets waits for that timeout. Fast retransmit repairs the others in one round trip."""
@@ -77,13 +79,16 @@ class TcpLink:
     )
     _turns: deque[_Connection] = attrs.field(factory=deque, init=False)
     """The connections that wait for the link."""
+    _congested_until_us: int = attrs.field(default=0, init=False)
     _is_busy: bool = attrs.field(default=False, init=False)
     _is_closed: bool = attrs.field(default=False, init=False)
 
-    def choose(self, channel: Channel) -> Channel:
+    def _choose(self, channel: Channel) -> Channel:
         """Return the connection for a message of this priority."""
-        has_backlog = self._connections[Channel.MAIN].undelivered_bytes > BACKLOG_BYTES
-        if channel is Channel.URGENT and not has_backlog:
+        now_us = self._loop.now_us
+        if self._connections[Channel.MAIN].undelivered_bytes > BACKLOG_BYTES:
+            self._congested_until_us = now_us + CONGESTED_US
+        if channel is Channel.URGENT and now_us >= self._congested_until_us:
             return Channel.MAIN
         return channel
 
@@ -92,7 +97,7 @@ class TcpLink:
         if self._is_closed:
             transfer.lost()
             return
-        connection = self._connections[self.choose(channel)]
+        connection = self._connections[self._choose(channel)]
         connection.send_buffer.append(transfer)
         connection.undelivered.append(transfer)
         connection.undelivered_bytes += transfer.size_bytes
