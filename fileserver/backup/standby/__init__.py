@@ -5,7 +5,7 @@ A file in the *source* is an *original*, and its counterpart in the *target* is 
 For a single pass, `reading` reads either cluster, `comparing` finds the differences, `planning` turns them into
 commands, and `sending` commits those. `rules` copies the retention rules.
 
-For ``--follow``, start with `following`. It learns of the source's changes from `watching`, and of copies that went
-wrong in the target from `drift`. After any interruption, `divergence` looks for the work of others, using the
-`stamps` on the copies and each cluster's `past`. `journals` protects SQLite databases if nothing may be deleted.
+For ``--follow``, start with `following`. It learns of the source's changes from `watching`, and of the target's from
+`drift`. `divergence` recognizes the work of others, using the `stamps` on the copies and each cluster's `past`.
+`journals` protects SQLite databases if nothing may be deleted.
 """

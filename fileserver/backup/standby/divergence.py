@@ -1,4 +1,4 @@
-"""Decides whether others have changed the target while no copy was watching, as they do after a failover.
+"""Decides whether others have changed the target, as they do after a failover.
 
 A difference between the clusters doesn't say which of them changed. The `stamps` do:
 
@@ -11,6 +11,7 @@ Expiry and locks are nobody's work. A target that was never a standby is accepte
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from itertools import islice
 from typing import Final
 
@@ -22,7 +23,7 @@ from fileserver.backup.standby.stamps import CopyCheckpoint, CopySeal, Ledger, S
 from fileserver.client.selection.kinds import kind_of
 from fileserver.model.contents import bytes_of
 from fileserver.model.digests import BLOCK_BYTES
-from fileserver.model.events import EventKind
+from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
 
 _SAMPLED_FILES: Final = 100
@@ -38,9 +39,25 @@ class Diverged(WrongSource):
     def __init__(self, finding: str, name: Name = b"") -> None:
         self.name: Final = name
         super().__init__(
-            f"{finding}, so nothing is changed: to keep the standby's files, copy them back; to discard its changes, "
-            "run copy --delete once without --follow (--dry-run lists the differences)"
+            f"{finding}, so the copy stops: to keep the standby's files, copy them back; to discard its changes, "
+            "run copy --delete once without --follow (--check lists the differences)"
         )
+
+
+def _changed_by_others(name: Name, copies: Inventory) -> Diverged:
+    verb = "changed" if name in copies.files else "deleted"
+    return Diverged(f"another client has {verb} {name.decode()} in the standby", name)
+
+
+async def refuse_foreign_changes(pair: Pair, names: Collection[Name], amended: Collection[Name]) -> None:
+    """Raise Diverged if others have changed one of these files. They are known to have touched the ``amended`` ones."""
+    copies = await pair.target.describe(await pair.target.look_up(names))
+    found = await pair.source.look_up(names)
+    originals = await pair.source.describe({name: file for name, file in found.items() if name in copies.files})
+    originals = originals._replace(files=found | originals.files)
+    pair.require_same_source()
+    if changed := await Review(pair, originals, copies).foreign_changes(amended, limit=1):
+        raise _changed_by_others(changed[0], copies)
 
 
 class Checkpoints:
@@ -70,13 +87,14 @@ class Review:
         self._checkpoints: Final = Checkpoints(copies, pair.source.cluster_id)
         self._copied_back: Final = Checkpoints(originals, pair.target.cluster_id)
         self._differing: Final = pair.differences(originals.files, copies.files).keys()
+        self._unequal: Final = self._differing | (copies.files.keys() - originals.files.keys())
         # Earlier releases left no checkpoints, but they did see whatever preceded their oldest copy.
         unsealed = (
             copies.files[name].version - 1
             for name, stamp in copies.stamps.items()
             if stamp.seal is None and self._is_intact(name)
         )
-        self._before_unsealed: Final = min(unsealed, default=0)
+        self._before_unsealed: Final = min(unsealed, default=0) if copies.version else 0
 
     async def refuse_divergence(self) -> None:
         """Raise Diverged if following the source could destroy the work of others."""
@@ -89,15 +107,33 @@ class Review:
             raise Diverged("the standby is ahead of the source, which may have been rolled back")
         if not await self._is_standby():
             return
-        extra = self._copies.files.keys() - self._originals.files.keys()
-        if lost := await self._lost_by_source(self._differing | extra):
+        if lost := await self._lost_by_source(self._unequal):
             raise Diverged(f"the source has lost a version of {lost.decode()}, and may have been rolled back", lost)
-        for name in sorted(self._differing | extra):
-            if name in self._copies.files:
-                if await self._was_written(name) and not await self._was_copied_back(name):
-                    raise Diverged(f"others changed {name.decode()} in the standby while the copy was away", name)
-            elif await self._was_deleted(name):
-                raise Diverged(f"others deleted {name.decode()} from the standby while the copy was away", name)
+        if changed := await self.foreign_changes(limit=1):
+            raise _changed_by_others(changed[0], self._copies)
+
+    async def foreign_changes(self, amended: Collection[Name] = (), limit: int | None = None) -> list[Name]:
+        """Return the files that differ because others have changed them in the target."""
+        changed = list[Name]()
+        for name in sorted(self._unequal):
+            copy = self._copies.files.get(name)
+            if copy is None:
+                is_foreign = await self._was_deleted(name)
+            elif name in amended:
+                is_foreign = not kind_of(name, copy)
+            else:
+                is_foreign = await self._was_written(name) and not await self._was_copied_back(name)
+            if is_foreign:
+                changed.append(name)
+            if len(changed) == limit:
+                break
+        return changed
+
+    async def irreplaceable(self) -> list[Name]:
+        """Return the differing files whose state in the target may exist nowhere else."""
+        if self._is_source_behind() or await self._lost_by_source(self._unequal):
+            return sorted(self._unequal)
+        return await self.foreign_changes()
 
     def accept(self) -> None:
         """Accept the target as it is, so that future stamps say so."""
@@ -146,6 +182,9 @@ class Review:
             is_copied_back = self._copies.files[name].version <= self._copied_back.covering(name).complete
             if stamp.original_version and is_latest and not is_copied_back and self._is_intact(name):
                 versions[stamp.original_version] = name
+                original = self._originals.files.get(name)
+                if original is not None and original.version < stamp.original_version:
+                    return name
         if not versions:
             return None
         version, name = max(versions.items())
@@ -187,6 +226,8 @@ class Review:
             return False
         if stamp is None:
             return has_space_for_stamp(copy.attributes)
+        if stamp.source_id != self._pair.source.cluster_id:
+            return True
         if stamp.seal is None:
             return await self._was_unsealed_written(name, copy)
         seal = self._seal_of(name)
@@ -211,21 +252,28 @@ class Review:
         """Return whether a copy's tags or expiry match neither its stamp nor its original. These take no version."""
         stamp = self._copies.stamps.get(name)
         original = self._originals.files.get(name)
-        if stamp is None or stamp.seal is None or original is None:
+        if stamp is None or stamp.seal is None:
             return False
         present = self._seal_of(name)
+        if original is None:  # The sender itself adds an expiry if the original has expired.
+            is_made_permanent = bool(stamp.seal.expiry) and not present.expiry
+            return is_made_permanent or present.tags != stamp.seal.tags
         wanted = CopySeal.of(name, b"", original.attributes, original.deadline_us)
         has_other_tags = present.tags not in (stamp.seal.tags, wanted.tags)
         return has_other_tags or present.expiry not in (stamp.seal.expiry, wanted.expiry)
 
     async def _was_reverted(self, name: Name, copy: File, stamp: Stamp) -> bool:
-        """Return whether an intact copy has replaced one that was sent later."""
-        if len(await self._target_past.events_of(name)) < 2:
+        """Return whether an intact copy has replaced one that was sent later, or was undeleted."""
+        events = await self._target_past.events_of(name)
+        if len(events) < 2 and stamp.checkpoint.accepted >= self._accepted(name):
             return False
         earlier = await self._target_past.last_copy(name, before=copy.version)
         if earlier is None:
             return False
         _, replaced = earlier
+        if replaced == stamp and name not in self._originals.files:
+            # The sender repeats a stamp only if the target itself has removed the copy.
+            return not any(map(_is_automatic, events))
         is_comparable = replaced.source_id == stamp.source_id and replaced.scope == stamp.scope
         is_older = stamp.checkpoint < replaced.checkpoint and stamp.original_version < replaced.original_version
         return is_comparable and is_older
@@ -251,9 +299,20 @@ class Review:
         if not events:
             return had_arrived and not original.deadline_us and not await self._target_past.is_known_after(0)
         last = events[-1]
-        if last.kind is not EventKind.DELETE or last.client == _LIFECYCLE or self._is_settled(name, last.version):
+        if last.kind not in _REMOVALS or _is_automatic(last) or self._is_settled(name, last.version):
             return False
-        return had_arrived or await self._has_outlived_its_copy(name, original)
+        if had_arrived or await self._has_existed_since(name, complete):
+            return True
+        return await self._has_outlived_its_copy(name, original)
+
+    async def _has_existed_since(self, name: Name, version: int) -> bool:
+        """Return whether the source's history shows a permanent file at a version, and no removal since."""
+        for event in reversed(await self._source_past.events_of(name)):
+            if event.kind in _REMOVALS:
+                return False
+            if event.version <= version:
+                return not event.deadline_us
+        return False
 
     async def _has_outlived_its_copy(self, name: Name, original: File) -> bool:
         """Return whether an original has existed ever since it was copied, so that no sender deleted the copy."""
@@ -281,3 +340,7 @@ class Review:
     async def _identity_of(self, name: Name) -> int:
         found = await self._pair.target.listed(name, limit=1)
         return found.get(name, self._copies.files[name]).identity
+
+
+def _is_automatic(event: Event) -> bool:
+    return event.kind is EventKind.EXPIRE or event.client == _LIFECYCLE

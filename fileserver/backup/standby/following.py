@@ -15,8 +15,8 @@ There are two ways to recover:
 Either way, the report keeps its last position and grows older until `Standby._follow` has caught up. Only a replaced
 target clears it. A replaced *source* isn't recovered from, because the target may hold the only copy of the files.
 
-Drift is undone only if it happened while both clusters were in contact. Anything else may be a failover, so each
-comparison is reviewed for `divergence`, and `Standby._guard` repeats that review after an interruption.
+Another client's change in the target is never undone. Each comparison is reviewed for `divergence`, and
+`Standby._guard` reviews all later changes before each commit.
 """
 
 from __future__ import annotations
@@ -30,13 +30,12 @@ from fileserver.backup.standby import journals
 from fileserver.backup.standby.comparing import ABSENT, Pair
 from fileserver.backup.standby.divergence import Review
 from fileserver.backup.standby.drift import DriftFinder
-from fileserver.backup.standby.reading import OUTDATED, Inventory
+from fileserver.backup.standby.reading import OUTDATED
 from fileserver.backup.standby.rules import RuleCopier
 from fileserver.backup.standby.sending import Sender
 from fileserver.backup.standby.stamps import Ledger
 from fileserver.backup.standby.watching import LONG_AGO, ClusterWatch, Gap, Position
 from fileserver.client import Change, ClientError, DeniedError
-from fileserver.client.selection.kinds import kind_of
 from fileserver.model.files import File, Name
 
 _CONFIRM_SECONDS: Final = 0.2
@@ -45,8 +44,6 @@ _GATHER_SECONDS: Final = 0.02
 """How long to collect changes for one transaction."""
 _CHECK_SECONDS: Final = 1.0
 """The interval between checks of the clusters' statuses and rules, and the pause after a failure."""
-_INTERRUPTION_SECONDS: Final = 2.0
-"""A longer wait counts as an interruption. Requests retry silently, so an outage needn't raise an error."""
 _HURRY_SECONDS: Final = 0.6
 """Beyond this lag, versions that are already replaced are skipped even if a retention rule would keep them."""
 _JOINED_FILES_MAX: Final = 500
@@ -106,8 +103,6 @@ class Standby:
         self._source = ClusterWatch(self._pair.source, _CONFIRM_SECONDS)
         self._drift = DriftFinder(self._pair, self.sender, _CONFIRM_SECONDS / 2)
         self._next_check_at = LONG_AGO
-        self._guarded_at = LONG_AGO
-        self._disconnections = 0
 
     def report(self) -> Report | None:
         """Return how far the target has come; None until it has caught up once. Any thread may call this."""
@@ -142,7 +137,7 @@ class Standby:
             if self._is_fatal(error):
                 raise
             self.problem = str(error)
-            self._guarded_at = LONG_AGO
+            self._drift.note_failure()
             if isinstance(error, DeniedError):
                 # Watches leave out the files that the user may not read, so this may hide a gap.
                 self.state = State.COMPARING
@@ -182,8 +177,11 @@ class Standby:
         await self._source.watcher.start()
         await self._drift.start()
         self.state = State.COMPARING  # This leaves `STARTING`: from here on, an outage is waited out.
-        self._guarded_at = began_at
-        originals, copies = await self._review()
+        originals, copies = await pair.compare("--follow")
+        review = Review(pair, originals, copies)
+        await review.refuse_divergence()
+        review.accept()
+        pair.has_followed = True
 
         # Skip the changes that the comparison includes. Replaying them would take the target back in time.
         self._source.feed.skip_to(originals.version, began_at)
@@ -199,7 +197,6 @@ class Standby:
         """Send the next changes. If no more are waiting, repair drift and advance the report."""
         if self._driver.now() >= self._next_check_at:
             await self._refresh()
-            await self._guard()
             await self._rules.copy(looks_again=True)
             self._next_check_at = self._driver.now() + _CHECK_SECONDS
         await self._await_changes()
@@ -208,7 +205,6 @@ class Standby:
         if self._drift.repairs and self._has_caught_up():
             await self._send_repairs()
         if self._has_caught_up():
-            await self._guard()
             await self.sender.record_checkpoint()
             self._advance_report()
             await self._drift.find(self._source.position.version)
@@ -241,35 +237,13 @@ class Standby:
             self._pair.has_followed = False
             raise Gap
 
-    # Protecting the work of others
-
-    async def _review(self) -> tuple[Inventory, Inventory]:
-        """Return the originals and the copies. Raises WrongSource if others have changed the target unobserved."""
-        originals, copies = await self._pair.compare("--follow")
-        review = Review(self._pair, originals, copies)
-        await review.refuse_divergence()
-        review.accept()
-        self._pair.has_followed = True
-        return originals, copies
-
-    async def _guard(self) -> None:
-        """Raise WrongSource if contact was interrupted since the last call, and others have changed the target.
+    async def _guard(self, unchecked: Sequence[Name]) -> None:
+        """Raise WrongSource if others have changed the target.
 
         This runs between planning a transaction and committing it. A change that comes too late to be noticed here
         also came after the planning, so it fails the transaction's version checks.
         """
-        drift = self._drift
-        await drift.poll()
-        now = self._driver.lease_time()
-        disconnections = self._source.watcher.disconnections + drift.disconnections
-        if disconnections != self._disconnections or now > self._guarded_at + _INTERRUPTION_SECONDS:
-            await drift.catch_up()
-            if drift.has_unreviewed:
-                await self._refresh()
-                await self._review()
-                drift.has_unreviewed = False
-        self._guarded_at = now
-        self._disconnections = disconnections
+        await self._drift.guard(unchecked)
 
     # Choosing the next transaction
 
@@ -346,14 +320,7 @@ class Standby:
         return self._source.is_drained_up_to(read_at)
 
     async def _send_repairs(self) -> None:
-        """Undo the drift. Raises WrongSource if applications seem to have switched over to the target."""
-        repairs = self._drift.repairs
-        extra = await self._pair.target.look_up(name for name, original in repairs.items() if not original.version)
-        await self._pair.refuse_swap(extra)
-        if not self._pair.deletes:
-            staying = [file.version for name, file in extra.items() if not kind_of(name, file)]
-            self._pair.ledger.needed = max([self._pair.ledger.needed, *staying])
-        self.sender.wanted = repairs
+        self.sender.wanted = self._drift.repairs
         self._drift.repairs = {}
         await self._send()
 

@@ -26,6 +26,7 @@ class Inventory(NamedTuple):
     """All files of a cluster at one version. Each has its digests in place of its content."""
 
     version: int
+    """0 if this describes only some files, as they are now."""
     files: dict[Name, File]
     lost: list[Name]
     """The files that no server can read. They have no digests."""
@@ -92,6 +93,16 @@ class Side:
         found.files.update(lost)
         self.lost.update(file.version for file in lost.values())
         return found
+
+    async def describe(self, files: Mapping[Name, File]) -> Inventory:
+        """Add digests and stamps to files that were just looked up. Raises GoneError and NoSuchFileError."""
+        described = Inventory(version=0, files={}, lost=[], stamps={})
+        for name, file in files.items():
+            found = await self.inventory(name, file.version)
+            # A version that has been replaced meanwhile has lost its expiry.
+            described.files[name] = found.files.get(name, file)._replace(deadline_us=file.deadline_us)
+            described.stamps.update(found.stamps)
+        return described
 
     async def digests(self, name: Name, file: File) -> bytes:
         """Return the digests of a large version. Raises GoneError and NoSuchFileError if it was replaced."""

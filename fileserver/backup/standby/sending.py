@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from os.path import commonprefix
-from typing import Final
+from typing import Final, NamedTuple
 
 from fileserver.backup.dumps import Interrupted
 from fileserver.backup.standby.comparing import ABSENT, EXPIRED, Pair, expires_alike, is_due, looks_alike, spared_kind
@@ -43,6 +43,19 @@ _CARRIERS_MAX: Final = 100
 """How many files to consider for a stamp that only records a checkpoint."""
 
 
+class SentTransaction(NamedTuple):
+    """What the target's watch will report about one of the sender's transactions."""
+
+    version: int
+    """The target's version afterwards."""
+    written: set[Name]
+    """The files that got a new version, or were deleted."""
+    touched: set[Name]
+    """The files whose expiry was set, until the watch has reported that."""
+    may_expire_late: bool = False
+    """A time to live counts from the commit, so it has to be corrected after a slow transfer."""
+
+
 class Sender:
     """Changes the files of the target."""
 
@@ -50,9 +63,9 @@ class Sender:
         self,
         pair: Pair,
         on_sent: Callable[[int], None] = lambda _size: None,
-        before_commit: Callable[[], Awaitable[None]] | None = None,
+        before_commit: Callable[[list[Name]], Awaitable[None]] | None = None,
     ) -> None:
-        """``before_commit`` can veto each transaction by raising an exception."""
+        """``before_commit`` can veto a transaction by raising. It gets the names whose copies no inventory has shown."""
         self.copied = self.deleted = 0
         self.wanted: dict[Name, File] = {}
         """The versions that the target still needs. Only tiny ones have to be complete: others are read."""
@@ -64,14 +77,13 @@ class Sender:
         """How many originals have expired or were deleted before they were sent."""
         self.read_ahead_at: float | None = None
         """The lease time at which a later version was last substituted for a wanted one, if ever."""
-        self.trusted_versions: Final[set[int]] = set()
-        """The target's last version of each transaction that was sent from here, and needs no second look."""
-        self.touched: Final[set[Name]] = set()
-        """The files whose expiry was set from here, until the target's watch has reported that."""
+        self.last_commit = SentTransaction(0, set(), set())
         self.sends_everything = True
         """False if some originals never become `wanted`, so that no stamp may call the target complete."""
         self._newest_version = 0
         self._is_split = False
+        self._inventory: Mapping[Name, File] | None = None
+        """The copies from which the commands are being planned, unless they are looked up."""
         self._before_commit = before_commit
         self._pair = pair
         self._source = pair.source
@@ -82,8 +94,7 @@ class Sender:
         """Replace all that is known about the target by the result of a comparison."""
         self.wanted = wanted
         self.blocked.clear()
-        self.trusted_versions.clear()
-        self.touched.clear()
+        self.last_commit = SentTransaction(0, set(), set())
         self._newest_version = 0
 
     async def send(self, copies: Mapping[Name, File] | None, *, takes_latest: bool) -> int:
@@ -91,6 +102,7 @@ class Sender:
 
         Raises ClientError. ``takes_latest`` mostly avoids the GoneError for a version that the source has lost.
         """
+        self._inventory = copies
         written = [name for name, file in self.wanted.items() if file.version]
         if self._pair.deletes:
             gone = [name for name, file in self.wanted.items() if not file.version]
@@ -119,6 +131,7 @@ class Sender:
         ledger = self._pair.ledger
         if not ledger.recorded < ledger.needed <= ledger.accepted:
             return
+        self._inventory = None
         listed = await self._source.listed(self._pair.prefix, _CARRIERS_MAX)
         copies = await self._target.look_up(listed)
         for name in sorted(copies, key=lambda name: (copies[name].deadline_us > 0, copies[name].size)):
@@ -135,6 +148,7 @@ class Sender:
 
     async def _send_freeing_space_first(self, leftovers: Mapping[Name, File], *, takes_latest: bool) -> int:
         """Send the remaining files in the order that needs the least quota: deletions, shrinking files, the rest."""
+        self._inventory = None
         remaining = {name: copy for name, copy in leftovers.items() if name in self.wanted}
         deletions = list(transactions_of([*self._deletions(remaining)], self._target.max_file_bytes))
         for transaction in deletions:
@@ -277,16 +291,18 @@ class Sender:
     async def _commit(self, steps: Sequence[FilePlan], *, is_last: bool = False) -> None:
         """Send one transaction, and remove its files from `wanted`."""
         if self._before_commit is not None:
-            await self._before_commit()
+            unchecked = [step.name for step in steps if self._inventory is None or step.original is None]
+            await self._before_commit(unchecked)
         checkpoint = self._stamp(steps, is_last=is_last)
         self._pair.require_same_source()
         began_us = self._source.now_us()
+        touched = set()
         for step in steps:  # Earlier transactions can take long, so each time to live is calculated only now.
             last = step.commands[-1] if step.commands else None
             if step.original and isinstance(last, Cas | Touch):
                 step.commands[-1] = replace(last, exptime=step.original.exptime(began_us))
             if isinstance(last, Touch):
-                self.touched.add(step.name)
+                touched.add(step.name)
         plain = tuple(command for step in steps if not step.is_streamed for command in step.commands)
         try:
             if streamed := [step for step in steps if step.is_streamed]:
@@ -299,12 +315,10 @@ class Sender:
             raise
         self._note_recorded(steps, checkpoint)
         changed = [step.original for step in steps if step.original]
-        # A time to live counts from the commit, so after a slow transfer the copy would expire late. Such a
-        # transaction isn't trusted, which makes the standby treat it as drift and correct the expiry.
         is_slow = self._source.now_us() > began_us + MICROSECONDS
         may_expire_late = is_slow and any(original.deadline_us for original in changed)
-        if changed and not may_expire_late:
-            self.trusted_versions.add(version)
+        written = {step.name for step in steps if step.original or step.seal}
+        self.last_commit = SentTransaction(version, written, touched, may_expire_late)
         for step in steps:
             self.wanted.pop(step.name, None)
         for original in changed:
@@ -393,6 +407,7 @@ class Sender:
         has_changed = versions != {name: copy.version for name, copy in leftovers.items()}
         if has_changed or any(spared_kind(name, file) for name, file in found.items()):
             return False
+        self._inventory = None
         command = commands.RenameAll(old, new) if written else commands.DeleteAll(old)
         steps = [FilePlan(name, self.wanted[name], []) for name in (*written, *leftovers)]
         await self._commit([steps[0]._replace(commands=[command]), *steps[1:]])

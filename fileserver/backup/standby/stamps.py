@@ -44,7 +44,7 @@ class CopyCheckpoint(NamedTuple):
     """How far copying had come for one prefix. Later checkpoints compare higher."""
 
     accepted: int = 0
-    """Changes that others made up to this version of the target were witnessed, or discarded on purpose."""
+    """Changes that others made up to this version of the target were harmless, or discarded on purpose."""
     complete: int = 0
     """The target has received every file up to this version of the source."""
 

@@ -88,6 +88,7 @@ class Subscription:
         self._dialogue: Final = dialogue
         self._feed: Final = feed
         self._checked_at = self._status_at = session.driver.now()
+        self._is_check_requested = False
         self._asked_at = session.driver.lease_time()
         """When the last check began. Its reply proves that the feed had every change up to then."""
         query = Watch(
@@ -101,6 +102,10 @@ class Subscription:
             self.connection.stream.channel.shut_down()
         self.connection.close()
 
+    def check_soon(self) -> None:
+        """Check the server as soon as no reply is outstanding."""
+        self._is_check_requested = True
+
     async def receive(self, until: float, check_seconds: float) -> bool:
         """Handle what arrives next, and check the server at this interval. Return False if the time is up.
 
@@ -108,7 +113,10 @@ class Subscription:
         """
         stream = self.connection.stream
         driver = self._session.driver
-        if not self._dialogue.expected and driver.now() >= self._checked_at + check_seconds:
+        if not self._dialogue.expected and (
+            self._is_check_requested or driver.now() >= self._checked_at + check_seconds
+        ):
+            self._is_check_requested = False
             self._checked_at = driver.now()
             self._asked_at = driver.lease_time()
             self._check()

@@ -106,6 +106,11 @@ class Watcher:
         self.is_loaded = False
         self._disconnect()
 
+    def confirm_soon(self) -> None:
+        """Make the next `receive` renew the feed's ``confirmed_at``, without waiting for the interval."""
+        if self._subscription is not None:
+            self._subscription.check_soon()
+
     async def wait(self, seconds: Seconds = math.inf) -> Change | None:
         """Return the next change; None if there is none within this time, or if the watch was closed."""
         if await self._wait_until(lambda: self.feed.changes, seconds):

@@ -1,4 +1,4 @@
-"""A copy that follows never destroys work that it didn't see happen."""
+"""A copy that follows never undoes another client's change."""
 
 import os
 import shutil
@@ -116,6 +116,80 @@ def test_work_while_the_copy_is_stopped(source, target, top, work, deletes):
     ALL_WORK[work](target, top)
     source.append(top + "a", "never copied")
     assert_refused_until_discarded(source, target, top, deletes=deletes)
+
+
+def assert_stops(standby, target, top):
+    files = files_of(target, top)
+    with pytest.raises(Diverged, match=top):
+        cover_now(standby)
+    assert files_of(target, top) == files
+
+
+@pytest.mark.parametrize(("deletes", "is_busy"), [(False, False), (True, False), (True, True)])
+@pytest.mark.parametrize("work", ALL_WORK)
+def test_work_while_the_copy_is_running(source, target, top, work, deletes, is_busy):
+    with following(source, target, top, deletes=deletes) as standby:
+        cover_now(standby)
+        ALL_WORK[work](target, top)
+        if is_busy:
+            source.append(top + "a", "never copied")
+        assert_stops(standby, target, top)
+    assert_refused_until_discarded(source, target, top, deletes=deletes)
+
+
+@pytest.mark.parametrize("work", ["overwrite", "append", "delete"])
+def test_work_while_a_transaction_is_in_transit(source, target, top, work, monkeypatch):
+    call = target.session.call
+    states = []
+
+    def work_first(request, *arguments):
+        if isinstance(request, Proposal):
+            monkeypatch.undo()
+            WORK[work](target, top)
+            states.append(files_of(target, top))
+        return call(request, *arguments)
+
+    with following(source, target, top) as standby:
+        cover_now(standby)
+        source.write(top + "a", "never copied")
+        monkeypatch.setattr(target.session, "call", work_first)
+        with pytest.raises(Diverged):
+            cover_now(standby)
+    assert states == [files_of(target, top)]
+
+
+def test_a_renewal_is_work_only_in_the_standby(source, target, top):
+    with following(source, target, top) as standby:
+        for seconds in (100, 300, 200):
+            source.touch(top + "a", seconds)
+            cover_now(standby)
+        target.touch(top + "a", 9000)
+        assert_stops(standby, target, top)
+    assert target.stat(top + "a").expires_in_seconds > 8000
+
+
+def test_undeleting_is_work(source, target, top):
+    with following(source, target, top) as standby:
+        cover_now(standby)
+        version = target.stat(top + "a").version
+        source.delete(top + "a")
+        cover_now(standby)
+        target.revert(top + "a", version)
+        assert_stops(standby, target, top)
+    assert_refused_until_discarded(source, target, top)
+
+
+def test_locks_and_other_copies_do_not_stop_a_running_copy(source, target, top):
+    with following(source, target, top) as standby:
+        cover_now(standby)
+        with target.lock(top + "lock"):
+            cover_now(standby)
+        source.write(top + "a", "2")
+        source.delete(top + "b")
+        copy_once(source, target, top)
+        source.write(top + "a", "3")
+        cover_now(standby)
+    assert files_of(target, top) == files_of(source, top)
 
 
 @pytest.mark.parametrize("work", WORK)
@@ -279,13 +353,10 @@ def test_a_folder_is_not_deleted_by_a_retry(source, target, top):
     assert target.exists(top + "old/work")
 
 
-def test_files_that_the_copy_has_seen_and_left_do_not_stop_the_next_start(source, target, top):
+def test_files_from_before_the_first_copy_do_not_stop_the_next_start(source, target, top):
     target.write(top + "before", "1")
     with following(source, target, top, deletes=False) as standby:
         cover_now(standby)
-        target.write(top + "meanwhile", "1")
-        for _ in range(3):
-            cover_now(standby)
     follow(source, target, top, deletes=False)
 
 

@@ -126,15 +126,14 @@ def test_large_transactions_arrive_as_one(source, target, top):
     assert files_of(target, top) == files_of(source, top)
 
 
-def test_changes_without_a_version_and_those_in_the_standby_are_repaired(source, target, top):
-    for name in ("renewed", "tagged", "edited", "removed"):
+def test_changes_without_a_version_arrive(source, target, top):
+    for name in ("renewed", "tagged"):
         source.write(top + name, "1", expires_in_seconds=1000)
     with following(source, target, top) as standby:
         catch_up(standby, source)
         assert 900 < target.stat(top + "renewed").expires_in_seconds <= 1000
         source.touch(top + "renewed", 0)
         _tag(source, top + "tagged")
-        target.patch(top + "edited", 0, "2"), target.delete(top + "removed"), target.write(top + "added", "1")
         step_until(standby, lambda: files_of(target, top) == files_of(source, top))
 
 
@@ -394,25 +393,22 @@ def test_what_expires_in_the_source_expires_in_the_copy_even_without_delete(sour
     assert all(file.expires_in_seconds for file in target.list(top))
 
 
-def test_a_file_that_was_removed_from_the_standby_can_be_renamed_and_appended_to(source, target, top):
-    source.write(top + "a", LARGE), source.write(top + "log", LARGE)
-    with following(source, target, top) as standby:
-        catch_up(standby, source)
-        target.delete(top + "a"), target.patch(top + "log", 5, "other")
-        source.rename(top + "a", top + "b"), source.append(top + "log", "end")
-        catch_up(standby, source)
-    assert files_of(target, top) == files_of(source, top)
-
-
 @pytest.mark.full
-def test_a_standby_without_history_is_audited(source, top):
-    source.write(top + "a", "1")
+@pytest.mark.parametrize("is_changed_in_both", [False, True])
+@pytest.mark.parametrize("name", ["a", "new"])
+def test_a_standby_without_history_is_audited(source, top, name, is_changed_in_both):
+    source.write(top + "a", "0")
     with server_without_raft(history_bytes=0) as server, Client(server.servers) as target:
-        with following(source, target, top) as standby:
+        with following(source, target, top, deletes=False) as standby:
             catch_up(standby, source)
-            target.write(top + "a", "2")
-            cover_now(standby)
-        assert target.read(top + "a").content == b"1"
+            source.write(top + "a", "1")
+            catch_up(standby, source)
+            target.write(top + name, "2")
+            if is_changed_in_both:
+                source.write(top + name, "3")
+            with pytest.raises(WrongSource, match=top + name):
+                cover_now(standby)
+        assert target.read(top + name).content == b"2"
 
 
 def test_a_quota_is_named_with_its_file(servers, source, target, top):
@@ -430,7 +426,7 @@ def test_a_running_standby_stops_if_programs_have_switched_to_it(source, target,
         catch_up(standby, source)
         with target.transaction() as changes:
             changes.write(top + "order1", "1"), changes.write(top + "order2", "1")
-        with pytest.raises(WrongSource, match="never came from the source"):
+        with pytest.raises(WrongSource, match=f"changed {top}order1"):
             step_until(standby, lambda: not target.exists(top + "order1"))
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import AbstractContextManager
 from unittest.mock import patch
 
+from fileserver.backup.standby import drift
 from fileserver.backup.standby.comparing import Pair, looks_alike
-from fileserver.backup.standby.following import Standby
 from fileserver.backup.standby.watching import ClusterWatch
 from fileserver.store.tables.amendments import Amendments
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
@@ -46,17 +46,17 @@ class StandbyKeepsFilesDeletedWhileStopped(BuggyServer):
 
 
 class StandbyUndoesFailover(BuggyServer):
-    """A copy that resumes after an outage destroys what applications have written to the standby."""
+    """A running copy destroys what applications have written to the standby."""
 
     conditions = f"{_CALM} files=20 think-us=300000 standbys=3 failovers=yes"
 
     def patched(self) -> AbstractContextManager[object]:
         """Review the standby only at the start."""
 
-        async def ignore_interruptions(_self):
+        async def accept_everything(*_arguments):
             pass
 
-        return patch.object(Standby, "_guard", ignore_interruptions)
+        return patch.object(drift, "refuse_foreign_changes", accept_everything)
 
 
 class StandbyFollowsAcrossGap(BuggyServer):

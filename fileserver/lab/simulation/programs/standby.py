@@ -118,14 +118,14 @@ class StandbyProgram(Program):
         return self._rng.random() < _FAILOVER_CHANCE and len(self._lasting_copies()) > 1
 
     async def _fail_over(self, target: Session) -> None:
-        """Create, overwrite or append to a file in the target, while the copy isn't running."""
+        """Create, overwrite or append to a file in the target, between two steps of the copy."""
         name = self._rng.choice([*self._lasting_copies(), self._prefix + b"order"])
         changes: list[Write | Append] = [
             Write(name, _WORK),
             Append(name, _WORK, self._environment.options.max_file_bytes),
         ]
         command = self._rng.choice(changes)
-        await self._driver.sleep(_OUTAGE_SECONDS)
+        await self._driver.sleep(self._rng.choice((0, _OUTAGE_SECONDS)))
         try:
             await target.call(Proposal((command,)))
         except ClientError as error:  # The change may still arrive, so nothing can be said about this target.
