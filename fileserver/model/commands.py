@@ -209,6 +209,18 @@ class CheckPrefix:
     has_files: bool
 
 
+@command(140, "check", since=8, needs_memory=False, needs_disk=False)
+class CheckUnchanged:
+    """Abort the transaction unless a prefix has exactly ``count`` files, of which none is newer than ``version``.
+
+    This guards `RenameAll` and `DeleteAll`, and has their permissions and their limit.
+    """
+
+    name: Name
+    version: int
+    count: int
+
+
 @command(22, "copy", since=2)
 class Copy:
     """Create or replace a file with the content of another. It never expires. The result is its version."""
@@ -949,6 +961,7 @@ TransactionCommand: TypeAlias = (
     | AddToCounter
     | Check
     | CheckPrefix
+    | CheckUnchanged
     | CheckTags
     | CheckIdentity
     | CheckLease

@@ -427,6 +427,8 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
         extension=Extension(commands.ImportFileWithOrigin, _names_origin)),
     Syntax("import-end <backup> <numbytes>", commands.EndImport,
         name=NAME, content=NUMBYTES, content_bytes_max=ALL_SETTINGS_BYTES_MAX),
+    Syntax("check-unchanged <prefix> <version> <count>", commands.CheckUnchanged,
+        name=NAME, version=VERSION, count=COUNT),
     Syntax("note-backup", commands.NoteBackup, once=True),
     Syntax("add-user <name> <numbytes>", commands.SetUser,
         name=NEW_USER, content=NUMBYTES, fixed={"exists": False}, content_bytes_max=SETTINGS_BYTES_MAX, once=True),

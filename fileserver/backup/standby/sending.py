@@ -355,7 +355,7 @@ class Sender:
         proposal = Proposal(plain, is_transaction=True)
         is_by_prefix = any(isinstance(command, commands.RenameAll | commands.DeleteAll) for command in plain)
         if is_by_prefix and self._before_commit is not None:
-            # These commands check no versions, so a silent retry would also hit files written during the outage.
+            # Without `CheckUnchanged`, a silent retry would also hit files written during the outage.
             return expect(int, await self._target.session.call_without_retry(proposal))
         return expect(int, await self._target.session.call(proposal))
 
@@ -408,10 +408,23 @@ class Sender:
         if has_changed or any(spared_kind(name, file) for name, file in found.items()):
             return False
         self._inventory = None
-        command = commands.RenameAll(old, new) if written else commands.DeleteAll(old)
+        plan = list[Command]()
+        if self._target.status.cluster_version >= commands.DECLARATIONS[commands.CheckUnchanged].since:
+            plan.append(_check_unchanged(old, leftovers))
+            if written:
+                present = await self._target.listed(new, commands.BY_PREFIX_FILES_MAX + 1)
+                if len(present) > commands.BY_PREFIX_FILES_MAX:
+                    return False
+                plan.append(_check_unchanged(new, present))
+        plan.append(commands.RenameAll(old, new) if written else commands.DeleteAll(old))
         steps = [FilePlan(name, self.wanted[name], []) for name in (*written, *leftovers)]
-        await self._commit([steps[0]._replace(commands=[command]), *steps[1:]])
+        await self._commit([steps[0]._replace(commands=plan), *steps[1:]])
         return True
+
+
+def _check_unchanged(prefix: Name, files: Mapping[Name, File]) -> Command:
+    newest = max((file.version for file in files.values()), default=0)
+    return commands.CheckUnchanged(prefix, newest, len(files))
 
 
 def _includes_content(file: File) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Final
 
 from fileserver.model import commands
@@ -213,6 +214,17 @@ def delete_all(command: commands.DeleteAll, changes: Changes) -> Work[int]:
     files = yield from changes.select(command.name)
     yield from changes.meter.for_each((name for name, _ in files), changes.delete)
     return len(files)
+
+
+def check_unchanged(command: commands.CheckUnchanged, changes: Changes) -> Work[int]:
+    """Refuse if a file with a prefix was written or removed since the client listed them."""
+    files = islice(changes.scan(command.name), commands.BY_PREFIX_FILES_MAX + 1)
+    versions: list[int] = []
+    yield from changes.meter.for_each((file.version for _, file in files), versions.append)
+    newest = max(versions, default=0)
+    if newest > command.version or len(versions) != command.count or command.count > commands.BY_PREFIX_FILES_MAX:
+        raise Refused(WrongVersion(newest))
+    return 0
 
 
 def check_identity(command: commands.CheckIdentity, changes: Changes) -> None:

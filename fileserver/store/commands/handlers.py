@@ -50,6 +50,8 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.CheckPrefix():
             required = ANY_VERSION if command.has_files else 0
             require_version_or_absence(changes.any_file(command.name), required)
+        case commands.CheckUnchanged():
+            return file_handlers.check_unchanged(command, changes)
         case commands.CheckTags():
             file_handlers.check_tags(command, changes)
         case commands.CheckIdentity():

@@ -158,6 +158,24 @@ def test_work_while_a_transaction_is_in_transit(source, target, top, work, monke
     assert states == [files_of(target, top)]
 
 
+@pytest.mark.parametrize("name", ["old/work", "new/1"])
+def test_work_while_a_change_of_a_whole_folder_is_in_transit(source, target, top, name, monkeypatch):
+    call = target.session.call_without_retry
+
+    def work_first(request):
+        target.write(top + name, "work")
+        return call(request)
+
+    run(source.session.call_idempotent([Write(f"{top}old/{n}".encode(), b"1") for n in range(510)]))
+    with following(source, target, top) as standby:
+        cover_now(standby)
+        source.rename_all(top + "old/", top + "new/")
+        monkeypatch.setattr(target.session, "call_without_retry", work_first)
+        with pytest.raises(Diverged, match=name):
+            cover_now(standby)
+    assert target.read(top + name).content == b"work"
+
+
 def test_a_renewal_is_work_only_in_the_standby(source, target, top):
     with following(source, target, top) as standby:
         for seconds in (100, 300, 200):

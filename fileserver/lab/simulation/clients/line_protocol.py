@@ -19,6 +19,7 @@ from fileserver.model.commands import (
     CheckLease,
     CheckPrefix,
     CheckTags,
+    CheckUnchanged,
     CheckUnlocked,
     CompleteUpload,
     Copy,
@@ -126,6 +127,8 @@ def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one 
             return b"%b%b %b%b" % (once, type(what).__name__.lower().encode(), what.name, version)
         case CheckPrefix():
             return b"check-%b %b" % (b"some" if what.has_files else b"none", what.name)
+        case CheckUnchanged():
+            return b"check-unchanged %b %d %d" % (what.name, what.version, what.count)
         case CheckTags():
             return b"check-tags %b %d %d" % (what.name, what.version, what.checksum)
         case CheckIdentity():

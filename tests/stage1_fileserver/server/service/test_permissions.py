@@ -165,6 +165,7 @@ FILE_CHANGES = {
     b"delete-all": b"delete-all conf/",
     b"set-key": b"set-key root 0\r\n\r\n",
     b"replace-secret": b"replace-secret root 1 5 16\r\n0123456789abcdef\r\n",
+    b"check-unchanged": b"check-unchanged other 9 1",
     b"check-some": b"check-some other",
     b"check-none": b"check-none others",
     b"upload-begin": b"upload-begin other id",
