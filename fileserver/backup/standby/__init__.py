@@ -7,5 +7,5 @@ commands, and `sending` commits those. `rules` copies the retention rules.
 
 For ``--follow``, start with `following`. It learns of the source's changes from `watching`, and of the target's from
 `drift`. `divergence` recognizes the work of others, using the `stamps` on the copies and each cluster's `past`.
-`journals` protects SQLite databases if nothing may be deleted.
+`rollbacks` checks a source that reconnects, and `journals` protects SQLite databases if nothing may be deleted.
 """

@@ -31,6 +31,7 @@ from fileserver.backup.standby.comparing import ABSENT, Pair
 from fileserver.backup.standby.divergence import Review
 from fileserver.backup.standby.drift import DriftFinder
 from fileserver.backup.standby.reading import OUTDATED
+from fileserver.backup.standby.rollbacks import RollbackDetector
 from fileserver.backup.standby.rules import RuleCopier
 from fileserver.backup.standby.sending import Sender
 from fileserver.backup.standby.stamps import Ledger
@@ -101,6 +102,7 @@ class Standby:
     def _reset_watches(self) -> None:
         """Create the state that is valid only until the next gap."""
         self._source = ClusterWatch(self._pair.source, _CONFIRM_SECONDS)
+        self._rollbacks = RollbackDetector(self._pair.source, self._source)
         self._drift = DriftFinder(self._pair, self.sender, _CONFIRM_SECONDS / 2)
         self._next_check_at = LONG_AGO
 
@@ -188,6 +190,8 @@ class Standby:
         self._drift.covered = Position(originals.version, began_at)
         pair.checked_version = copies.version
         self.sender.begin(pair.differences(originals.files, copies.files))
+        for name, original in originals.files.items():
+            self.sender.latest.note(name, original)
         for name in copies.files:
             if name.endswith(journals.SUFFIXES) and name not in originals.files:
                 self.sender.wanted[name] = ABSENT
@@ -200,6 +204,7 @@ class Standby:
             await self._rules.copy(looks_again=True)
             self._next_check_at = self._driver.now() + _CHECK_SECONDS
         await self._await_changes()
+        await self._rollbacks.check(self.sender.latest)
         self._take_joinable_transactions()
         await self._send()
         if self._drift.repairs and self._has_caught_up():
@@ -223,6 +228,7 @@ class Standby:
         while source.feed.transactions:
             source.note(source.feed.take_transaction(), self.sender.wanted)
         await self._refresh()
+        await self._rollbacks.check(self.sender.latest)
         await self._send()
 
     async def _refresh(self) -> None:

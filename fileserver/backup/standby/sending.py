@@ -24,6 +24,7 @@ from fileserver.backup.standby.planning import (
     transactions_of,
 )
 from fileserver.backup.standby.reading import OUTDATED
+from fileserver.backup.standby.rollbacks import LatestChanges
 from fileserver.backup.standby.stamps import CopyCheckpoint, CopySeal
 from fileserver.client import BadRequestError, GoneError, NotAppliedError, OutcomeUnknownError
 from fileserver.client.selection.kinds import Kind, kind_of
@@ -78,6 +79,7 @@ class Sender:
         self.read_ahead_at: float | None = None
         """The lease time at which a later version was last substituted for a wanted one, if ever."""
         self.last_commit = SentTransaction(0, set(), set())
+        self.latest = LatestChanges()
         self.sends_everything = True
         """False if some originals never become `wanted`, so that no stamp may call the target complete."""
         self._newest_version = 0
@@ -94,6 +96,7 @@ class Sender:
         """Replace all that is known about the target by the result of a comparison."""
         self.wanted = wanted
         self.blocked.clear()
+        self.latest = LatestChanges()
         self.last_commit = SentTransaction(0, set(), set())
         self._newest_version = 0
 
@@ -321,6 +324,8 @@ class Sender:
         self.last_commit = SentTransaction(version, written, touched, may_expire_late)
         for step in steps:
             self.wanted.pop(step.name, None)
+            if step.original:
+                self.latest.note(step.name, step.original)
         for original in changed:
             if original.version:
                 self.copied += 1

@@ -350,6 +350,26 @@ def test_a_source_that_was_rolled_back(target, top, later_writes, tmp_path, monk
         assert_refused_until_discarded(source, target, top)
 
 
+@pytest.mark.parametrize("lost", ["create", "overwrite", "delete"])
+def test_a_source_that_is_rolled_back_and_overtakes_a_running_copy(target, top, lost, tmp_path):
+    with cluster() as main, Client(main.servers) as source, following(source, target, top) as standby:
+        source.write(top + "a", "old")
+        source.write(top + "b", "old")
+        main.stop()
+        shutil.copytree(main.directory, tmp_path / "image")
+        main.restart()
+        cover_now(standby)
+        WORK[lost](source, top)
+        cover_now(standby)
+        main.stop()
+        shutil.rmtree(main.directory)
+        shutil.move(tmp_path / "image", main.directory)
+        main.restart()
+        for _ in range(3):
+            source.write(top + "b", "after the rollback")
+        assert_stops(standby, target, top)
+
+
 def test_a_folder_is_not_deleted_by_a_retry(source, target, top):
     class FailOverAtDeletion(bytearray):
         def __iadd__(self, request):
