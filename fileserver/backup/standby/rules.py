@@ -4,6 +4,8 @@ A rule of the target is never shortened or ended, because that would repeat the 
 rule for a longer prefix takes over the versions of its files, so it mustn't keep less either.
 
 Locks aren't copied. The target can have its own, and those aren't lengthened: only its operator could undo that.
+
+Ideally the target's user can only write, and its admin sets the rules. A warning then names each rule that is missing.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from fileserver.model.errors import Reason
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import UNLOCKED, RuleLock, RuleState
 from fileserver.model.queries import ListRules
+from fileserver.model.values import replace
 from fileserver.model.versions import PROTECTION_SINCE
 
 _TOLERATED: Final = (Reason.TOO_MANY_RULES, Reason.SETTINGS_FULL, Reason.RULE_LOCKED, Reason.LOCK_NEEDS_RULE)
@@ -34,6 +37,8 @@ class RuleCopier:
         self._pair: Final = pair
         self._warn: Final = warn
         self._copied: dict[Name, SetRule] = {}
+        self._denied: Final[set[SetRule]] = set()
+        """These aren't tried again, because each attempt would add a line to the target's audit log."""
         self._locks: Final[dict[Side, dict[Name, RuleLock]]] = {}
         """The locks in each cluster's latest listing of rules."""
 
@@ -56,9 +61,12 @@ class RuleCopier:
             covering = next((prefix[:end] for end in range(len(prefix), -1, -1) if prefix[:end] in theirs), prefix)
             shown = prefix.decode(errors="replace")
             longer = _longer(rule, theirs.get(covering, rule))
+            is_covered = covering in theirs and longer == replace(theirs[covering], name=prefix)
+            if is_covered and their_locks.get(covering, UNLOCKED).locks(prefix):
+                continue
             if longer != rule:
                 self._warn(f"the standby's rule for {shown!r} keeps more than ours: change it there with bin/fs keep")
-            if longer == theirs.get(prefix):
+            if longer == theirs.get(prefix) or longer in self._denied:
                 continue
             if their_locks.get(prefix, UNLOCKED).is_locked:
                 self._warn(
@@ -70,7 +78,12 @@ class RuleCopier:
                 if not is_dry_run:
                     await self._pair.target.session.call(Proposal((longer,)))
             except DeniedError:
-                self._warn(f"the rule for {shown!r} isn't copied: make QUINTET_TO_USER an admin of that prefix")
+                self._denied.add(longer)
+                if not is_covered:
+                    self._warn(
+                        f"the rule for {shown!r} isn't copied: have the standby's own admin set it there with "
+                        "bin/fs keep --lock; the copy needs only write permission"
+                    )
             except BadRequestError as error:
                 # Ended rules stay in the target, so the admin of one folder could otherwise hold up all files.
                 if error.reason not in _TOLERATED:
