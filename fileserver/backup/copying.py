@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from fileserver.backup.dumps import Interrupted
@@ -18,16 +18,47 @@ _ATTEMPTS: Final = 3
 """How often to send again without any progress, and how often to remove differences that keep appearing."""
 
 
+async def list_differences(pair: Pair) -> dict[Name, str]:
+    """Return how each unequal file differs, for ``--check``. This only reads. Raises ClientError and WrongSource."""
+    await pair.refresh()
+    originals, copies = await pair.inventories("--check")
+    await pair.target.require_all("--check with QUINTET_TO_USER")
+    now_us = pair.source.now_us()
+    damaged = {*originals.lost, *copies.lost}
+    extra = copies.files.keys() - originals.files.keys()
+    differences = {}
+    for name in sorted({*pair.differences(originals.files, copies.files), *extra, *damaged}):
+        present = [side.files[name] for side in (originals, copies) if name in side.files]
+        if all(_is_transient(name, file, now_us) for file in present):
+            continue
+        if name in damaged:
+            differences[name] = "damaged"
+        elif name in extra:
+            differences[name] = "extra"
+        elif name in copies.files:
+            differences[name] = "different"
+        else:
+            differences[name] = "missing"
+    return differences
+
+
+def _is_transient(name: Name, file: File, now_us: int) -> bool:
+    """Return whether a file may differ. Locks aren't data, and two clusters never expire a file at the same time."""
+    return kind_of(name, file) is not None or is_due(file, now_us)
+
+
 class Pass:
     """One run of ``copy``. Call `compare`, and then `planned` or `send`."""
 
     originals: Inventory
     _copies: Inventory
 
-    def __init__(self, pair: Pair, progress: Progress) -> None:
+    def __init__(self, pair: Pair, progress: Progress, confirm: Callable[[Sequence[Name]], None] | None = None) -> None:
+        """With ``--delete``, ``confirm`` gets the files that others have changed, and can veto by raising."""
         self.sender: Final = Sender(pair, progress.add)
         self._pair = pair
         self._progress = progress
+        self._confirm = confirm
 
     async def compare(self) -> None:
         """Tell the `sender` what differs. Nothing is changed yet. Raises ClientError and WrongSource."""
@@ -37,6 +68,8 @@ class Pass:
         review = Review(pair, self.originals, self._copies)
         if pair.deletes:
             await pair.target.require_all("--delete with QUINTET_TO_USER")
+            if self._confirm is not None and (changed := await review.irreplaceable()):
+                self._confirm(changed)
             review.accept()
         else:
             review.carry_over()
@@ -66,6 +99,9 @@ class Pass:
                     failures = 0
                 if failures == _ATTEMPTS:
                     raise
+                if self._confirm is not None:  # The cause may be a new change, which needs consent too.
+                    await self.compare()
+                    copies = self._copies.files
 
     async def send(self) -> list[Name]:
         """Remove the differences. With ``--delete``, compare until none are left, or return the files that change."""
@@ -79,9 +115,8 @@ class Pass:
         for attempt in range(_ATTEMPTS + 1):
             if attempt:
                 await self.compare()
-            # Locks aren't data, and the two clusters never remove a file that expires at the very same time.
             differing = {name: it if it.version else self._copies.files[name] for name, it in self.planned().items()}
-            unequal = [name for name, it in differing.items() if not (kind_of(name, it) or is_due(it, source.now_us()))]
+            unequal = [name for name, it in differing.items() if not _is_transient(name, it, source.now_us())]
             await self._pair.refresh()
             # A comparison can take long. If anything was changed meanwhile, a second one has to confirm it.
             is_quiet = (source.status.version, target.status.version) == (self.originals.version, self._copies.version)

@@ -107,7 +107,7 @@ class Pair:
                 "back, or run this command again if the new cluster has the right ones"
             )
 
-    async def compare(self, who: str | None) -> tuple[Inventory, Inventory]:
+    async def inventories(self, who: str | None) -> tuple[Inventory, Inventory]:
         """Return the originals and the copies. If ``who`` names an option, the whole source has to be readable."""
         with naming(_TARGET):
             copies = await self.target.inventory(self.prefix)
@@ -115,6 +115,11 @@ class Pair:
         if who:
             await self.source.require_all(who)
         self.require_same_source()
+        return originals, copies
+
+    async def compare(self, who: str | None) -> tuple[Inventory, Inventory]:
+        """Return the `inventories`. Raises WrongSource if the clusters seem to be swapped."""
+        originals, copies = await self.inventories(who)
         source_id = self.source.cluster_id
         # A standalone server has no id and restarts empty, so earlier checks prove nothing about it.
         checked_version = self.checked_version if source_id else 0

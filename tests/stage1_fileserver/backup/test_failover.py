@@ -3,6 +3,8 @@
 import os
 import shutil
 import sqlite3
+import subprocess
+import sys
 import time
 from contextlib import closing
 from itertools import count
@@ -18,6 +20,7 @@ from fileserver.client.session import run
 from fileserver.model.commands import ANY_VERSION, Proposal, SetLifecycle, SetTags, Write
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
 from fileserver.testing import cluster
+from tests.support.programs import invoke
 from tests.support.relay import Relay
 from tests.support.standbys import cover_now, files_of, following
 
@@ -445,3 +448,65 @@ def test_rotated_files_fit_into_the_quota(clusters, source, target, top, files, 
         run(source.session.call_idempotent([Write(f"{top}{day}/{n}".encode(), os.urandom(size)) for n in range(files)]))
         follow(source, target, top)
     assert files_of(target, top) == files_of(source, top)
+
+
+def copy_command(source, target, top):
+    return "fs", "--servers", source.servers[0], "copy", top, "--to", target.servers[0]
+
+
+def test_a_check_lists_the_differences_in_either_direction(clusters, source, target, top):
+    swapped = invoke(*copy_command(*reversed(clusters), top), "--check", "--delete")
+    assert swapped.returncode == 1
+    assert swapped.stdout.decode().splitlines() == [f"extra {top}{name}" for name in ("a", "b", "large")]
+    follow(source, target, top)
+    with target.lock(top + "lock"):
+        assert invoke(*copy_command(*clusters, top), "--check").returncode == 0
+    assert invoke(*copy_command(*reversed(clusters), top), "--check").returncode == 0
+    target.rename(top + "a", top + "c")
+    source.touch(top + "b", 1000)
+    files = files_of(target, top)
+    result = invoke(*copy_command(*clusters, top), "--check")
+    assert result.returncode == 1
+    assert result.stdout.decode().splitlines() == [f"missing {top}a", f"different {top}b", f"extra {top}c"]
+    assert files_of(target, top) == files
+
+
+def delete_on_a_terminal(command, answer):
+    ours, theirs = os.openpty()
+    with open(ours, "wb", buffering=0) as keyboard, open(theirs, "rb") as terminal:
+        keyboard.write(answer)
+        arguments = [sys.executable, "-m", "fileserver.cli", *command, "--delete"]
+        return subprocess.run(arguments, stdin=terminal, capture_output=True, text=True, timeout=60, check=False)
+
+
+def test_a_pass_on_a_terminal_asks_only_before_it_discards_work(clusters, source, target, top):
+    command = copy_command(*clusters, top)
+    follow(source, target, top)
+    source.write(top + "a", "newer")
+    source.delete(top + "b")
+    assert delete_on_a_terminal(copy_command(*reversed(clusters), top), b"n\n").returncode == 2
+    assert delete_on_a_terminal(command, b"n\n").returncode == 0
+    target.write(top + "order", "work")
+    refused = delete_on_a_terminal(command, b"\n")
+    assert refused.returncode == 2
+    assert top + "order" in refused.stderr
+    assert target.exists(top + "order")
+    assert delete_on_a_terminal(command, b"y\n").returncode == 0
+    assert files_of(target, top) == files_of(source, top)
+
+
+def test_work_during_the_question_needs_consent_too(source, target, top):
+    questions = []
+
+    def confirm(names):
+        if not questions:
+            target.write(top + "a", "more work")
+        questions.append(names)
+
+    follow(source, target, top)
+    source.write(top + "a", "2")
+    target.write(top + "order", "work")
+    once = Pass(Pair(source.session, target.session, top.encode(), deletes=True), Silent(), confirm)
+    run(once.compare())
+    run(once.send())
+    assert questions == [[f"{top}order".encode()], [f"{top}a".encode()]]

@@ -6,11 +6,13 @@ import os
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
+from typing import Final
 
 import click
 
 from fileserver.backup.batches import status_of
-from fileserver.backup.copying import Pass
+from fileserver.backup.copying import Pass, list_differences
 from fileserver.backup.standby.comparing import Pair, WrongSource
 from fileserver.backup.standby.rules import RuleCopier
 from fileserver.cli.common import AddressList, PathOption, fail, warn
@@ -20,7 +22,7 @@ from fileserver.cli.fs_commands.backups.target import staying_connected, target_
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.terminal import one_line
+from fileserver.cli.terminal import is_terminal, one_line
 from fileserver.client import Client, ClientError
 from fileserver.client.arguments import encode_prefix
 from fileserver.client.selection.choosing import may_read_all
@@ -32,6 +34,8 @@ from fileserver.model.protection import all_disks_encrypted
 from fileserver.model.queries import ListRules
 from fileserver.platforms import support
 from raftnode.network.tls.files import TlsFiles
+
+_NAMED_FILES_MAX: Final = 10
 
 
 @click.command()
@@ -50,6 +54,7 @@ from raftnode.network.tls.files import TlsFiles
 @click.option("--to-cert", type=PathOption(), metavar="FILE", help="A client certificate with its key, for --to-ca.")
 @click.option("--follow", is_flag=True, help="Keep sending changes until stopped.")
 @click.option("--delete", is_flag=True, help="Delete files that exist only on the target.")
+@click.option("--check", is_flag=True, help="Only list the differences, and exit with 1 if there are any.")
 @click.option("-n", "--dry-run", "is_dry_run", is_flag=True, help="List the changes without making them.")
 @click.option("--service", is_flag=True, help="With --follow, run under systemd, also after a reboot. Requires root.")
 @JSON
@@ -62,6 +67,7 @@ def copy(
     to_cert: str | None,
     follow: bool,
     delete: bool,
+    check: bool,
     is_dry_run: bool,
     service: bool,
     as_json: bool,
@@ -73,11 +79,13 @@ def copy(
     Changes made during the copy aren't copied, nor are users, quotas, retention rules, kept versions or bucket
     settings.
 
-    With --delete, the exit status is 0 only if both clusters end up with identical files. With --follow, the target
-    becomes a standby: it receives every change, and the output shows the replication lag. Both options also copy
-    retention rules.
+    With --delete, the exit status is 0 only if both clusters end up with identical files. On a terminal, it asks before
+    it discards changes that other clients made on the target. With --follow, the target becomes a standby: it receives
+    every change, and the output shows the replication lag. If another client changes the standby, the command stops
+    with status 2. Both options also copy retention rules, if permitted.
 
     If the target has users, set QUINTET_TO_USER, and QUINTET_TO_TOKEN or QUINTET_TO_TOKEN_FILE, to sign in to it.
+    Write permission there is enough.
     """
     if not targets:
         raise click.UsageError("--to names no server")
@@ -86,6 +94,8 @@ def copy(
         fail(f"--to: {same.pop()} belongs to the cluster to copy from: use --servers to name that")
     if to_cert and not to_ca:
         raise click.UsageError("--to-cert needs --to-ca")
+    if follow and check:
+        raise click.UsageError("--check compares the clusters once, so it can't have --follow")
     if follow and is_dry_run:
         raise click.UsageError("--dry-run lists the changes of one pass, so it can't have --follow")
     tls = None if to_ca is None else TlsFiles(to_cert, ca=to_ca)
@@ -110,6 +120,8 @@ def copy(
             if follow:
                 with staying_connected(cluster, source, pair.prefix), staying_connected(other, target, pair.prefix):
                     standby.follow(pair, as_json=as_json)
+            elif check:
+                _check(pair, as_json=as_json)
             else:
                 run(_copy_once(pair, bar, is_dry_run=is_dry_run, as_json=as_json))
         except WrongSource as error:
@@ -122,9 +134,35 @@ def _warn_of_plain_disks(source: Client, target: Client) -> None:
             warn("warning: only the source cluster declares encrypted_disks, so the copies may be stored unencrypted")
 
 
+def _check(pair: Pair, *, as_json: bool) -> None:
+    differences = run(list_differences(pair))
+    for name, difference in differences.items():
+        if as_json:
+            print_json(difference=difference, path=path_in_backup(name))
+        else:
+            print(one_line(f"{difference} {path_in_backup(name)}", sys.stdout))
+    if differences:
+        fail(f"the clusters differ in {counted(len(differences), 'file')}", Exit.FAILED)
+    if not as_json:
+        print("no differences")
+
+
+def _confirm_discarding(bar: Bar, names: Sequence[Name]) -> None:
+    """Exit unless the user agrees to lose the target's changes."""
+    with bar.paused():
+        click.echo(f"The target has changes to {counted(len(names), 'file')} that the source lacks:", err=True)
+        for name in names[:_NAMED_FILES_MAX]:
+            click.echo(f"  {one_line(path_in_backup(name), sys.stderr)}", err=True)
+        if len(names) > _NAMED_FILES_MAX:
+            click.echo(f"  and {len(names) - _NAMED_FILES_MAX:,} more, which --check lists", err=True)
+        if not click.confirm("Discard these changes?", err=True):
+            fail("these changes were kept: to copy them back, swap --servers and --to")
+
+
 async def _copy_once(pair: Pair, bar: Bar, *, is_dry_run: bool, as_json: bool) -> None:
     """Say what was copied and what wasn't, and fail if the target lacks data that the user may read."""
-    once = Pass(pair, bar)
+    asks = pair.deletes and not is_dry_run and is_terminal(sys.stdin)
+    once = Pass(pair, bar, partial(_confirm_discarding, bar) if asks else None)
     changing = list[Name]()
     with bar.shown():
         await once.compare()

@@ -64,6 +64,15 @@ class Bar:
         with interruptible(), self._bars or nullcontext():
             yield
 
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Hide the bar during the ``with`` block, since it would overwrite a prompt."""
+        if self._bars:
+            self._bars.stop()
+        yield
+        if self._bars:
+            self._bars.start()
+
 
 @contextmanager
 def told_how_far(bar: Bar, targets: tuple[Address, ...] = ()) -> Iterator[None]:
