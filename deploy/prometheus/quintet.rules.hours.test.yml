@@ -6,6 +6,21 @@ rule_files:
 evaluation_interval: 5m
 
 tests:
+  - name: one standby stops, and a server has an old report of another
+    interval: 5m
+    input_series:
+      - {series: 'quintet_standby_behind_seconds{job="main", instance="a", standby="stopped:8080"}', values: 0+300x4}
+      - {series: 'quintet_standby_behind_seconds{job="main", instance="a", standby="running:8080"}', values: 3x4}
+      - {series: 'quintet_standby_behind_seconds{job="main", instance="b", standby="running:8080"}', values: 0+300x4}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuintetStandbyBehind, exp_alerts: []}
+      - eval_time: 15m
+        alertname: QuintetStandbyBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: main, standby: "stopped:8080"}
+            exp_annotations:
+              summary: The standby at stopped:8080 is 15m 0s behind.
+
   - name: backups stop in one cluster, and never begin in another
     interval: 5m
     input_series:

@@ -139,10 +139,18 @@ groups:
         annotations:
           summary: The cluster has files, but has never been backed up.
 
+      - alert: QuintetStandbyBehind
+        # A server that is catching up knows only an earlier report, so the lowest lag counts.
+        expr: min by (job, standby) (quintet_standby_behind_seconds) > 300
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby at {{ $labels.standby }} is {{ $value | humanizeDuration }} behind."
+
       - alert: QuintetServerProblem
         # Every kind that has no alert of its own, so that none goes unnoticed.
         expr: >-
-          max by (job, instance, kind) (quintet_problem{kind!~"no_leader|disk_hung|read_only|memory_full|content_damaged|certificate_expiring|clock_skew|backup_old|upgrade_unfinished"}) > 0
+          max by (job, instance, kind) (quintet_problem{kind!~"no_leader|disk_hung|read_only|memory_full|content_damaged|certificate_expiring|clock_skew|backup_old|standby_behind|upgrade_unfinished"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

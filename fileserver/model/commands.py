@@ -760,6 +760,27 @@ class NoteBackup:
     """Note that a backup is complete and flushed, at the date of this command's batch."""
 
 
+@command(141, "note standby", since=8, needs_memory=False, needs_disk=False)
+class NoteStandby:
+    """Note how far a standby has followed the prefix ``name``."""
+
+    name: Name
+    address: bytes
+    cluster_id: bytes
+    version: int
+    clock_us: int
+    date_us: int
+    """The standby has all changes up to this instant of ours; 0 if unknown. Unlike a lag, that stays true if delayed."""
+
+
+@command(142, "retire standby", since=8, needs_memory=False, needs_disk=False)
+class RetireStandby:
+    """Forget the standbys at an address whose prefixes begin with ``name``."""
+
+    name: Name
+    address: bytes
+
+
 @command(18, "checkpoint")
 class Checkpoint:
     """Have all servers hash their files as they are at this point of the log."""
@@ -1020,6 +1041,8 @@ Command: TypeAlias = (
     | EndImport
     | NoteBackup
     | KeepReceipt
+    | NoteStandby
+    | RetireStandby
     | Checkpoint
     | ReportDigest
     | ForgetContent

@@ -8,6 +8,7 @@ page all show it from there. Each problem follows from the rest of the status, s
 from __future__ import annotations
 
 import math
+import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -41,6 +42,7 @@ SEVERITIES: Final = {
     "encrypted_disks_differ": WARNING,
     "tls_policy_broken": WARNING,
     "backup_old": WARNING,
+    "standby_behind": WARNING,
     "upgrade_unfinished": WARNING,
 }
 """All kinds of problems. Alerts and programs depend on these names."""
@@ -48,6 +50,7 @@ BEHIND_ENTRIES_MAX: Final = 1000
 """A busy follower is always a few entries behind."""
 HUNG_DISK_SECONDS: Final = 3
 """A flush that has been pending for this long counts as hung."""
+STANDBY_LAG_SECONDS_MAX: Final = 300
 _DAY_SECONDS: Final = 86_400
 _EXPIRING_SECONDS: Final = 30 * _DAY_SECONDS
 _EXPIRING_SHARE: Final = 1 / 4
@@ -152,6 +155,7 @@ def _find(status: ServerStatus) -> list[ServerProblem]:
         _disks,
         _tls_policies,
         _backup,
+        _standbys,
         _upgrade,
     )
     return [
@@ -355,3 +359,18 @@ def _backup(status: ServerStatus, _server: str) -> _Found:
             message = f"the last backup, of {made:%Y-%m-%d %H:%M} UTC, is more than {roughly(age_max)} old"
             advice = "Read the log of the backup job. If backups are meant to be rarer, raise `backup_age_max`."
             yield "backup_old", message, advice
+
+
+def _standbys(status: ServerStatus, _server: str) -> _Found:
+    """Name no prefix, since everybody can read the problems, and no exact lag, so that all servers agree."""
+    late = {each.address: each for each in status.standbys if each.lag_seconds > STANDBY_LAG_SECONDS_MAX}
+    limit = roughly(STANDBY_LAG_SECONDS_MAX)
+    for address, standby in late.items():
+        message = f"the standby at {address} is more than {limit} behind"
+        if standby.behind_seconds is None:
+            message = f"the first copy to the standby at {address} is still incomplete after {limit}"
+        advice = (
+            "Check that `copy --follow` is running, and read its log. "
+            f"If you have stopped it for good, run `bin/fs copy --to {shlex.quote(address)} --retire`."
+        )
+        yield "standby_behind", message, advice

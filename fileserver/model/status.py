@@ -116,6 +116,22 @@ class CheckpointStatus(_JsonObject):
     digest: str | None
 
 
+class StandbyStatus(_JsonObject):
+    """How far a standby has come. The version and the lag are null until its first copy is complete."""
+
+    address: str = ""
+    prefix: str = ""
+    version: int | None = None
+    behind_seconds: float | None = None
+    filling_seconds: float = 0
+    """The time since the first copy began. It is only sent until that is complete."""
+
+    @property
+    def lag_seconds(self) -> float:
+        """How long the standby hasn't been known to be up to date."""
+        return self.behind_seconds or self.filling_seconds
+
+
 class ServerStatus(_JsonObject):
     """The state of a server, and of its cluster as far as the server knows."""
 
@@ -155,6 +171,7 @@ class ServerStatus(_JsonObject):
     """The first buckets whose policies deny requests without TLS."""
     last_backup: str | None = None
     backup_age_max_seconds: float = 0
+    standbys: Sequence[StandbyStatus] = _nested(StandbyStatus, "standbys", [])
     save_us: int = 0
     disk_wait_seconds: float = 0
     reads: Mapping[str, float] | None = None
@@ -191,7 +208,7 @@ HIDDEN: Final = "(hidden)"
 _is_public_text: Final = partial(
     re.fullmatch,
     "cluster|cluster_id|predecessors|release|build|role|state_hash|failure|last_backup|date|client|peer|http|memcached"
-    "|s3|s3_url|why|name|digest|ports|plain_ports|refused|addresses|host|kind|severity|message|advice",
+    "|s3|s3_url|why|name|digest|ports|plain_ports|refused|address|addresses|host|kind|severity|message|advice",
 )
 
 

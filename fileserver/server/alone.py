@@ -229,6 +229,7 @@ class AloneBackend:
             state_hash=store.state_hash(),
             memory_full=self.memory.refusal is not None,
             last_backup=format_date(store.last_backup_us),
+            standbys=[each.status(self.clock_us(), self._date.read_us()) for each in store.standbys],
             servers=[MemberStatus.parse(server | {"match_index": self._changes, "alive": True})],
         )
         return with_problems(status, as_typed).json

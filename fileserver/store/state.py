@@ -14,6 +14,7 @@ from fileserver.model.files import Name
 from fileserver.model.keeping.kept import abbreviated
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
+from fileserver.model.standbys import StandbyRecord
 from fileserver.store.content.blob_table import Sealer
 from fileserver.store.meter import Meter, Work, finish
 from fileserver.store.refused import Refused
@@ -87,6 +88,7 @@ class State:
     """The date of the restore, for each bucket that had lifecycle rules in the backup. Their days count from then."""
     last_backup_us: int = attrs.field(default=0, init=False)
     """The date at which the last backup was completed; 0 if there was none since the start or the restore."""
+    standbys: tuple[StandbyRecord, ...] = attrs.field(default=(), init=False, repr=False)
     unfinished_import: Import | None = attrs.field(default=None, init=False)
     """Set while the store loads a backup. It makes no other changes then."""
     cluster_version: int = attrs.field(default=1, init=False)

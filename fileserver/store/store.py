@@ -437,6 +437,8 @@ class Store(State):
             text += f" {self._admissions_text()}"
         if self.last_backup_us:
             text += f" {self.last_backup_us}"
+        for standby in self.standbys:
+            text += f" {fingerprint_of(standby):x}"
         if self.buckets.by_prefix:
             text += f" {self.buckets.digest:x}"
         if self.locks.leases:

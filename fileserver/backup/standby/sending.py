@@ -66,7 +66,7 @@ class Sender:
         on_sent: Callable[[int], None] = lambda _size: None,
         before_commit: Callable[[list[Name]], Awaitable[None]] | None = None,
     ) -> None:
-        """``before_commit`` can veto a transaction by raising. It gets the names whose copies no inventory has shown."""
+        """``before_commit`` can veto a transaction by raising. It gets the names that no inventory covers."""
         self.copied = self.deleted = 0
         self.wanted: dict[Name, File] = {}
         """The versions that the target still needs. Only tiny ones have to be complete: others are read."""

@@ -330,6 +330,7 @@ class ClusterBackend:
             certificates=self._certificates(),
             duplicates=self._duplicates(),
             rivals=self._rivals(),
+            standbys=[each.status(round(most.clock * 1e6), self.date.read_us()) for each in self.store.standbys],
             **self.date.status().json,
         )
         return with_problems(status, as_typed).json

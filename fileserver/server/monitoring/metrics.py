@@ -117,6 +117,7 @@ class Metrics(Collector):
         yield from status_metrics(status)
         yield from server_metrics(status)
         yield problem_metric(status)
+        yield standby_metric(status)
         yield from self._raft_metrics()
         yield from self._peer_metrics()
         yield from self._client_metrics()
@@ -230,6 +231,18 @@ def problem_metric(status: ServerStatus) -> Metric:
     present = {problem.kind for problem in problems_of(status)}
     for kind, severity in SEVERITIES.items():
         metric.add_metric([kind, severity], kind in present)
+    return metric
+
+
+def standby_metric(status: ServerStatus) -> Metric:
+    """Return the lag of each standby. Prefixes are private, so the slowest one stands for its address."""
+    meaning = "The replication lag of a standby. It keeps growing while its copy is stopped."
+    metric = GaugeMetricFamily("quintet_standby_behind_seconds", meaning, labels=["standby"])
+    lags: dict[str, float] = {}
+    for standby in status.standbys:
+        lags[standby.address] = max(standby.lag_seconds, lags.get(standby.address, 0))
+    for address, seconds in lags.items():
+        metric.add_metric([address], seconds)
     return metric
 
 

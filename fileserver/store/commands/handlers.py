@@ -14,6 +14,7 @@ from fileserver.store.commands import (
     kept_handlers,
     memcached_handlers,
     protection_handlers,
+    standby_handlers,
     upload_handlers,
 )
 from fileserver.store.commands.changes import Changes, Role
@@ -140,6 +141,10 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
             return admin_handlers.end_import(command, changes.state_as(Role.OPERATOR))
         case commands.NoteBackup():
             admin_handlers.note_backup(changes)
+        case commands.NoteStandby():
+            standby_handlers.note_standby(command, changes)
+        case commands.RetireStandby():
+            standby_handlers.retire_standby(command, changes)
         case commands.Checkpoint():
             return admin_handlers.checkpoint(command, changes.state_as(Role.OPERATOR))
         case commands.ReportDigest():

@@ -30,6 +30,7 @@ def checkpoint_of(name: bytes, state: State, rules: bytes) -> CheckpointState:
     table = state.table
     if state.cluster_version >= NAMED_FIELDS_SINCE:
         settings = f"{table.quotas.digest:x} {fingerprint_of(state.admissions):x}"
+        settings += "".join(f" {fingerprint_of(standby):x}" for standby in state.standbys)
         row_format = state.cluster_version
         details_of = _details_of
     else:

@@ -26,6 +26,7 @@ from fileserver.model.metadata_table import Origin
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.schema import Schema, schema_of
+from fileserver.model.standbys import StandbyRecord
 from fileserver.model.versions import FIRST_RELEASES
 from fileserver.store.formats import snapshot_chunks as chunks
 from fileserver.store.formats.fields import are_attributes
@@ -64,6 +65,11 @@ def admissions_chunk(admissions: Admissions) -> bytes:
     """Encode the admissions."""
     (chunk,) = _record_chunks([admissions])
     return chunk
+
+
+def standby_chunks(standbys: Sequence[StandbyRecord]) -> Iterator[bytes]:
+    """Encode the standbys. Released cluster versions have none."""
+    return _record_chunks(standbys)
 
 
 def rule_chunks(totals: KeptTotals, rule_set: RuleSet) -> Iterator[bytes]:

@@ -17,6 +17,7 @@ from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.schema import UnknownField, from_json, to_json
+from fileserver.model.standbys import StandbyRecord
 from fileserver.model.users import User
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.tables.admissions import Admissions
@@ -67,6 +68,7 @@ KINDS: Final[dict[str, type]] = {
     "bucket": ConfiguredBucket,
     "rule-gaps": RuleGaps,
     "file-gaps": FileGaps,
+    "standby": StandbyRecord,
 }
 _WORDS: Final = {kind: word.encode() for word, kind in KINDS.items()}
 

@@ -29,6 +29,7 @@ from fileserver.model.files import Attributes, File, as_file, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
 from fileserver.model.schema import UnknownField
+from fileserver.model.standbys import StandbyRecord
 from fileserver.model.users import User
 from fileserver.model.versions import PACKED_FILES_SINCE, ROPE_PARTS_SINCE, SNAPSHOT_COLUMNS_SINCE
 from fileserver.store.formats import record_chunks
@@ -100,6 +101,7 @@ class StoreSnapshot:
         self._users = state.users.copy()
         self._admissions = state.admissions
         self._last_backup_us = state.last_backup_us
+        self._standbys = state.standbys
         self._lock_chunks = lock_chunks(state.locks)
         self._quotas = [*state.table.quotas.by_prefix.values()]  # Only what they use changes in place.
         self._view = state.table.view_of_unpacked()
@@ -165,6 +167,7 @@ class StoreSnapshot:
             yield self._encoding.admissions_chunk(self._admissions)
         if self._last_backup_us:
             yield cbor2.dumps((chunks.BACKUP, self._last_backup_us))
+        yield from record_chunks.standby_chunks(self._standbys)
         yield from self._lock_chunks
         current_versions = yield from self._table_chunks()
         if self._pages is not None:
@@ -366,6 +369,8 @@ class StoreRestore:
                     state.set_quota(record)  # What follows is counted as it arrives.
                 case Admissions():
                     state.admissions = record
+                case StandbyRecord():
+                    state.standbys += (record,)
         state.load_rules(rule_set_among(records))
 
     def _read_last_credential(self, fields: list[Any]) -> None:

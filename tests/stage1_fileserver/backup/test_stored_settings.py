@@ -22,6 +22,7 @@ from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.schema import Schema, schema_of
 from fileserver.model.settings import ClusterSettings
+from fileserver.model.standbys import StandbyRecord
 from fileserver.model.users import ADMIN, ANYONE, BY_SERVER, Author, OldSecret, User
 from fileserver.model.versions import FIRST_RELEASES, SUPPORTED_VERSION
 from fileserver.store.formats.named_columns import columns_of, decode_columns, encode_columns
@@ -61,7 +62,7 @@ IN_BACKUPS = [
     RuleGaps(b"s/", GAPS),
     FileGaps(b"s/a", GAPS),
 ]
-ALL = [*IN_BACKUPS, RestoredBucket(b"s/", 9), filled(Admissions())]
+ALL = [*IN_BACKUPS, RestoredBucket(b"s/", 9), filled(Admissions()), filled(StandbyRecord(b"s/", b"host:1", b"id"))]
 
 
 def store_with(records):
@@ -74,6 +75,8 @@ def store_with(records):
             store.set_quota(record)
         elif isinstance(record, Admissions):
             store.admissions = record
+        elif isinstance(record, StandbyRecord):
+            store.standbys = (record,)
     store.load_rules(rule_set_among(records))
     return store
 
@@ -85,6 +88,7 @@ def test_the_examples_cover_every_kind():
 def test_a_snapshot_has_every_field():
     store = restored(store_with(ALL).snapshot())
     found = [*store.users.by_name.values(), *store.quotas, *records_of(store.rule_set()), store.admissions]
+    found += store.standbys
     assert sorted(found, key=repr) == sorted(ALL, key=repr)
 
 

@@ -67,6 +67,8 @@ CASES = [
     ({"encrypted_disks": True, "servers": [{"id": 3}]}, "encrypted_disks_differ", "isn't declared by server 3"),
     ({"tls_only_buckets": ["b"], "servers": [{"id": 3, "plain_ports": ["s3"]}]}, "tls_policy_broken", "the port s3"),
     ({"clock_skew_seconds": -3600}, "clock_skew", "3,600 s behind"),
+    ({"standbys": [{"address": "b:1", "behind_seconds": 301}]}, "standby_behind", "at b:1 is more than 5 minutes"),
+    ({"standbys": [{"address": "b:1", "filling_seconds": 301}]}, "standby_behind", "at b:1 is still incomplete"),
     (backup("2030-01-02T11:59:00.000000Z"), "backup_old", "of 2030-01-02 11:59 UTC, is more than 24 hours old"),
     (versions(3, 4, 3), "upgrade_unfinished", "an older release runs on servers 1, 3"),
     (versions(4, 4, None), "upgrade_unfinished", "it waits for server 3"),

@@ -66,7 +66,7 @@ def table(rows: Sequence[Row], width: float) -> list[Text]:
 
 
 def _summary(rows: Sequence[Row]) -> Iterator[str]:
-    """Yield what kept versions take, and the last backup, according to the server that has applied the most."""
+    """Yield the kept versions, the last backup and the standbys, according to the server that has applied the most."""
     statuses = [row.status for row in rows if not isinstance(row.status, str)]
     newest = max(statuses, key=lambda status: status.applied_index, default=ServerStatus())
     space = newest.space
@@ -76,6 +76,11 @@ def _summary(rows: Sequence[Row]) -> Iterator[str]:
         made = datetime.fromisoformat(newest.last_backup)
         age = datetime.fromisoformat(newest.date) - made  # This machine's clock may be wrong.
         yield f"last backup: {roughly(age.total_seconds())} ago, at {made:%Y-%m-%d %H:%M:%S} UTC"
+    for standby in newest.standbys:
+        state = "first copy incomplete"
+        if standby.behind_seconds is not None:
+            state = f"{roughly(standby.behind_seconds)} behind, at version {standby.version}"
+        yield visible(f"standby {standby.address}: {state}")
 
 
 def _cells(row: Row) -> dict[str, str]:

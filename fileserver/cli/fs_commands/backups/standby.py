@@ -1,18 +1,26 @@
-"""Runs ``bin/fs copy --follow``, and reports how far the standby is behind."""
+"""Runs ``bin/fs copy --follow``, reports how far the standby is behind, and retires it."""
 
 from __future__ import annotations
 
 import sys
 import threading
 import time
+from collections.abc import Sequence
 from contextlib import closing, suppress
+from functools import cache
 from typing import Final
 
 from fileserver.backup.standby.comparing import Pair
 from fileserver.backup.standby.following import Standby
-from fileserver.cli.common import discard_output, ended_as_by_interrupt, warn
+from fileserver.backup.standby.heartbeat import send_heartbeat
+from fileserver.cli.common import discard_output, ended_as_by_interrupt, fail, warn
 from fileserver.cli.fs_commands.json_output import print_json
+from fileserver.client import BadRequestError, Client, ClientError, NoSuchFileError
 from fileserver.client.session import run
+from fileserver.config import Address
+from fileserver.host.process.exit_status import Exit
+from fileserver.model.commands import Proposal, RetireStandby
+from fileserver.model.files import Name
 from fileserver.systemd import notify
 
 CAUGHT_UP: Final = "at version"
@@ -20,15 +28,18 @@ RETRYING: Final = "trying again: "
 """How the status of the service begins. ``--service`` waits for these."""
 _LOOK_SECONDS: Final = 0.5
 _REPORT_SECONDS: Final = 10.0
+_HEARTBEAT_SECONDS: Final = 5.0
 
 
-def follow(pair: Pair, *, as_json: bool) -> None:
+def follow(pair: Pair, address: Address, *, as_json: bool) -> None:
     """Keep the target equal to the source until a signal arrives. Raises ClientError and WrongSource."""
     standby = Standby(pair, warn)
     stopped = threading.Event()
     # Report from a thread, because the lag matters most while a step takes long.
     reporter = threading.Thread(target=_report, args=(standby, stopped, as_json))
     reporter.start()
+    # Nothing waits for this thread, because an unreachable source would delay the exit.
+    threading.Thread(target=_send_heartbeats, args=(pair, standby, address, stopped), daemon=True).start()
     try:
         with suppress(KeyboardInterrupt), ended_as_by_interrupt(), closing(standby):
             while True:
@@ -36,6 +47,40 @@ def follow(pair: Pair, *, as_json: bool) -> None:
     finally:
         stopped.set()
         reporter.join()
+
+
+def retire(source: Client, prefix: Name, addresses: Sequence[Address], *, as_json: bool) -> None:
+    """Remove a standby from the source's status. The standby needn't exist any more. Raises ClientError."""
+    retired = []
+    for address in map(str, addresses):
+        with suppress(NoSuchFileError):
+            run(source.session.call(Proposal((RetireStandby(prefix, address.encode()),))))
+            retired.append(address)
+    if not retired:
+        fail(f"no such standby is listed at {addresses[0]}: use the address that bin/fs status shows", Exit.FAILED)
+    if as_json:
+        print_json(retired=retired)
+    else:
+        print(f"retired the standby at {', '.join(retired)}; it is listed again if its copy still runs")
+
+
+def _send_heartbeats(pair: Pair, standby: Standby, address: Address, stopped: threading.Event) -> None:
+    """Report to the source regularly, and as soon as the standby has caught up."""
+    warn_once = cache(warn)
+    due_at = 0.0
+    had_caught_up = False
+    while not stopped.wait(_LOOK_SECONDS):
+        has_caught_up = standby.report() is not None
+        if not pair.has_followed or (has_caught_up == had_caught_up and time.monotonic() < due_at):
+            continue
+        had_caught_up = has_caught_up
+        due_at = time.monotonic() + _HEARTBEAT_SECONDS
+        try:
+            run(send_heartbeat(pair, standby, address))
+        except BadRequestError as error:
+            warn_once(f"warning: the source's status can't show this standby's progress: {error}")
+        except ClientError:
+            continue  # The copy itself reports an outage.
 
 
 def _report(standby: Standby, stopped: threading.Event, as_json: bool) -> None:

@@ -6,7 +6,7 @@ import { element, fill, setText } from "../parts/elements.js";
 import { milliseconds, rate } from "../parts/format.js";
 import { Chart } from "./chart.js";
 import { ProblemList } from "./problems.js";
-import { ServerTable, contents, lastBackup, overhead } from "./servers.js";
+import { ServerTable, contents, lastBackup, overhead, standbyLags } from "./servers.js";
 
 export class OverviewView {
   #page;
@@ -17,6 +17,7 @@ export class OverviewView {
   #contents = element("p", { class: "hint" });
   #overhead = element("p", { class: "hint" });
   #backup = element("p", { class: "hint" });
+  #standbys = element("p", { class: "hint" });
   #hero = element(
     "section",
     { class: "hero" },
@@ -57,6 +58,7 @@ export class OverviewView {
         this.#servers.element,
         this.#overhead,
         this.#backup,
+        this.#standbys,
       ),
     );
     for (const source of [page.cluster, page.rights]) {
@@ -83,6 +85,7 @@ export class OverviewView {
     setText(this.#contents, newest ? contents(newest) : "");
     setText(this.#overhead, newest ? overhead(newest) : "");
     setText(this.#backup, newest ? lastBackup(newest) : "");
+    setText(this.#standbys, newest ? standbyLags(newest) : "");
     this.#requests.show(samples);
     this.#times.show(samples);
     this.#servers.show(state.servers, leader, this.#page.servers.currentId);

@@ -149,6 +149,8 @@ REQUESTS = {
     b"compare": b"compare now 5",
     b"backup": b"backup",
     b"note-backup": b"note-backup",
+    b"note-standby": b"note-standby host:1 id 0 0 0",
+    b"retire-standby": b"retire-standby host:1",
     b"import": b"import backup 5",
     b"import-file": b"import-file x 1 1\r\nx\r\n",
     b"import-end": b"import-end backup 0\r\n\r\n",

@@ -1,0 +1,40 @@
+"""What a cluster knows about the standbys that follow it. Each ``copy --follow`` reports its own progress."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+from fileserver.model.files import MICROSECONDS, Name
+from fileserver.model.status import StandbyStatus
+
+STANDBYS_MAX: Final = 100
+"""Every status lists them all."""
+
+
+class StandbyRecord(NamedTuple):
+    """The last report about one prefix in one standby. Backups omit it, since no copy follows a restored cluster."""
+
+    prefix: Name
+    address: bytes
+    cluster_id: bytes
+    is_filled: bool = False
+    """Whether the first copy is complete. Until then, the times say when it began."""
+    version: int = 0
+    clock_us: int = 0
+    date_us: int = 0
+    """The standby has all changes up to this instant, which is recorded on the cluster clock and as a date."""
+
+    def status(self, clock_us: int, date_us: int) -> StandbyStatus:
+        """Return the entry for the status. The clock misses outages and the date can stall, so use the larger age."""
+        age_us = max(clock_us - self.clock_us, date_us - self.date_us, 0)
+        age_seconds = age_us / MICROSECONDS
+        status = StandbyStatus(address=self.address.decode(), prefix=self.prefix.decode(errors="replace"))
+        if self.is_filled:
+            return StandbyStatus(**status.json, version=self.version, behind_seconds=age_seconds)
+        return StandbyStatus(**status.json, version=None, behind_seconds=None, filling_seconds=age_seconds)
+
+
+def is_label(word: bytes) -> bool:
+    """Return whether a word can be a standby's address or id. Advice quotes it in a shell command."""
+    return re.fullmatch(rb"[\w.:%\[\]-]{1,300}", word) is not None

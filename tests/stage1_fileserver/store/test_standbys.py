@@ -1,0 +1,88 @@
+"""What the source records about its standbys."""
+
+from io import BytesIO
+
+import pytest
+
+from fileserver.model.commands import NoteStandby, Proposal, RemoveUser, RetireStandby, SetUser
+from fileserver.model.errors import DENIED, NOT_FOUND, Reason
+from fileserver.model.standbys import STANDBYS_MAX
+from fileserver.model.users import BY_SERVER, OPERATOR, Author
+from fileserver.store.formats.batches import encode_batch
+from tests.stage1_fileserver.store.store_commands import new_store, restored
+
+SECOND_US = 1_000_000
+START_US = 1_800_000_000 * SECOND_US
+
+
+def run(store, command, second=100, author=None):
+    proposal = Proposal((command,), author=author or Author(OPERATOR, BY_SERVER))
+    batch = encode_batch([proposal], store.cluster_version, date_us=START_US + second * SECOND_US)
+    (result,) = store.apply(second * SECOND_US, 1, BytesIO(batch))
+    return result
+
+
+def note(second=0, *, prefix=b"", address=b"host:1", cluster_id=b"a", version=0):
+    date_us = START_US + second * SECOND_US if second else 0
+    return NoteStandby(prefix, address, cluster_id, version, second * SECOND_US, date_us)
+
+
+def lags(store, second, outage_seconds=0):
+    date_us = START_US + (second + outage_seconds) * SECOND_US
+    statuses = [each.status(second * SECOND_US, date_us) for each in store.standbys]
+    return [(each.address, each.behind_seconds) for each in statuses]
+
+
+def test_the_lag_grows_through_silence_restarts_and_outages():
+    store = new_store()
+    run(store, note(90))
+    assert lags(store, 100) == [("host:1", 10)]
+    run(store, note(), second=400)
+    copy = restored(store.snapshot())
+    assert copy.state_hash() == store.state_hash()
+    assert lags(copy, 400) == [("host:1", 310)]
+    assert lags(copy, 400, outage_seconds=1000) == [("host:1", 1310)]
+
+
+def test_a_report_from_the_future_does_not_silence_the_alert():
+    store = new_store()
+    run(store, note(10**6))
+    assert lags(store, 500) == [("host:1", 400)]
+
+
+def test_a_standby_can_move_or_be_replaced():
+    store = new_store()
+    run(store, note(90))
+    run(store, note(address=b"host:2"))
+    assert lags(store, 100) == [("host:2", 10)]
+    run(store, note(address=b"host:2", cluster_id=b"new"))
+    assert lags(store, 100) == [("host:2", None)]
+
+
+def test_retiring_affects_only_one_address_and_prefix():
+    store = new_store()
+    for command in (note(prefix=b"a/"), note(prefix=b"b/"), note(address=b"host:2", cluster_id=b"b")):
+        run(store, command)
+    assert run(store, RetireStandby(b"a/", b"host:1")) == 0
+    assert run(store, RetireStandby(b"a/", b"host:1")) == NOT_FOUND
+    assert run(store, RetireStandby(b"", b"host:1")) == 0
+    assert lags(store, 100) == [("host:2", None)]
+
+
+@pytest.mark.parametrize("command", [note(address=b"$(x)"), note(version=1), note(prefix=b"x" * 2000), note(-1)])
+def test_invalid_reports(command):
+    assert run(new_store(), command).reason is Reason.BAD_STANDBY
+
+
+def test_the_reader_of_a_folder_reports_only_on_that_and_leaves_space():
+    store = new_store()
+    run(store, SetUser(b"root", b"admin \ntoken a b", exists=False))
+    run(store, SetUser(b"anna", b"read a/\ntoken a b", exists=False))
+    run(store, RemoveUser(b"anyone"))
+    anna = Author(b"anna", store.users.by_name[b"anna"].credential)
+    assert run(store, note(), author=anna) == DENIED
+    results = [run(store, note(prefix=b"a/%d" % number), author=anna) for number in range(STANDBYS_MAX)]
+    assert results[-1].reason is Reason.TOO_MANY_STANDBYS
+    assert run(store, note(90, prefix=b"a/0"), author=anna) == 0
+    assert run(store, RetireStandby(b"a/", b"host:1"), author=anna) == DENIED
+    assert run(store, note()) == 0
