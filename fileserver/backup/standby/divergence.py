@@ -6,7 +6,7 @@ A difference between the clusters doesn't say which of them changed. The `stamps
 * A missing file was deleted by somebody else if a checkpoint says that it had arrived. A deletion can take the latest
   checkpoint with it, so the histories of both clusters are consulted too.
 
-Expiry and locks are nobody's work. A target that was never a standby is accepted as it is.
+Expiry and locks are nobody's work. A target is accepted as it is only before its first copy, in either direction.
 """
 
 from __future__ import annotations
@@ -193,7 +193,7 @@ class Review:
         return None
 
     async def _is_standby(self) -> bool:
-        if self._copies.stamps or self._pair.has_followed:
+        if self._copies.stamps or self._copied_back.by_prefix or self._pair.has_followed:
             return True
         changed = [name for name in self._differing if await self._target_past.events_of(name)]
         for name in islice(changed, _SAMPLED_FILES):

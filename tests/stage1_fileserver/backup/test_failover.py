@@ -277,6 +277,12 @@ def test_programs_resume_before_the_copy_after_switching_back(source, target, to
     assert files_of(target, top) == files_of(source, top)
 
 
+def test_switching_back_does_not_discard_what_never_reached_the_standby(source, target, top):
+    follow(source, target, top)
+    source.write(top + "order", "never copied")
+    assert_refused_until_discarded(target, source, top)
+
+
 def test_work_after_switching_back(source, target, top):
     follow(source, target, top)
     target.write(top + "a", "during the failover")

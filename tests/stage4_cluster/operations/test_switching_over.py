@@ -7,17 +7,21 @@ import shlex
 import shutil
 import subprocess
 import sys
+import time
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from fileserver.backup.standby.comparing import WrongSource
-from fileserver.client import Client
+from fileserver.client import Client, DeniedError
 from fileserver.client.session import run
 from fileserver.model.commands import Touch
+from fileserver.model.status import ServerStatus
+from fileserver.server.monitoring.metrics import standby_metric
 from fileserver.store.tables.amendments import AMENDMENTS_MAX
 from fileserver.testing import cluster
+from tests.product.clusters import eventually
 from tests.support.processes import Process
 from tests.support.programs import invoke
 from tests.support.standbys import catch_up, files_of, following, step_until
@@ -26,12 +30,13 @@ GUIDE = Path(__file__).parents[3] / "docs/standby.md"
 
 
 class Site:
-    """A cluster with its own authority and admin."""
+    """A cluster with its own authority and user."""
 
-    def __init__(self, servers, user):
+    def __init__(self, servers, user, level="admin"):
         self.servers, self.user = servers, user
         self.client = Client(servers.servers, tls=servers.tls, auth=servers.operator, timeout_seconds=60)
-        self.token = self.client.users.add(user, admin=[""])
+        self.client.users.add("root", admin=[""])
+        self.token = self.client.users.add(user, **{level: [""]})
 
 
 def started(line, source, target):
@@ -41,6 +46,7 @@ def started(line, source, target):
     return Process(
         [sys.executable, "-m", "fileserver.cli", "fs", *options],
         env=os.environ | {f"QUINTET_{key}": value for key, value in environment.items()},
+        stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
     )
 
@@ -67,7 +73,7 @@ def test_switching_over_and_back_by_the_guide():
     with cluster(tls=True) as first, cluster(tls=True) as second:
         main, standby = Site(first, "anna"), Site(second, "bert")
         guide = GUIDE.read_text().replace("$MAIN", first.servers[0]).replace("$STANDBY", second.servers[0])
-        forth, prove, back = re.findall(r"^ *bin/fs (.*)", guide, re.MULTILINE)
+        forth, prove, discard, back, _retire = re.findall(r"^ *quintet-fs (.* copy .*)", guide, re.MULTILINE)
         with main.client, standby.client:
             main.client.keep("shop/", days=30)
             main.client.write("shop/photo", os.urandom(5 << 20), attributes={"content-type": "image/png"})
@@ -77,9 +83,10 @@ def test_switching_over_and_back_by_the_guide():
                     servers.kill(), servers.restart()
                     main.client.write("shop/price", str(price))
                     caught_up()
-            main.client.touch("shop/price", 9000)
+                main.client.touch("shop/price", 9000)
+                main.client.write("shop/closed", "1")
+                caught_up()
             with started(prove, main, standby) as process:
-                assert json.loads(process.stdout.read())["equal"]
                 assert process.wait(30) == 0
             assert standby.client.stat("shop/price").expires_in_seconds
             main.client.write("shop/too-late", "1")
@@ -89,11 +96,59 @@ def test_switching_over_and_back_by_the_guide():
             standby.client.write("shop/order", "1")
 
             first.restart()
+            with started(back, standby, main) as process:
+                assert process.wait(30) == 2
+            with started(discard, standby, main) as process:
+                assert json.loads(process.stdout.read()) == {"copied": 2, "deleted": 1, "equal": True}
             with copying(back, standby, main) as caught_up:
-                assert caught_up() == (2, 1)
+                assert caught_up() == (0, 0)
             assert main.client.read("shop/price").content == b"0"
             with copying(forth, main, standby) as caught_up:
                 assert caught_up() == (0, 0)
+
+
+def test_a_copy_with_the_least_permissions_is_listed_until_it_is_retired(capfd):
+    with cluster(tls=True) as first, cluster(tls=True) as second:
+        main = Site(first, "anna", "read")
+        standby = Site(second, "bert", "write")
+        line = f"--servers {first.servers[0]} copy --to {second.servers[0]}"
+        with main.client, standby.client:
+            standby.client.users.remove("anyone")
+            standby.client.keep("", days=30, lock=True)
+            main.client.keep("shop/", days=7)
+            main.client.keep("archive/", days=90)
+            main.client.write("shop/order", "paid")
+            with copying(f"{line} --follow --delete", main, standby) as caught_up:
+                caught_up()
+                eventually(lambda: any(it["version"] for it in main.client.status()["standbys"]), "it isn't listed")
+                main.client.delete("shop/order")
+                caught_up()
+            (advice,) = capfd.readouterr().err.splitlines()
+            assert "'archive/' isn't copied: have the standby's own admin" in advice
+            assert standby.client.versions("shop/order")[-1].is_kept
+            with (
+                Client(second.servers, tls=second.tls, auth=("bert", standby.token)) as copier,
+                pytest.raises(DeniedError),
+            ):
+                copier.purge("shop/order")
+
+            stopped_at = time.monotonic()
+            first.kill()
+            first.restart()
+            main.client.write("shop/later", "1")
+            stopped_seconds = time.monotonic() - stopped_at
+            (lag,) = standby_metric(ServerStatus.parse(main.client.status())).samples
+            assert lag.labels == {"standby": second.servers[0]}
+            assert lag.value >= stopped_seconds
+            table = invoke("fs", "--servers", first.servers[0], "--ca", str(first.tls.ca), "status").stdout.decode()
+            assert f"standby {second.servers[0]}: " in table
+
+            main.user = "carl"
+            main.token = main.client.users.add("carl", admin=[""])
+            for status in (0, 1):
+                with started(f"{line} --retire", main, standby) as process:
+                    assert process.wait(30) == status
+            assert main.client.status()["standbys"] == []
 
 
 def _replace_by_an_empty_one(servers):
