@@ -72,6 +72,12 @@ def copy_and_delete(world, folder, is_dry_run):
         else:
             optional = [name for name, file in files.items() if file.is_lock]
             world.expect(result, Intent(dict.fromkeys(extra) | files, optional=optional, goes_on=True))
+    if not result.status:
+        has_differences = is_dry_run and any(not line.startswith(b"keep ") for line in result.output.splitlines())
+        check = world.fs(*_copy(world, folder), "--check")
+        require(check.status in (0, int(has_differences)), "--check finds differences between equal clusters")
+        lasting = [name for name in extra if is_dry_run and not world.there.model.tree.files[name].expires]
+        require(check.status == 1 or not lasting, f"--check overlooks {lasting}")
 
 
 @step("copy", opens=True, folder=("", *FOLDERS), deletes=(True, True, False))
@@ -205,17 +211,58 @@ def fail_over_unplanned(world, change):
         world.admin(world.here).write(path, "old")
     world.adopt(world.here)
     stop_standby(world, "KILL")
+    _change_standby(world, change, name)
+    before = world.adopt(world.there)
+    process, output = world.start_fs(*_copy(world, standby.folder), "--follow", *["--delete"] * standby.deletes)
+    eventually(lambda: process.poll() is not None or "at version" in output.read_text(), "the copy hangs")
+    require(process.poll() == 2, "the copy resumes after a failover")
+    check_outcome(before, world.adopt(world.there), 0, Intent({}))
+
+
+@step("copy", weight=2, is_costly=True, change=("write", "append", "delete"), moment=(3, 0, 1, 10, 30))
+def write_to_standby(world, change, moment):
+    """Change a file in the standby amid the source's writes to it, while the copy is running or paused."""
+    assume(world.unchecked)
+    standby = world.notes["standby"]
+    assume(standby.user == world.user == "admin" and not standby.locks)
+    assume(not world.model.may_refuse_content and not world.there.model.may_refuse_content)
+    name = f"{world.top}{standby.folder}order"
+    was_paused = world.notes.get("standby is paused")
+
+    def write_to_source(count):
+        world.note(before=f"for n in $(seq {count}); do echo -n $n | fs {world.here.name} admin write {name}; done")
+        for number in range(1, count + 1):
+            world.admin(world.here).write(name, str(number))
+
+    write_to_source(1)
+    world.adopt(world.here)
+    check_standby(world)
+    if was_paused:
+        pause_standby(world)
+    write_to_source(moment)
+    _change_standby(world, change, name)
+    write_to_source(2)
+    world.adopt(world.here)
+    _continue(world)
+
+    def is_kept():
+        target = world.admin(world.there)
+        return not target.exists(name) if change == "delete" else target.read(name).content.endswith(b"new")
+
+    eventually(lambda: standby.process.poll() is not None or not is_kept(), "the copy ignores a change in the standby")
+    require(is_kept(), "the copy has undone a change in the standby")
+    world.last = Result(standby.process.poll(), errors=standby.output.with_suffix(".err").read_text())
+    require(world.last.status == 2 and "order" in world.last.errors, "the copy doesn't name the file")
+    _stop(world, "KILL")
+
+
+def _change_standby(world, change, name):
     target = world.admin(world.there)
     world.note(before=f"echo -n new | fs {world.there.name} admin {change} {name}")
     if change == "delete":
         target.delete(name)
     else:
         getattr(target, change)(name, "new")
-    before = world.adopt(world.there)
-    process, output = world.start_fs(*_copy(world, standby.folder), "--follow", *["--delete"] * standby.deletes)
-    eventually(lambda: process.poll() is not None or "at version" in output.read_text(), "the copy hangs")
-    require(process.poll() == 2, "the copy resumes after a failover")
-    check_outcome(before, world.adopt(world.there), 0, Intent({}))
 
 
 @step()
