@@ -770,7 +770,7 @@ class NoteStandby:
     version: int
     clock_us: int
     date_us: int
-    """The standby has all changes up to this instant of ours; 0 if unknown. Unlike a lag, that stays true if delayed."""
+    """The standby has all changes up to this instant of ours; 0 if unknown. Unlike a lag, it stays true if delayed."""
 
 
 @command(142, "retire standby", since=8, needs_memory=False, needs_disk=False)

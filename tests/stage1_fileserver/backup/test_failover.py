@@ -376,7 +376,11 @@ def test_a_source_that_is_rolled_back_and_overtakes_a_running_copy(target, top, 
         main.restart()
         for _ in range(3):
             source.write(top + "b", "after the rollback")
-        assert_stops(standby, target, top)
+        if lost == "delete":  # The standby has no content to lose, but its report has to stay true.
+            cover_now(standby)
+            assert files_of(target, top) == files_of(source, top)
+        else:
+            assert_stops(standby, target, top)
 
 
 def test_a_folder_is_not_deleted_by_a_retry(source, target, top):
