@@ -9,6 +9,7 @@ tests:
   - name: one standby stops, and a server has an old report of another
     interval: 5m
     input_series:
+      - {series: 'quintet_problem{job="main", instance="a", kind="standby_behind"}', values: 0 0 1 1 1}
       - {series: 'quintet_standby_behind_seconds{job="main", instance="a", standby="stopped:8080"}', values: 0+300x4}
       - {series: 'quintet_standby_behind_seconds{job="main", instance="a", standby="running:8080"}', values: 3x4}
       - {series: 'quintet_standby_behind_seconds{job="main", instance="b", standby="running:8080"}', values: 0+300x4}

@@ -141,7 +141,9 @@ groups:
 
       - alert: QuintetStandbyBehind
         # A server that is catching up knows only an earlier report, so the lowest lag counts.
-        expr: min by (job, standby) (quintet_standby_behind_seconds) > 300
+        expr: >-
+          min by (job, standby) (quintet_standby_behind_seconds) > 300
+          and on (job) quintet_problem{kind="standby_behind"} > 0
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from fileserver.model.files import MICROSECONDS, Name
+from fileserver.model.schema import Since
 from fileserver.model.status import StandbyStatus
+from fileserver.model.versions import STANDBYS_SINCE
 
 STANDBYS_MAX: Final = 100
 """Every status lists them all."""
@@ -15,14 +17,14 @@ STANDBYS_MAX: Final = 100
 class StandbyRecord(NamedTuple):
     """The last report about one prefix in one standby. Backups omit it, since no copy follows a restored cluster."""
 
-    prefix: Name
-    address: bytes
-    cluster_id: bytes
-    is_filled: bool = False
+    prefix: Annotated[Name, Since(STANDBYS_SINCE)]
+    address: Annotated[bytes, Since(STANDBYS_SINCE)]
+    cluster_id: Annotated[bytes, Since(STANDBYS_SINCE)]
+    is_filled: Annotated[bool, Since(STANDBYS_SINCE)] = False
     """Whether the first copy is complete. Until then, the times say when it began."""
-    version: int = 0
-    clock_us: int = 0
-    date_us: int = 0
+    version: Annotated[int, Since(STANDBYS_SINCE)] = 0
+    clock_us: Annotated[int, Since(STANDBYS_SINCE)] = 0
+    date_us: Annotated[int, Since(STANDBYS_SINCE)] = 0
     """The standby has all changes up to this instant, which is recorded on the cluster clock and as a date."""
 
     def status(self, clock_us: int, date_us: int) -> StandbyStatus:

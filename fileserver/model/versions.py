@@ -147,3 +147,5 @@ PROTECTION_SINCE: Final = 8
 """Locked rules and Object Lock protect versions."""
 IDEMPOTENCY_KEYS_SINCE: Final = 8
 """A proposal can have a `KeyedId`, for which the store remembers a receipt."""
+STANDBYS_SINCE: Final = 8
+"""The source records the progress of its standbys."""

@@ -9,16 +9,17 @@ from fileserver.backup.standby.comparing import Pair
 from fileserver.backup.standby.following import Standby
 from fileserver.client.session import status_in
 from fileserver.config import Address
-from fileserver.model.commands import DECLARATIONS, NoteStandby
+from fileserver.model.commands import NoteStandby
 from fileserver.model.files import MICROSECONDS
 from fileserver.model.queries import GetStatus
+from fileserver.model.versions import STANDBYS_SINCE
 
 
 async def send_heartbeat(pair: Pair, standby: Standby, address: Address) -> None:
     """Report the progress, unless the source has no place for it yet. Raises ClientError."""
     session = pair.source.session
     status = status_in(await session.call(GetStatus()))
-    is_supported = status.cluster_version >= DECLARATIONS[NoteStandby].since
+    is_supported = status.cluster_version >= STANDBYS_SINCE
     is_same_source = status.cluster_id == pair.source.status.cluster_id and not session.servers.replacements
     if not (is_supported and is_same_source and pair.has_followed and status.date):
         return

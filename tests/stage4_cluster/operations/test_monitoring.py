@@ -17,6 +17,8 @@ import attrs
 import pytest
 import trio
 
+from fileserver.client import AsyncClient
+from fileserver.model.commands import NoteStandby, RetireStandby
 from fileserver.model.problems import SEVERITIES
 from tests.support.clusters import ROOT, Cluster, eventually
 from tests.support.effort import slow
@@ -67,7 +69,10 @@ async def test_promtool_accepts_the_configuration_and_the_alerts(command: str, f
 
 
 async def test_dashboard_and_alerts_use_metrics_that_exist(five: Cluster) -> None:
-    exported = await scrape_leader(five)
+    async with AsyncClient([f"127.0.0.1:{five.port(1)}"]) as client:
+        await client.session.call_idempotent([NoteStandby(b"", b"standby:8080", b"id", 0, 0, 0)])
+        exported = await scrape_leader(five)
+        await client.session.call_idempotent([RetireStandby(b"", b"standby:8080")])
     for text in (RULES.read_text(), *(query.expression for query in queries())):
         for name, matchers in re.findall(r"\b((?:quintet|process)_\w+)(?:\{(.*?)\})?", text):
             assert name in exported, text
