@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(RUN_SECONDS + 30)]
 
 def test_half_a_minute_of_everything() -> None:
     """Five servers, 10 clients, and every kind of fault. Other tests may run at the same time, hence the low rate."""
-    output = torture("--minutes", "0.5", "--seed", "2", "--rate-min", "100", "--stretch")
+    output = torture("--minutes", "0.5", "--seed", "13", "--rate-min", "100", "--stretch")
     assert kinds_in(output) == ALL_KINDS - left_out(output)
     assert re.search(r"conditional putobject +done ", output)
     assert re.search(r"conditional putobject +conditionfailed ", output)

@@ -11,21 +11,21 @@ from tests.stage5_evidence.torturing import ALL_KINDS, RUN_SECONDS, answered_in,
 from tests.support.history_files import load_history
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(RUN_SECONDS + 30)]
-SEED_OF_EVERY_KIND = 347
-"""With this seed, 24 seconds have every kind of fault."""
+SEED_OF_EVERY_KIND = 150
+"""With this seed, 27 seconds have every kind of fault."""
 
 
 def test_one_of_each_fault_on_three_servers_with_proxies(tmp_path: Path) -> None:
     kept = tmp_path / "kept"
     output = torture(
-        *("--proxy", "--servers", "3", "--clients", "4", "--minutes", "0.4", "--seed", str(SEED_OF_EVERY_KIND)),
+        *("--proxy", "--servers", "3", "--clients", "4", "--minutes", "0.45", "--seed", str(SEED_OF_EVERY_KIND)),
         *("--rate", "200", "--rate-min", "50", "--stretch", "--artifacts", kept),
     )
     assert kinds_in(output) == ALL_KINDS - left_out(output)
     assert "all servers agree" in output
-    assert answered_in(output) >= 24 * 50
+    assert answered_in(output) >= 27 * 50
     (replay,) = (line for line in output.splitlines() if line.startswith("again: "))
-    options = f"--minutes 0.4 --seed {SEED_OF_EVERY_KIND} --servers 3 --clients 4 --rate 200 --rate-min 50"
+    options = f"--minutes 0.45 --seed {SEED_OF_EVERY_KIND} --servers 3 --clients 4 --rate 200 --rate-min 50"
     assert replay.startswith(f"again: bin/torture {options} --faults ")
     assert replay.endswith(" --stretch --proxy")
     with (kept / "history.jsonl").open() as file:

@@ -29,7 +29,13 @@ from fileserver.lab.linearizability.history import GetObject, Read
 from fileserver.lab.linearizability.history_json import dump_operation
 from fileserver.lab.torture.clients import BACK_OFF_SECONDS, Client, Pacer, Record, S3Connection, connect
 from fileserver.lab.torture.environment import Environment
-from fileserver.lab.torture.injection import content_faults, disk_faults, network_faults, process_faults
+from fileserver.lab.torture.injection import (
+    bandwidth_faults,
+    content_faults,
+    disk_faults,
+    network_faults,
+    process_faults,
+)
 from fileserver.lab.torture.injection.faults import FaultInjector, Injection, Run
 from fileserver.lab.torture.injection.plan import FaultKind, Plan
 from fileserver.lab.torture.injection.schedule import STALL_SECONDS, Schedule
@@ -55,6 +61,7 @@ INJECTIONS: dict[FaultKind, Injection] = {
     FaultKind.SLOW_FLUSH: process_faults.slow_flush,
     FaultKind.PARTITION: network_faults.partition,
     FaultKind.DELAY: network_faults.delay,
+    FaultKind.BANDWIDTH: bandwidth_faults.bandwidth,
     FaultKind.DISK_FULL: disk_faults.disk_full,
     FaultKind.CORRUPTION: disk_faults.corruption,
     FaultKind.CONTENT_ROT: content_faults.content_rot,

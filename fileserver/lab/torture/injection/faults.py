@@ -134,6 +134,7 @@ _GROUPS = {
     FaultKind.CORRUPTION: _LIFE,
     FaultKind.DISK_FULL: _LIFE,
     FaultKind.CONTENT_ROT: _LIFE,
+    FaultKind.BANDWIDTH: "bandwidth",
     FaultKind.CLOCK: "clock",
     FaultKind.SLOW_FLUSH: "flush",
 }
@@ -158,6 +159,8 @@ class FaultInjector:
 
     async def _carry_out(self, fault: Fault) -> None:
         run = self._world
+        if not run.network.can_lose_packets:
+            fault = attrs.evolve(fault, loss=0.0)
         succeeded = False
         began_us = run.now_us()
         try:

@@ -61,7 +61,7 @@ async def _check_healed(run: Run, fault: Fault, links: Collection[Link]) -> None
     left = set(links)
     with trio.move_on_after(HEAL_SECONDS):
         while left:
-            if any(other.stages for number, other in run.under_way.items() if number != fault.number):
+            if any(other.affects_network for number, other in run.under_way.items() if number != fault.number):
                 return
             for link in sorted(left):
                 if await run.network.probe(link, 1.0) is not None:

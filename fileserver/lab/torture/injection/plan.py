@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Collection, Iterator
+from itertools import product
 from random import Random
 from typing import Generic, TypeVar
 
@@ -28,6 +29,8 @@ PAUSE_MAX_US = 20 * SECOND_US
 QUIET_US = 3 * SECOND_US
 """No fault begins this shortly before the end."""
 JUMP_MAX_SECONDS = 300
+_NARROW_BYTES_PER_SECOND = (750_000, 2_500_000)
+"""6 to 20 Mbit/s. A server can catch up only if its links are faster than the clients write."""
 
 
 class FaultKind(enum.Enum):
@@ -53,6 +56,8 @@ class FaultKind(enum.Enum):
     """SIGTERM and a new start. A leader hands over first."""
     CONTENT_ROT = "content-rot"
     """Files of large content are damaged or removed under a running server, which must repair them."""
+    BANDWIDTH = "bandwidth"
+    """A server's links are narrow, and may lose packets, while it uploads a file or catches up."""
 
 
 _FREQUENCY = {FaultKind.KILL: 2, FaultKind.PARTITION: 3}
@@ -90,9 +95,18 @@ class Fault:
     amount_us: int = 0
     """How long a packet or a flush is delayed, or how far a clock jumps, which may be negative."""
     loss: float = 0.0
-    """For a delay: the share of packets that are lost."""
+    """For a delay or narrow links: the share of packets that are lost."""
+    bytes_per_second: int = 0
+    """The bandwidth of narrow links."""
+    is_catch_up: bool = False
+    """Whether the server behind narrow links has to catch up, rather than upload."""
     target: Target | None = None
     """For a corruption."""
+
+    @property
+    def affects_network(self) -> bool:
+        """Whether it impairs any links."""
+        return bool(self.stages or self.bytes_per_second)
 
     @property
     def variant(self) -> str:
@@ -108,6 +122,9 @@ class Fault:
                 return "ahead" if self.amount_us > 0 else "back"
             case FaultKind.DELAY:
                 return "lossy" if self.loss else "slow"
+            case FaultKind.BANDWIDTH:
+                transfer = "catch-up" if self.is_catch_up else "upload"
+                return f"lossy {transfer}" if self.loss else transfer
             case _:
                 return "all" if self.count == len(self.order) else str(self.count)
 
@@ -200,9 +217,11 @@ class _Drawer:
             FaultKind.SLOW_FLUSH: _Deck(range(1, len(ids) + 1), random),
             FaultKind.RESTART: _Deck((1, 2), random),
             FaultKind.CONTENT_ROT: _Deck((1,), random),
+            FaultKind.BANDWIDTH: _Deck((1,), random),
         }
         self._shapes = _Deck(tuple(Shape), random)
         self._targets = _Deck(tuple(Target), random)
+        self._transfers = _Deck([*product((False, True), repeat=2)], random)
         self._signs = _Deck((1, -1), random)
         self._losses = _Deck((0.0, random.uniform(0.05, 0.4)), random)
 
@@ -248,6 +267,14 @@ class _Drawer:
                     stages=(links or frozenset({(0, 1)}),),
                     amount_us=int(10 ** random.uniform(3.5, 5.7)),
                     loss=self._losses.deal(),
+                )
+            case FaultKind.BANDWIDTH:
+                is_catch_up, is_lossy = self._transfers.deal()
+                return attrs.evolve(
+                    fault,
+                    bytes_per_second=random.randint(*_NARROW_BYTES_PER_SECOND),
+                    loss=random.uniform(0.01, 0.08) if is_lossy else 0.0,
+                    is_catch_up=is_catch_up,
                 )
             case FaultKind.CLOCK:
                 seconds = max(2, int(JUMP_MAX_SECONDS ** random.random()))

@@ -1,12 +1,13 @@
 """What is wrong with the links of a network now, by fault. Pure.
 
-Several faults may affect a link at once. It is cut if any of them cuts it, and otherwise has the longest delay and the
-highest loss.
+Several faults may affect a link at once. It is cut if any of them cuts it, and otherwise has the longest delay, the
+highest loss and the lowest bandwidth.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from math import inf
 
 import attrs
 
@@ -25,6 +26,8 @@ class Impairment:
     """The greatest additional delay. It is random for each packet, so packets overtake each other."""
     loss: float = 0.0
     """The share of packets that are lost."""
+    bytes_per_second: float = inf
+    """The bandwidth, which all connections on the link share."""
 
     def joined(self, other: Impairment) -> Impairment:
         """Return the combination of two impairments."""
@@ -33,6 +36,7 @@ class Impairment:
             max(self.delay_us, other.delay_us),
             max(self.jitter_us, other.jitter_us),
             max(self.loss, other.loss),
+            min(self.bytes_per_second, other.bytes_per_second),
         )
 
 

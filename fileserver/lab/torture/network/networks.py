@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, ExitStack
+from math import inf
 from random import Random
 
 import attrs
@@ -15,6 +16,9 @@ from fileserver.config import Address, ServerConfig
 from fileserver.lab.torture.network.impairments import Impairment, Impairments
 from fileserver.lab.torture.network.shapes import Link
 
+QUEUE_SECONDS = 0.1
+"""How much data can wait for a narrow link, as in the buffer of a router."""
+
 
 @attrs.define(slots=True)
 class Traffic:
@@ -23,6 +27,7 @@ class Traffic:
     dropped: int = 0
     """Packets lost, or pieces of a stream held back."""
     delayed: int = 0
+    throttled_bytes: int = 0
 
 
 class FaultyNetwork(ABC):
@@ -30,11 +35,13 @@ class FaultyNetwork(ABC):
 
     kind: str
     """A description for people."""
+    can_lose_packets = True
 
     def __init__(self, random: Random) -> None:
         self._random = random
         self._impairments = Impairments()
         self._traffic: defaultdict[Link, Traffic] = defaultdict(Traffic)
+        self._busy_until: dict[Link, float] = {}
         self._open = ExitStack()
 
     def impose(self, fault: int, links: Mapping[Link, Impairment]) -> None:
@@ -55,12 +62,21 @@ class FaultyNetwork(ABC):
         """Release the network's resources."""
         self._open.close()
 
-    def _due_at(self, link: Link) -> float:
+    def _overflow_seconds(self, link: Link) -> float:
+        """Return how long the queue of a narrow link stays full."""
+        return max(self._busy_until.get(link, -inf) - QUEUE_SECONDS - trio.current_time(), 0)
+
+    def _due_at(self, link: Link, size_bytes: int) -> float:
         """Return when data that enters a link now arrives, and count it if it is delayed."""
         impairment = self._impairments.of(link)
         delay_us = impairment.delay_us + (self._random.randrange(impairment.jitter_us) if impairment.jitter_us else 0)
         self._traffic[link].delayed += delay_us > 0
-        return trio.current_time() + delay_us / 1e6
+        sent_at = trio.current_time()
+        if impairment.bytes_per_second < inf:
+            starts_at = max(sent_at, self._busy_until.get(link, -inf))
+            sent_at = self._busy_until[link] = starts_at + size_bytes / impairment.bytes_per_second
+            self._traffic[link].throttled_bytes += size_bytes
+        return sent_at + delay_us / 1e6
 
     @abstractmethod
     def addresses(self, server: int) -> ServerConfig:

@@ -31,6 +31,7 @@ class ProxyNetwork(FaultyNetwork):
     """See the module's docstring."""
 
     kind = "proxies on the peer links"
+    can_lose_packets = False
 
     def __init__(self, servers: Iterable[int], random: Random) -> None:
         ids = tuple(servers)
@@ -116,7 +117,9 @@ class ProxyNetwork(FaultyNetwork):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(hand_on)
                 async for piece in source:
-                    await send.send((self._due_at(link), bytes(piece)))
+                    await send.send((self._due_at(link, len(piece)), bytes(piece)))
+                    if seconds := self._overflow_seconds(link):
+                        await trio.sleep(seconds)
                 send.close()
         except* (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
             scope.cancel()

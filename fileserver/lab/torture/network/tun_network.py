@@ -185,11 +185,12 @@ class TunNetwork(FaultyNetwork):
         if link is None:
             return
         impairment = self._impairments.of(link)
-        if impairment.cut or (impairment.loss and self._random.random() < impairment.loss):
+        is_lost = impairment.cut or (impairment.loss and self._random.random() < impairment.loss)
+        if is_lost or self._overflow_seconds(link):
             self._traffic[link].dropped += 1
             return
         self._held_count += 1
-        heappush(self._held, (self._due_at(link), self._held_count, packet))
+        heappush(self._held, (self._due_at(link, len(packet)), self._held_count, packet))
         self._news.set()
 
     async def _hand_back(self) -> None:

@@ -144,6 +144,8 @@ def test_ten_minutes_have_every_variant() -> None:
     assert {(FaultKind.CORRUPTION, "log"), (FaultKind.CORRUPTION, "snapshot")} <= variants
     assert {(FaultKind.CLOCK, "ahead"), (FaultKind.CLOCK, "back")} <= variants
     assert {(FaultKind.DELAY, "slow"), (FaultKind.DELAY, "lossy")} <= variants
+    transfers = ("upload", "catch-up", "lossy upload", "lossy catch-up")
+    assert {(FaultKind.BANDWIDTH, each) for each in transfers} <= variants
 
 
 @given(st.integers(0, 1 << 32))
