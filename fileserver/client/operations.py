@@ -172,7 +172,7 @@ class Operations:
                 raise
         else:
             found = await self._send_at(send, query, at)
-        return _FileWithoutContent(found.version, found.size, found.deadline_us // MICROSECONDS)
+        return File(found.version, found.size, found.deadline_us // MICROSECONDS)
 
     async def read_all(self, prefix: AnyName) -> builtins.list[NamedFile]:
         """Return the files whose names start with a prefix, with their content, as of one instant."""
@@ -612,7 +612,7 @@ def _read_query(name: AnyName, version: int | None, offset: int, length: int | N
 
 
 class _FileWithoutContent(File):
-    """The result of `stat` and `read_into`. It acts like a plain `File`, but warns if its empty content is used."""
+    """The result of `stat`. It acts like a plain `File`, but warns if its empty content is used."""
 
     __slots__ = ()
 
@@ -622,7 +622,7 @@ class _FileWithoutContent(File):
         def content(self) -> bytes:
             """No bytes, whatever the file has."""
             if self.size_bytes:
-                warn("stat() and read_into() return no content, although this file has some: use read()")
+                warn("stat() returns no content, although this file has some: use read()")
             return b""
 
         @content.setter
