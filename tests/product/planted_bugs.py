@@ -236,7 +236,7 @@ BUGS = {
         "backup/standby/comparing.py", "if count < len(foreign):", "if False:"),
     "returning-copy-undoes-a-failover": Bug("0cc2b504", "copies,costly", "after a failover",
         "backup/standby/following.py", "await review.refuse_divergence()", "pass"),
-    "running-copy-undoes-a-failover": Bug("1fe8183e", "copies,costly", "a change in the standby",
+    "running-copy-undoes-a-failover": Bug("e376f07a", "copies,costly", "a change in the standby",
         "backup/standby/drift.py", "self._unreviewed.add(name)", "pass"),
     "put-deletes-a-lock": Bug("17bc58e0", "folders,locks", "^put.*a lock",
         "client/sync/put.py", "refused = self._refused(tree)", _DELETE_LOCKS + "refused = self._refused(tree)"),

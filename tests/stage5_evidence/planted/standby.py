@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
 from unittest.mock import patch
 
+from fileserver.backup.standby.rollbacks import LatestChanges
 from fileserver.backup.standby import drift
 from fileserver.backup.standby.comparing import Pair, looks_alike
 from fileserver.backup.standby.watching import ClusterWatch
@@ -65,11 +67,16 @@ class StandbyFollowsAcrossGap(BuggyServer):
     known_from = "etcd-io/etcd#13271"
     conditions = f"{_PLAIN} standbys=2 faults=kill,partition files=20 think-us=100000 history-bytes=1 history-changes=2"
 
-    def patched(self) -> AbstractContextManager[object]:
-        """Ignore a reset."""
+    @contextmanager
+    def patched(self) -> Iterator[None]:
+        """Ignore a reset, and skip the check for rollbacks, which notices many gaps too."""
         note = ClusterWatch.note
 
         def without_resets(self, changes, files):
             note(self, [each for each in changes if each.what != "reset"], files)
 
-        return patch.object(ClusterWatch, "note", without_resets)
+        async def are_in(_self, _source):
+            return True
+
+        with patch.object(ClusterWatch, "note", without_resets), patch.object(LatestChanges, "are_in", are_in):
+            yield
