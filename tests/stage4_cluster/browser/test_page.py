@@ -14,6 +14,9 @@ import pytest
 import trio
 from playwright.sync_api import expect
 
+from fileserver.client import Client
+from fileserver.client.session import run
+from fileserver.model.commands import NoteStandby, RetireStandby
 from tests.support.browser import Visit
 from tests.support.clusters import ROOT, Cluster, noise
 from tests.support.line_client import change, connected
@@ -42,6 +45,16 @@ def test_the_overview_shows_a_healthy_cluster(cluster: Cluster, visit: Visit) ->
     expect(page.get_by_text(re.compile(r"History \d.* · unfinished uploads 0 .* · log \d"))).to_be_visible()
     expect(page.get_by_text("No backup yet")).to_be_visible()
     expect(page.locator(".chart time").nth(3)).to_have_text(re.compile(r"\d\d:\d\d:(00|15|30|45)"))
+
+
+def test_the_overview_shows_a_stopped_standby_until_it_is_retired(cluster: Cluster, visit: Visit) -> None:
+    with Client([f"127.0.0.1:{cluster.port(1)}"]) as client:
+        run(client.session.call_idempotent([NoteStandby(b"", b"far:8080", b"id", version=0, clock_us=1, date_us=1)]))
+        page = visit()
+        expect(page.get_by_text(re.compile(r"Standby far:8080: .* behind"))).to_be_visible()
+        expect(page.get_by_text("standby at far:8080 is more than 5 minutes behind").first).to_be_visible()
+        run(client.session.call_idempotent([RetireStandby(b"", b"far:8080")]))
+    expect(page.get_by_text("far:8080")).to_have_count(0)
 
 
 def test_unsaved_text_survives_the_death_of_the_leader(cluster: Cluster, visit: Visit) -> None:

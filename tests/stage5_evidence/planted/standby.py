@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from unittest.mock import patch
 
-from fileserver.backup.standby.rollbacks import LatestChanges
 from fileserver.backup.standby import drift
 from fileserver.backup.standby.comparing import Pair, looks_alike
+from fileserver.backup.standby.rollbacks import LatestChanges
 from fileserver.backup.standby.watching import ClusterWatch
 from fileserver.store.tables.amendments import Amendments
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
