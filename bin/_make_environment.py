@@ -52,7 +52,15 @@ ROOT = Path(__file__).resolve().parent.parent
 LOCK_FILES = {"runtime": ROOT / "requirements.lock", "dev": ROOT / "requirements-dev.lock"}
 
 OLDEST = [3, 11]
-NAMES = ("/usr/bin/python3", "/usr/local/bin/python3", "python3.14", "python3.13", "python3.12", "python3.11")
+NAMES = (
+    "/usr/bin/python3",
+    "/usr/local/bin/python3",
+    "python3.15",
+    "python3.14",
+    "python3.13",
+    "python3.12",
+    "python3.11",
+)
 SPARE_BYTES = 4 * 1024 * 1024
 """With less free space, a disk is full: it had no room for the next file of a package."""
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)

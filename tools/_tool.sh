@@ -1,9 +1,6 @@
 # Shared by the scripts in tools/, which set `root` and source this file.
 
-fail() {
-    echo "quintet: $*" >&2
-    exit 2
-}
+. "$root/bin/_bootstrap"
 
 # Print the script's first comment for --help, and refuse other options and more than one argument.
 check_arguments() {
@@ -28,8 +25,10 @@ install_tool() { # <name>
         return
     fi
     echo "installing the locked packages into $environment" >&2
-    "${PYTHON:-python3}" -m venv --clear "$environment" ||
+    find_python # The python3 of macOS is too old.
+    "$python" -m venv --clear "$environment" ||
         fail "this needs Python 3.11 or newer with venv; set PYTHON=/path/to/python if python3 is another one"
+    python=$environment/bin/python
     "$python" -m pip install --quiet --disable-pip-version-check --no-compile --no-deps --require-hashes -r "$lock" ||
         fail "pip couldn't install $lock; see its message above"
     cp "$lock" "$environment/installed.lock"

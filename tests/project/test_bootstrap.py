@@ -347,16 +347,17 @@ def test_a_command_that_is_not_python_is_passed_over(tmp_path: Path, says: str) 
 
 
 def locked(name: str) -> dict[str, str]:
-    """Return the versions in a lock file, each of which must have hashes."""
+    """Return a lock file's versions for this Python. Every pin must have hashes."""
     versions = {}
     text = (ROOT / name).read_text().replace("\\\n", "")
     for line in text.splitlines():
         if line.strip() and not line.lstrip().startswith("#"):
-            pinned, *hashes = line.split()
+            pinned, *hashes = line.split("--hash=")
             assert hashes, f"{name}: {pinned} has no hash"
-            assert all(each.startswith("--hash=sha256:") for each in hashes)
-            package, _, version = pinned.partition("==")
-            versions[package] = version
+            assert all(each.startswith("sha256:") for each in hashes)
+            pin = Requirement(pinned)
+            if pin.marker is None or pin.marker.evaluate():
+                versions[pin.name] = str(pin.specifier).removeprefix("==")
     return versions
 
 
