@@ -103,6 +103,25 @@ def test_saving_preserves_the_format(
     assert client.read(name).content == f"{bom}new {word}{ending}old {word}{ending}end".encode(encoding)
 
 
+@pytest.mark.parametrize(
+    "content",
+    [
+        "café 💩\n".encode() + b"\xe9\n",
+        "café €".encode()[:-1],
+        "café 名名名名".encode() + b"\xed\xb2\x80\xc0\x80\xf4\x90\x80\x80\xef\xbb\xbf",
+        "\ufeffcafé".encode() + b"\xe9" * 9,
+    ],
+    ids=["stray", "truncated", "forbidden", "bom"],
+)
+def test_damaged_utf_8_keeps_its_encoding_and_its_bytes(page: Page, client: Client, content: bytes) -> None:
+    client.write("damaged", content)
+    edit(page, "damaged")
+    expect(page.get_by_text("UTF-8 (damaged)")).to_be_visible()
+    page.keyboard.insert_text("ü")
+    save(page)
+    assert client.read("damaged").content == content.replace(b"caf", "ücaf".encode())
+
+
 def test_each_line_keeps_its_own_ending(page: Page, client: Client) -> None:
     client.write("mixed", b"a\nb\r\nc\rd\r\ne\r\nf\ng")
     edit(page, "mixed").fill("new\na\nb\nC\nd\nf\ng")
