@@ -10,9 +10,7 @@ const NAMED_MAX = 5;
 /** Create a field for a path. The text from `from` up to `to`, or else up to its end, is selected. */
 export function pathField(id, value, from, to = -1) {
   const properties = { id, value, autofocus: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
-  const field = element("input", { ...properties, "data-selects": true });
-  field.addEventListener("focus", () => field.setSelectionRange(from, to > 0 ? to : value.length), { once: true });
-  return field;
+  return element("input", { ...properties, "data-select-from": from, "data-select-to": to > 0 ? to : value.length });
 }
 
 /** Return whether the user wants to delete something. */

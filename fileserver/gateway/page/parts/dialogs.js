@@ -45,13 +45,21 @@ export function ask({ title, content, buttons, check = () => null, canCancel = t
   });
   document.body.append(dialog);
   dialog.showModal();
-  dialog.querySelector("[autofocus]:not([data-selects])")?.select?.();
+  selectText(dialog.querySelector("input[autofocus]"));
   return new Promise((resolve) => {
     dialog.addEventListener("close", () => {
       dialog.remove();
       resolve(dialog.returnValue || null);
     });
   });
+}
+
+/** Select a focused field's text, or the part that it names. WebKit would undo this in a `focus` handler. */
+function selectText(field) {
+  if (field === null) return;
+  const { selectFrom, selectTo } = field.dataset;
+  if (selectFrom === undefined) field.select();
+  else field.setSelectionRange(Number(selectFrom), Number(selectTo));
 }
 
 /** Show a notice for some seconds, or until the next one, with a button if `action` is `{text, run}`. */
