@@ -19,7 +19,9 @@ if sys.platform != "win32":
     import fcntl
     import termios
 
-    _CLOCK_WITH_SLEEP: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+    # Apple derives CLOCK_MONOTONIC from the time of day, so it can step back. Its raw clock can't, and counts sleep.
+    _CLOCK_NAME: Final = "CLOCK_MONOTONIC_RAW" if sys.platform == "darwin" else "CLOCK_BOOTTIME"
+    CLOCK_WITH_SLEEP: Final[int] = getattr(time, _CLOCK_NAME, time.CLOCK_MONOTONIC)
 
 LISTENERS_CAN_OVERLAP: Final = sys.platform == "darwin"
 """Whether SO_REUSEADDR lets a socket bind 127.0.0.1 while another listens on the same port of all interfaces."""
@@ -84,7 +86,7 @@ def monotonic_with_sleep() -> float:
     if sys.platform == "win32":
         return time.monotonic()
     else:
-        return time.clock_gettime(_CLOCK_WITH_SLEEP)
+        return time.clock_gettime(CLOCK_WITH_SLEEP)
 
 
 class _Socket(Protocol):

@@ -9,7 +9,8 @@ from typing import Final
 
 import trio
 
-_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+from raftnode.portable import CLOCK_WITH_SLEEP
+
 _SCHEDULER_STATISTICS: Final = "/proc/thread-self/schedstat"
 
 
@@ -24,7 +25,7 @@ class WakingClock(trio.abc.Clock):
 
     def current_time(self) -> float:
         """See trio.abc.Clock."""
-        return time.clock_gettime(_CLOCK)
+        return time.clock_gettime(CLOCK_WITH_SLEEP)
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
         """See trio.abc.Clock."""
@@ -33,7 +34,7 @@ class WakingClock(trio.abc.Clock):
     @staticmethod
     def now_us() -> int:
         """Read the clock in microseconds, rounded. This is faster than asking Trio."""
-        return (time.clock_gettime_ns(_CLOCK) + 500) // 1_000
+        return (time.clock_gettime_ns(CLOCK_WITH_SLEEP) + 500) // 1_000
 
 
 class BusyClock:
