@@ -6,9 +6,12 @@ import ctypes
 import errno
 import os
 import sys
+from typing import Final
 
 if sys.platform != "win32":
     import resource
+
+_OPEN_MAX: Final = 10240  # from Apple's sys/syslimits.h
 
 
 def usable_cores() -> int:
@@ -31,6 +34,17 @@ def limit_memory(process_id: int, size_bytes: int) -> None:
         resource.prlimit(process_id, resource.RLIMIT_DATA, (size_bytes, size_bytes))
     else:
         raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
+
+
+def hidden_open_files_max() -> int | None:
+    """Return the cap on open files that macOS enforces whatever ``getrlimit`` says; None on other systems."""
+    if sys.platform == "darwin":
+        try:
+            return _sysctl("kern.maxfilesperproc", ctypes.c_uint32())
+        except OSError:
+            return _OPEN_MAX
+    else:
+        return None
 
 
 def memory_of_mac() -> tuple[int, int] | None:

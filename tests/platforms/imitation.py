@@ -121,7 +121,11 @@ def _access(path, mode, **options):
 
 def _sysctlbyname(name, result, *_):
     """Describe a Mac with 16 GiB of memory, half of which is free."""
-    value = {b"hw.memsize": ctypes.c_uint64(16 << 30), b"kern.memorystatus_level": ctypes.c_uint32(50)}[name]
+    value = {
+        b"hw.memsize": ctypes.c_uint64(16 << 30),
+        b"kern.memorystatus_level": ctypes.c_uint32(50),
+        b"kern.maxfilesperproc": ctypes.c_uint32(10240),
+    }[name]
     ctypes.memmove(result, bytes(value), ctypes.sizeof(value))
     return 0
 

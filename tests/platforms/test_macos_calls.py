@@ -24,7 +24,7 @@ from fileserver.host.durable_file import write_durably
 from fileserver.host.process.free_memory import FreeMemory, Memory
 from fileserver.platforms import inspection, machine, server_sockets, support
 from fileserver.server.directory import pidfile
-from fileserver.server.frontends.limits import raise_open_files_limit
+from fileserver.server.frontends.limits import Limits, raise_open_files_limit
 from fileserver.server.resources.memory_watch import MemoryWatch
 from raftnode import portable
 from raftnode.eventloop.polling import WRITABLE, SelectorPoller
@@ -192,7 +192,21 @@ def test_the_limit_on_open_files_stays_below_a_hidden_maximum(monkeypatch: pytes
 
     monkeypatch.setattr(resource, "getrlimit", lambda _: (256, resource.RLIM_INFINITY))
     monkeypatch.setattr(resource, "setrlimit", set_limit)
-    assert raise_open_files_limit() == 8192
+    assert raise_open_files_limit() == 10240
+
+
+@pytest.mark.parametrize("soft", [256, 1 << 20, resource.RLIM_INFINITY])
+def test_connections_fit_under_a_silent_cap_on_open_files(soft: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    def sysctlbyname(name, result, *_):
+        assert name == b"kern.maxfilesperproc"
+        ctypes.memmove(result, bytes(ctypes.c_int(24576)), 4)
+
+    limits = {resource.RLIMIT_NOFILE: (soft, resource.RLIM_INFINITY)}
+    monkeypatch.setattr(ctypes.CDLL, "sysctlbyname", staticmethod(sysctlbyname), raising=False)
+    monkeypatch.setattr(resource, "getrlimit", limits.get)
+    monkeypatch.setattr(resource, "setrlimit", limits.__setitem__)
+    assert raise_open_files_limit() == 24576
+    assert Limits().max_connections < 24576
 
 
 @pytest.mark.filterwarnings("ignore:.*use of fork")

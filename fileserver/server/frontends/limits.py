@@ -8,6 +8,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
+from fileserver.platforms.machine import hidden_open_files_max
 from fileserver.server.service.uploads.staging_memory import STAGING_MEMORY_BYTES
 
 FILES_RESERVED: Final = 320
@@ -24,6 +25,12 @@ def max_connections_default() -> int:
 def raise_open_files_limit(wanted: int = 65536) -> int:
     """Raise this process's soft limit on open files to ``wanted``, or as far as possible, and return the result."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if cap := hidden_open_files_max():
+        wanted = min(wanted, cap)
+        # All connection limits derive from the soft limit, so it mustn't promise more than the kernel grants.
+        if soft == resource.RLIM_INFINITY or soft > cap:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (cap, hard))
+            return cap
     if soft == resource.RLIM_INFINITY or soft >= wanted:
         return soft
     if hard != resource.RLIM_INFINITY:
@@ -32,7 +39,7 @@ def raise_open_files_limit(wanted: int = 65536) -> int:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
             return wanted
-        except ValueError:  # macOS calls the hard limit infinite, but may refuse more than kern.maxfilesperproc.
+        except ValueError:  # macOS calls the hard limit infinite, but older releases refuse high values.
             wanted //= 2
     return soft
 

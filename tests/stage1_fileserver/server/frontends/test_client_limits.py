@@ -34,7 +34,7 @@ INFINITY = resource.RLIM_INFINITY
         (100, 300, 500, 300),
         (100, INFINITY, 500, 500),
         (600, 1000, 500, 600),
-        (INFINITY, INFINITY, 500, INFINITY),
+        pytest.param(INFINITY, INFINITY, 500, INFINITY, marks=pytest.mark.linux("an uncapped limit on open files")),
     ],
 )
 def test_raising_the_open_files_limit(
