@@ -24,7 +24,7 @@ from fileserver.backup.progress import Progress
 from fileserver.backup.sources import DamagedContent
 from fileserver.client.selection.kinds import kind_of
 from fileserver.client.selection.paths import ancestors_of, is_plain, parent_of
-from fileserver.client.sync.file_systems import FileSystems, flush_whole
+from fileserver.client.sync.file_systems import NEEDS_FSYNC_FIRST, FileSystems, flush_whole
 from fileserver.host.durable_file import flush_directory
 from fileserver.model.answers import FilePage
 from fileserver.model.contents import loaded_pieces
@@ -76,7 +76,17 @@ class TreeWriter:
             for folder, *_ in os.fwalk(dir_fd=self._top):
                 flush_directory(folder, self._top)
         else:
+            if NEEDS_FSYNC_FIRST:
+                for *_, descriptor in os.fwalk(dir_fd=self._top):
+                    os.fsync(descriptor)
             flush_whole(self._top)
+
+    def _flush_file(self, descriptor: int) -> None:
+        """Do the part of a file's flush that can't be shared with the other files."""
+        if self._flushes_each:
+            portable.flush(descriptor)
+        elif NEEDS_FSYNC_FIRST:
+            os.fsync(descriptor)
 
     def _manifest(self, number: int) -> Iterator[bytes | Summary]:
         dump = self.dump
@@ -172,14 +182,14 @@ class TreeWriter:
                 while written < len(piece):
                     written += os.write(descriptor, piece[written:])
                 unflushed_bytes += written
-                if self._flushes_each and unflushed_bytes >= UNFLUSHED_BYTES_MAX:
-                    portable.flush(descriptor)
+                if unflushed_bytes >= UNFLUSHED_BYTES_MAX:
+                    self._flush_file(descriptor)
                     unflushed_bytes = 0
             if mtime_ns:
                 with suppress(OSError):  # Some network file systems have no times, or give all files to one owner.
                     os.utime(descriptor, ns=(mtime_ns, mtime_ns))
-            if self._flushes_each and is_final:
-                portable.flush(descriptor)
+            if is_final:
+                self._flush_file(descriptor)
             found = os.fstat(descriptor)
             if not found.st_size:
                 os.close(os.dup(descriptor))  # Only a second close makes rclone upload an empty file before it returns.

@@ -24,6 +24,14 @@ with testing.cluster() as cluster, Client(cluster.servers) as client:
     assert "Traceback" not in cluster.log(), cluster.log()
     assert "not watching how much memory" not in cluster.log(), cluster.log()
 """
+STEPPING_CLOCK = """
+import time
+from raftnode import portable
+from raftnode.eventloop.clock import WakingClock
+
+time.clock_gettime = {time.CLOCK_MONOTONIC_RAW: 7}.get
+assert portable.monotonic_with_sleep() == WakingClock().current_time() == 7
+"""
 CLUSTER_TESTS = (
     "operations/test_start_cluster.py::test_a_signal_stops_every_server_and_the_next_start_has_the_data",
     "replication/test_consistency.py::test_500_clients_write_one_file_10_times_each",
@@ -49,6 +57,14 @@ def test_child_processes_are_imitated_too(python: list[str]) -> None:
 
 def test_a_temporary_cluster_is_found_and_survives_a_slow_reader(python: list[str]) -> None:
     output_of(*python, "-c", SLOW_READER)
+
+
+def test_deadlines_use_the_clock_that_never_steps_back(python: list[str]) -> None:
+    output_of(*python, "-c", STEPPING_CLOCK)
+
+
+def test_downloads_and_backups_share_their_full_flushes(python: list[str]) -> None:
+    output_of(*python, "-m", "tests.platforms.drive_cache")
 
 
 def test_the_grader_passes_the_solution(python: list[str]) -> None:

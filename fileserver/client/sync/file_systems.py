@@ -4,12 +4,19 @@ from __future__ import annotations
 
 import ctypes
 import os
+import sys
 from typing import Final
 
 from fileserver.platforms.mounts import file_system_types
+from raftnode.portable import flush
 
+NEEDS_FSYNC_FIRST: Final = sys.platform == "darwin"
+"""Whether `flush_whole` covers only the files and directories that have had a plain fsync.
+
+macOS has no syncfs. Its fsync quickly hands a file to the drive, and one slow flush then empties the drive's cache.
+"""
 _FOREIGN: Final = frozenset(b"vfat msdos exfat ntfs fuseblk cifs smb3 smbfs vboxsf windows".split())
-_FLUSHED_AS_A_WHOLE: Final = frozenset(b"ext3 ext4 xfs btrfs f2fs overlay tmpfs".split())
+_FLUSHED_AS_A_WHOLE: Final = frozenset(b"ext3 ext4 xfs btrfs f2fs overlay tmpfs apfs hfs".split())
 
 
 class FileSystems:
@@ -28,7 +35,9 @@ class FileSystems:
 
 
 def flush_whole(descriptor: int) -> None:
-    """Flush the file system that an open file is on. Raises OSError."""
-    if ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
+    """Flush the file system that an open file is on, subject to `NEEDS_FSYNC_FIRST`. Raises OSError."""
+    if NEEDS_FSYNC_FIRST:
+        flush(descriptor)
+    elif ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))

@@ -19,7 +19,7 @@ import anyio
 import anyio.to_thread
 
 from fileserver.client.selection.paths import is_directory, last_of, parent_of
-from fileserver.client.sync.file_systems import flush_whole
+from fileserver.client.sync.file_systems import NEEDS_FSYNC_FIRST, flush_whole
 from fileserver.client.sync.local import Directory, LocalFile, temporary_name, writer_of
 from fileserver.model.metadata import permissions_of
 from fileserver.platforms.entries import entries
@@ -115,6 +115,8 @@ class Target:
                     joins_group = self._written_files > _FEW_FILES and self._is_flushed_with_top(status.st_dev)
                     if not joins_group:
                         await anyio.to_thread.run_sync(_flush, file.fileno())
+                    elif NEEDS_FSYNC_FIRST:
+                        await anyio.to_thread.run_sync(os.fsync, file.fileno())
         if not joins_group:
             self._publish(temporary, new)
             return
@@ -367,6 +369,8 @@ class Target:
 
     def _flush_paths(self, paths: Collection[bytes]) -> None:
         if len(paths) > _FEW_FILES and self._is_flushed_with_top(self._top_device):
+            if NEEDS_FSYNC_FIRST:
+                self._flush_each(paths, _fsync_entry)
             self._flush_top()
             # Other file systems can only be mounted on directories.
             found = {path: self._directory.find(path) for path in paths if is_directory(path)}
@@ -374,9 +378,12 @@ class Target:
             if not elsewhere:
                 return
             paths = [path for path in paths if path in elsewhere or parent_of(path) in elsewhere]
+        self._flush_each(paths, _flush_entry)
+
+    def _flush_each(self, paths: Collection[bytes], flush_one: Callable[[Directory, bytes], None]) -> None:
         for path in sorted(paths, key=is_directory):  # Flushing a directory completes the flush of its files.
             try:
-                _flush_entry(self._directory, path)
+                flush_one(self._directory, path)
             except PermissionError:  # Without the permission to read a directory, there is no other way.
                 entries.flush_everything()
                 return
@@ -428,6 +435,13 @@ def _flush(descriptor: int) -> None:
 def _flush_entry(top: Directory, path: bytes) -> None:
     with top.beside(path) as (directory, name), _unless_unsupported():
         entries.flush_entry(directory, name)
+
+
+def _fsync_entry(top: Directory, path: bytes) -> None:
+    with top.beside(path) as (directory, name), _unless_unsupported():
+        descriptor = entries.open_to_read(directory, name)
+        with _closing(descriptor):
+            os.fsync(descriptor)
 
 
 @contextmanager
