@@ -35,19 +35,28 @@ _LOCAL: Final = "local"
 """The first line of the output if the shell should complete local files."""
 
 _SCRIPTS: Final = {
+    # macOS has bash 3.2, which lacks mapfile and compopt. There, all completions share the same options.
     "bash": r"""
 _quintet_fs() {
-    local lines
-    mapfile -t lines < <("${1/#\~/$HOME}" complete --bash-word="$2" -- "${COMP_LINE:0:COMP_POINT}" \
-        </dev/null 2>/dev/null)
-    COMPREPLY=("${lines[@]:1}")
-    if [[ ${lines[0]-} == local ]]; then
+    local kind word
+    COMPREPLY=()
+    {
+        read -r kind
+        while IFS= read -r word; do COMPREPLY+=("$word"); done
+    } < <("${1/#\~/$HOME}" complete --bash-word="$2" -- "${COMP_LINE:0:COMP_POINT}" </dev/null 2>/dev/null)
+    if ! type compopt >/dev/null 2>&1; then
+        return
+    elif [[ $kind == local ]]; then
         compopt -o default
     elif [[ ${COMPREPLY[0]-} == */ ]]; then
         compopt -o nospace
     fi
 }
-complete -F _quintet_fs fs quintet-fs
+if type compopt >/dev/null 2>&1; then
+    complete -F _quintet_fs fs quintet-fs
+else
+    complete -o default -o nospace -F _quintet_fs fs quintet-fs
+fi
 """,
     "zsh": r"""
 _quintet_fs() {
@@ -89,7 +98,7 @@ def completion(shell: str) -> None:
 
     \b
     bash:  eval "$(bin/fs completion bash)"
-    zsh:   eval "$(bin/fs completion zsh)"     # after compinit
+    zsh:   autoload -Uz compinit && compinit && eval "$(bin/fs completion zsh)"
     fish:  bin/fs completion fish | source
     """  # noqa: D301 - click needs the backspace
     click.echo(_SCRIPTS[shell].strip())
