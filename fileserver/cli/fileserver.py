@@ -53,6 +53,7 @@ from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import remember_server
+from fileserver.platforms import probes
 from fileserver.server.alone import serve_alone
 from fileserver.server.directory import pidfile, stop_reason
 from fileserver.server.directory.quarantine import REPLACED_NAME, Replaced
@@ -307,8 +308,8 @@ def await_preparation(directory: Path) -> None:
         await_permission(place)
 
     def has_server() -> bool:
-        has_files = (directory / CONFIG_NAME).exists() or any(directory.glob("server-*"))
-        return has_files and not (directory / UNFINISHED_NAME).exists()  # The mark is written before the files.
+        has_files = probes.exists(directory / CONFIG_NAME) or any(directory.glob("server-*"))
+        return has_files and not probes.exists(directory / UNFINISHED_NAME)  # The mark is written before the files.
 
     if not has_server():
         warn(f"waiting for init or join to prepare {directory}; if it had a server before, use join")
@@ -322,9 +323,9 @@ def prepared_server(directory: Path, *, wait: bool) -> tuple[Path, int]:
     try:
         if wait:
             await_preparation(directory)
-        if (directory / UNFINISHED_NAME).exists():
+        if probes.exists(directory / UNFINISHED_NAME):
             fail(f"init or join hasn't finished preparing {directory}: run that command again")
-        if not config_file.exists():
+        if not probes.exists(config_file):
             fail(f"{directory} has no {CONFIG_NAME}: prepare it with init or join, or add --config and --id")
         config = load_config(config_file)
         server = own_server(config)
@@ -343,7 +344,7 @@ def load_or_fail(config_file: Path, server_id: int, directory: Path) -> ClusterC
     try:
         return load_with_server(config_file, server_id, directory)
     except (ConfigError, OSError) as error:
-        if directory.is_dir():
+        if probes.is_dir(directory):
             with (
                 suppress(OSError),
                 server_log.configure(

@@ -25,6 +25,7 @@ from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import tls_of
 from fileserver.model.problems import named
 from fileserver.model.status import ServerStatus
+from fileserver.platforms import probes
 from fileserver.server.directory import identity, members_file, new_cluster
 from fileserver.server.directory.check import DirectoryContents
 from fileserver.server.directory.check import check as check_directory
@@ -117,7 +118,7 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
 
 def _say_what_follows(directory: Path, server: int) -> None:
     parent = directory.absolute().parent
-    if (parent / AUTHORITY_KEY_NAME).exists():
+    if probes.exists(parent / AUTHORITY_KEY_NAME):
         print(f"start it as before, or with {as_typed('bin/fileserver')} --dir {shlex.quote(str(parent))}")
         print(f"move the whole directory away on every other machine, and use {as_typed('bin/fileserver join')} there")
         return

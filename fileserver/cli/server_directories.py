@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from fileserver.cli.common import PathOption, fail
+from fileserver.platforms import probes
 from fileserver.systemd.ownership import handed_back
 
 _SERVER = re.compile(r"server-([0-9]+)")
@@ -23,7 +24,7 @@ def directories_of(argument: Path | None, option: Path | None) -> list[Path]:
     directory = argument or option or (None if context.parent is None else context.parent.params["directory"])
     if directory is None:
         raise click.UsageError("name the directory of a server, such as data/server-3")
-    if not directory.is_dir():
+    if not probes.is_dir(directory):
         fail(f"{directory}: there is no such directory")
     context.with_resource(handed_back(directory))
     return servers_in(directory) or [directory]

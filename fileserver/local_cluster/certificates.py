@@ -12,6 +12,7 @@ from fileserver.config import ClusterConfig
 from fileserver.host.durable_file import write_durably
 from fileserver.model.names import is_forbidden
 from fileserver.model.users import USER_BYTES_MAX
+from fileserver.platforms import probes
 from raftnode.network.tls.files import CertificateError, TlsFiles
 
 CA_DAYS: Final = 3650
@@ -74,7 +75,7 @@ def make_certificates(
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         made = []
         ca = directory / "ca.pem"
-        if not ca.exists():
+        if not probes.exists(ca):
             validity = LASTING if is_lasting else from_now(CA_DAYS)
             made.append(_save(ca, *Authority.new(config.cluster if config else "quintet", validity).pem))
         authority = Authority.read(ca, ca.with_suffix(".key"))
@@ -94,7 +95,7 @@ def refresh_certificates(config: ClusterConfig, *, has_moved: bool) -> None:
     if config.tls == LOCAL_TLS:
         oldest = time.time() - DAYS * _DAY_SECONDS / 2
         files = [config.directory / "certificates" / f"server-{each.server_id}.pem" for each in config.servers]
-        if has_moved or any(not file.exists() or file.stat().st_mtime < oldest for file in files):
+        if has_moved or any(not probes.exists(file) or file.stat().st_mtime < oldest for file in files):
             make_certificates(config.directory / "certificates", config)
 
 
@@ -110,7 +111,7 @@ def client_files(config: ClusterConfig, server_id: int | None = None) -> TlsFile
 def _save(path: Path, cert: str, key: str) -> Path:
     """Write a certificate and its key. Every user may read a new certificate, whatever the umask."""
     write_durably(path.with_suffix(".key"), key, mode=0o600)
-    is_new = not path.exists()
+    is_new = not probes.exists(path)
     write_durably(path, cert)
     if is_new:
         path.chmod(0o644)

@@ -24,6 +24,7 @@ from fileserver.host.ports.tls import Encryption
 from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.certificates import LOCAL_TLS, CertificatesError, refresh_certificates
 from fileserver.local_cluster.resizing import resized
+from fileserver.platforms import probes
 from fileserver.server.backend.members import as_member
 from fileserver.server.directory import identity, members_file, pidfile
 from fileserver.server.directory.members_file import first_members
@@ -66,7 +67,7 @@ def prepare(
     path = directory / CONFIG_NAME
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        is_stored = path.exists()
+        is_stored = probes.exists(path)
     except FileExistsError:
         raise Unusable(f"{directory}: is not a directory") from None
     except OSError as error:
@@ -90,7 +91,7 @@ def prepare(
         for server in config.servers:
             Encryption(config, server.server_id)
         places = [server_directory(directory, server.server_id) for server in config.servers]
-        is_new = not is_stored and not any(place.exists() for place in places)
+        is_new = not is_stored and not any(probes.exists(place) for place in places)
         if config != stored:
             write_durably(path, config.to_json())
         for place in places:

@@ -8,6 +8,8 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
+from fileserver.platforms import probes
+
 if sys.platform == "win32":
 
     def is_root() -> bool:
@@ -40,7 +42,7 @@ else:
     def inherit(descriptor: int, path: Path, mode: int, *, is_personal: bool) -> None:
         """Copy the owner, group and mode of the file that is being replaced, as far as that is permitted and safe."""
         directory = path.parent.stat()
-        if not path.is_file():
+        if not probes.is_file(path):
             if is_personal:
                 _give_away(descriptor, directory)
             return

@@ -29,6 +29,7 @@ import attrs
 
 from fileserver.config import ClusterConfig, ConfigError, ServerConfig, load_config
 from fileserver.host.durable_file import write_durably
+from fileserver.platforms import probes
 from fileserver.server.directory import stop_reason
 from fileserver.server.directory.stop_reason import StopReason
 from raftnode.storage.filesystem import OsFileSystem
@@ -54,7 +55,7 @@ def prepared(directory: Path) -> ClusterConfig | None:
         SetupError: the directory is used for something else, or its server was removed.
         OSError: it can't be read.
     """
-    if not directory.exists():
+    if not probes.exists(directory):
         return None
     names = sorted(path.name for path in directory.iterdir() if not _is_harmless(path.name))
     if not names:
@@ -85,7 +86,7 @@ def own_server(config: ClusterConfig) -> ServerConfig | None:
     """Return the server of a prepared directory: the only one that is listed, or the only one that has data there."""
     found = [*config.servers]
     if len(found) > 1 and config.authority_key:
-        found = [each for each in found if (config.directory / f"server-{each.server_id}").is_dir()]
+        found = [each for each in found if probes.is_dir(config.directory / f"server-{each.server_id}")]
     return found[0] if len(found) == 1 else None
 
 
@@ -108,7 +109,7 @@ def preparing(directory: Path) -> Iterator[None]:
     """
     filesystem = OsFileSystem()
     with ExitStack() as lock, ExitStack() as undo:
-        for each in reversed([path for path in (directory, *directory.parents) if not path.exists()]):
+        for each in reversed([path for path in (directory, *directory.parents) if not probes.exists(path)]):
             each.mkdir(mode=0o700 if each == directory else 0o755, exist_ok=True)
             undo.callback(_remove_if_empty, each)
             filesystem.flush_directory(each.parent)
@@ -157,7 +158,7 @@ def _close_to_others(directory: Path) -> None:
 def _clear(directory: Path) -> None:
     for path in directory.iterdir():
         if _is_ours(path.name):
-            if path.is_dir():
+            if probes.is_dir(path):
                 shutil.rmtree(path)
             else:
                 path.unlink()

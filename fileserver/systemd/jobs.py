@@ -16,6 +16,7 @@ from fileserver.backup.series import belongs_to_series
 from fileserver.host.durable_file import write_durably
 from fileserver.local_cluster.registry import login_path
 from fileserver.mount.fuse.mounting import checked_directory
+from fileserver.platforms import probes
 from fileserver.systemd import requirements, service
 from fileserver.systemd.ownership import belongs_to
 from fileserver.systemd.requirements import ServiceError
@@ -130,7 +131,7 @@ class Job:
 def config_beside(source: Path) -> Path | None:
     """If a job's CA comes from a server's directory, return the file that has that server's address."""
     config = source.with_name("cluster.json")
-    if source.name == "ca.pem" and config.is_file():
+    if source.name == "ca.pem" and probes.is_file(config):
         return config
     return None
 
@@ -141,7 +142,7 @@ def plan_backup(directory: Path, arguments: Sequence[str]) -> Job:
     service.check_installable(this_program("fs"), _BACKUP, *job.units)
     example = "directory, such as /backups/quintet"
     requirements.check_directory(directory, _BACKUP, example)
-    if directory.exists() and not belongs_to(directory, _BACKUP):
+    if probes.exists(directory) and not belongs_to(directory, _BACKUP):
         for name in os.listdir(directory):
             if not belongs_to_series(name) and name != "lost+found":
                 raise ServiceError(
@@ -170,19 +171,19 @@ def backup_job(directory: Path, arguments: Sequence[str]) -> Job:
 def plan_mount(directory: Path, spool: Path | None, arguments: Sequence[str]) -> Job:
     """Return the job that runs ``bin/fs`` with these arguments from boot on. Change nothing. Also raises MountError."""
     name = mount_name(directory)
-    directories = [spool.resolve()] if spool and not spool.exists() else []
+    directories = [spool.resolve()] if spool and not probes.exists(spool) else []
     unit = f"{name}.service"
     service.check_installable(this_program("fs"), _MOUNT, unit)
     example = "directory, such as /mnt/shop"
     for each in (directory, *directories):
         requirements.check_directory(each, _MOUNT, example, has_sandbox=False)
     is_running = service.state(unit).is_running
-    if is_running and not (service.UNITS / unit).exists():
+    if is_running and not probes.exists(service.UNITS / unit):
         raise ServiceError(f"{unit} was installed by hand; run `systemctl disable --now {unit}` first")
     if not is_running and os.path.lexists(directory):
         checked_directory(str(directory))
     if not is_running and not belongs_to(directory, _MOUNT):  # Otherwise chown might reach the cluster's files.
-        if directory.exists() and os.listdir(directory):
+        if probes.exists(directory) and os.listdir(directory):
             raise ServiceError(f"the mount would hide the files in {directory}; choose an empty {example}")
         directories.append(directory)
     return attrs.evolve(mount_job(directory, spool, arguments), directories=directories)

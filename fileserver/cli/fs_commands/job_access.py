@@ -24,6 +24,7 @@ from fileserver.local_cluster import login_file
 from fileserver.local_cluster.login_file import Login
 from fileserver.local_cluster.registry import login_path
 from fileserver.model.status import ServerStatus
+from fileserver.platforms import probes
 from fileserver.systemd import jobs
 from raftnode.network.tls.files import TlsContents, TlsFiles
 
@@ -127,7 +128,7 @@ class JobAccess:
         source = _source_of_token(need.cluster)
         if source == _login_of_caller():
             warn(f"warning: an admin's login remains in {source}; remove it with {command_line('logout')}")
-        elif source and source.is_file():
+        elif source and probes.is_file(source):
             warn(f"warning: an admin's token remains in {source}, which the job doesn't need")
 
     def save(self) -> None:
@@ -188,7 +189,7 @@ def _source_of_token(cluster: ClusterAccess) -> Path | None:
 
 
 def _login_of_caller() -> Path:
-    if login_path().exists():
+    if probes.exists(login_path()):
         return login_path()
     return login_path(os.path.expanduser(f"~{os.environ.get('SUDO_USER', '')}/.config"))
 

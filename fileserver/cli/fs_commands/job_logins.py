@@ -23,6 +23,7 @@ from fileserver.local_cluster import login_file
 from fileserver.local_cluster.login_file import Login
 from fileserver.local_cluster.registry import login_path
 from fileserver.model.status import ServerStatus
+from fileserver.platforms import probes
 from fileserver.systemd import service
 from fileserver.systemd.jobs import config_beside
 from fileserver.systemd.ownership import USER
@@ -43,7 +44,7 @@ def is_safe_source(path: Path) -> bool:
             is_shared = mode & stat.S_IWGRP and each.group() not in trusted
             if each.owner() not in trusted or is_shared or mode & stat.S_IWOTH:
                 return False
-        return path.is_file()
+        return probes.is_file(path)
     return False
 
 
@@ -170,7 +171,7 @@ def _refresh_authority(source: Path | None) -> bool:
         if original is None or original.tls is None:
             return False
         source = original.tls.ca
-    if source is None or not source.exists() or login.tls is None:
+    if source is None or not probes.exists(source) or login.tls is None:
         return False
     authority = TlsFiles(ca=source).read().ca
     with _as_job(), _trusting(login, authority) as tls:
@@ -185,7 +186,7 @@ def _refresh_authority(source: Path | None) -> bool:
 def _refresh_token(source: Path | None, user: str | None) -> bool:
     """Store a changed token if the cluster accepts it for the job's user, and return whether there was one."""
     login = _own_login()
-    if source is None or not source.exists() or user is None or login.user != user:
+    if source is None or not probes.exists(source) or user is None or login.user != user:
         return False
     if _is_login(source):
         original = _login_for_same_cluster(source, login)

@@ -18,6 +18,7 @@ from typing import Final
 import trio
 
 from fileserver.host.durable_file import write_durably
+from fileserver.platforms import probes
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.network.copies import Copies, Recovery
 
@@ -29,7 +30,7 @@ _RETRY_SECONDS: Final = 5
 
 def load(directory: Path) -> Copies:
     """Return what the directory records. Ignore damaged files, since probes still expose most copies."""
-    copies = Copies(is_copy=(directory / DUPLICATE_NAME).exists())
+    copies = Copies(is_copy=probes.exists(directory / DUPLICATE_NAME))
     with suppress(OSError, ValueError):
         for line in (directory / DRILLS_NAME).read_bytes().splitlines():
             cluster_id, server_id = map(int, line.split())

@@ -20,6 +20,7 @@ from typing import Final
 import trio
 
 from fileserver.host.durable_file import write_durably
+from fileserver.platforms import probes
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.network.transport import Transport
 from raftnode.sessions.replica import Replica
@@ -38,7 +39,7 @@ def mark_founder(directory: Path) -> None:
 
 def is_founder(directory: Path) -> bool:
     """Whether the cluster has never run, so that a server without a log has lost nothing."""
-    return (directory / FOUNDER_NAME).exists()
+    return probes.exists(directory / FOUNDER_NAME)
 
 
 def unmark_founder(directory: Path) -> None:

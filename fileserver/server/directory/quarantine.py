@@ -15,6 +15,7 @@ from typing import Final
 import trio
 
 from fileserver.host.durable_file import write_durably
+from fileserver.platforms import probes
 from fileserver.server.backend.comparison import Comparison
 from fileserver.store.store import Store
 from fileserver.store.tables.imports import SKIPPED_VERSIONS
@@ -66,15 +67,15 @@ class Replaced(StorageError):
 
 def require_not_replaced(directory: Path) -> None:
     """Raise Replaced if the server has stopped because of that."""
-    if (directory / REPLACED_NAME).exists():
+    if probes.exists(directory / REPLACED_NAME):
         raise Replaced(directory)
 
 
 def require_sound(directory: Path) -> None:
     """Raise FilesDiffer or Superseded if the server has stopped because of that."""
-    if (directory / MARK_NAME).exists():
+    if probes.exists(directory / MARK_NAME):
         raise FilesDiffer(directory)
-    if (directory / SUPERSEDED_NAME).exists():
+    if probes.exists(directory / SUPERSEDED_NAME):
         raise Superseded(directory)
 
 

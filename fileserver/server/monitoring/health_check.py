@@ -10,6 +10,8 @@ from typing import Final
 from urllib.error import HTTPError
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
+from fileserver.platforms import probes
+
 _TIMEOUT_SECONDS: Final = 4
 
 
@@ -50,7 +52,7 @@ def _own_certificate(config_file: Path, directory: Path) -> ssl.SSLContext | Non
 
     prepared = directory / "cluster.json"  # by init or join
     for pid_file in directory.glob("server-*/pid"):
-        config = load_config(config_file if config_file.exists() else prepared)
+        config = load_config(config_file if probes.exists(config_file) else prepared)
         tls = config.tls_of("http")
         files = config.tls_files("http", int(pid_file.parent.name.removeprefix("server-")))
         if tls is not None and files is not None and tls.client_cert == "required":

@@ -10,6 +10,7 @@ import attrs
 from fileserver.config import Address, ClusterConfig, ServerConfig, load_config
 from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
 from fileserver.host.durable_file import write_durably
+from fileserver.platforms import probes
 from fileserver.setup.directory import CONFIG_NAME, UNFINISHED_NAME, SetupError, data_directory, prepared, preparing
 from fileserver.setup.founding import write_first_state
 from fileserver.setup.standalone.environment import Environment, check_new_secret
@@ -33,13 +34,13 @@ def open_volume(directory: Path, environment: Environment) -> ClusterConfig:
         ConfigError, OSError, StorageError: the directory can't be read or written.
     """
     config_file = directory / CONFIG_NAME
-    if not config_file.exists() or (directory / UNFINISHED_NAME).exists():
+    if not probes.exists(config_file) or probes.exists(directory / UNFINISHED_NAME):
         _create(directory, environment)
     config = load_config(config_file)
     if config.cluster != STANDALONE_CLUSTER_NAME:
         raise _foreign_data(directory)
     data = data_directory(config)
-    if not data.exists():
+    if not probes.exists(data):
         raise SetupError(f"{data} is missing: put it back, or remove {config_file} to start without any files")
     if environment.encrypted_disks is not None:
         config = attrs.evolve(config, encrypted_disks=environment.encrypted_disks)
