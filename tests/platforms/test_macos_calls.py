@@ -17,12 +17,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from fileserver import testing
 from fileserver.cli.__main__ import run
+from fileserver.client import Client
 from fileserver.client.drivers.system import SocketChannel
 from fileserver.config import Address
 from fileserver.host.durable_file import write_durably
 from fileserver.host.process.free_memory import FreeMemory, Memory
-from fileserver.platforms import inspection, machine, server_sockets, support
+from fileserver.platforms import inspection, machine, resolver, server_sockets, support
 from fileserver.server.directory import pidfile
 from fileserver.server.frontends.limits import Limits, raise_open_files_limit
 from fileserver.server.resources.memory_watch import MemoryWatch
@@ -41,7 +43,7 @@ SO_NWRITE = 0x1024
 @pytest.fixture(autouse=True)
 def darwin(monkeypatch: pytest.MonkeyPatch) -> None:
     system = SimpleNamespace(**vars(sys) | {"platform": "darwin"})
-    for module in (inspection, isolation, machine, portable, server_sockets, support):
+    for module in (inspection, isolation, machine, portable, resolver, server_sockets, support):
         monkeypatch.setattr(module, "sys", system)
 
 
@@ -150,6 +152,28 @@ def test_the_client_sees_the_progress_of_a_slow_upload() -> None:
 
     with Uploading() as connection:
         assert SocketChannel(connection, Address("127.0.0.1", 1), None).unacknowledged_bytes() == 5000
+
+
+def test_the_client_avoids_the_lookups_that_crash_after_a_fork(monkeypatch: pytest.MonkeyPatch) -> None:
+    real = socket.getaddrinfo
+    records = {("four.test", socket.AF_INET): "127.0.0.1", ("six.test", socket.AF_INET6): "::1"}
+
+    def look_up(host, port, family=0, *_, flags=0, **_options):
+        if not flags & socket.AI_NUMERICHOST:
+            assert family == socket.AF_INET or (family and flags and not flags & socket.AI_V4MAPPED), "NAT64 check"
+        return real(records.get((host, family), host), port, family, socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
+    assert resolver.addresses_of("six.test") == ["::1"]
+    with pytest.raises(socket.gaierror):
+        resolver.addresses_of("none.test")
+
+    monkeypatch.undo()
+    with testing.cluster() as cluster, monkeypatch.context() as patch:
+        patch.setattr(resolver, "sys", SimpleNamespace(platform="darwin"))
+        patch.setattr(socket, "getaddrinfo", look_up)
+        with Client([f"four.test:{cluster.address().port}"]) as client:
+            assert client.list() == []
 
 
 def test_busy_sockets_do_not_starve_the_others() -> None:

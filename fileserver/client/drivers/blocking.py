@@ -9,13 +9,14 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from fileserver.client.core.driver import Channel, Flag, Task, run
 from fileserver.client.core.failures import NoConnectionError, raise_if_from_alarm
 from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
 from fileserver.client.forks import process_id
 from fileserver.config import Address
+from fileserver.platforms.resolver import connect_to_ip
 from raftnode.portable import SIGNALS_INTERRUPT_WAITS
 
 T = TypeVar("T")
@@ -52,10 +53,8 @@ class BlockingDriver(SystemDriver):
         return self._lookups.find(host, until)
 
     async def connect(self, server: Address, endpoint: Address, until: float) -> Channel:
-        # Given text, `socket` would load the codec for international names, which an IP address doesn't need.
-        host: Any = endpoint.host.encode() if endpoint.host.isascii() else endpoint.host
         try:
-            connected = socket.create_connection((host, endpoint.port), timeout=_timeout(until - self.now()))
+            connected = connect_to_ip(endpoint.host, endpoint.port, _timeout(until - self.now()))
             prepare(connected)
         except OSError as error:
             raise_if_from_alarm(error)

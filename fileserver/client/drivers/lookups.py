@@ -6,7 +6,6 @@ given it up, and later requests use its result.
 
 from __future__ import annotations
 
-import socket
 import sys
 import threading
 import time
@@ -14,6 +13,7 @@ from itertools import zip_longest
 
 from fileserver.client.core.failures import NoConnectionError, SlowSetupError
 from fileserver.client.forks import OriginalProcess
+from fileserver.platforms.resolver import addresses_of
 
 FRESH_SECONDS = 30.0
 """How long to use a result without asking again."""
@@ -78,8 +78,7 @@ class _Lookup:
 
     def _run(self) -> None:
         try:
-            found = socket.getaddrinfo(self._host, None, type=socket.SOCK_STREAM)
-            self.addresses = _interleaved([*dict.fromkeys(str(place[0]) for *_, place in found)])
+            self.addresses = _interleaved(addresses_of(self._host))
         except (OSError, UnicodeError) as error:
             self.error = str(getattr(error, "strerror", None) or error)
         self._finished_at = time.monotonic()
