@@ -24,8 +24,11 @@ def directories_of(argument: Path | None, option: Path | None) -> list[Path]:
     directory = argument or option or (None if context.parent is None else context.parent.params["directory"])
     if directory is None:
         raise click.UsageError("name the directory of a server, such as data/server-3")
-    if not probes.is_dir(directory):
-        fail(f"{directory}: there is no such directory")
+    try:
+        if not probes.is_dir(directory):
+            fail(f"{directory}: there is no such directory")
+    except PermissionError:
+        fail(f"{directory}: Permission denied: run this with sudo, or as its owner")
     context.with_resource(handed_back(directory))
     return servers_in(directory) or [directory]
 

@@ -1,5 +1,6 @@
 """The programs of bin/: help, unusable options, and the exit status and message of each error."""
 
+import errno
 import json
 import os
 import socket
@@ -290,6 +291,23 @@ def test_start_cluster_reports_an_unusable_address(tmp_path: Path, option: str, 
 def test_an_empty_path_is_not_the_current_directory(arguments: tuple[str, ...]) -> None:
     done = invoke(*arguments)
     assert (done.returncode, one_line(done)) == (2, f"{arguments[-2]}: The path is empty.")
+
+
+@pytest.mark.parametrize("command", ["check", "recover"])
+def test_an_unreachable_directory_is_not_called_missing(
+    command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    directory = str(tmp_path / "server-1")
+    stat = os.stat
+
+    def refuse(path, **options):
+        if str(path).startswith(directory):
+            raise PermissionError(errno.EACCES, "Permission denied", directory)
+        return stat(path, **options)
+
+    monkeypatch.setattr(os, "stat", refuse)
+    monkeypatch.setattr(Path, "is_dir", os.path.isdir)  # Python 3.14 hides errors in this way.
+    assert f"{directory}: Permission denied" in one_line(invoke("fileserver", command, directory))
 
 
 def test_an_unreadable_directory_is_reported_in_one_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
