@@ -17,12 +17,13 @@ PAGES = sorted(
 LITERAL = re.compile(r"""(?s)\\.|'[^']*'|"(?:\\.|[^"\\])*"|<<-? ?'?(\w+)'?.*?\n\1$""", re.MULTILINE)
 UNQUOTED_HAZARDS = {
     r"(?<!\S)#": "zsh takes a comment for arguments; move it into the text",
-    r"(?<![$\s])[*?[]|\s\*\S|\s\[[^\s[]": "zsh refuses a wildcard that matches nothing; quote it, or use sh -c",
+    r"[^$\s([][*?[]|\s\*\S|\s\[[^\s[]": "zsh refuses a wildcard that matches nothing; quote it, or use sh -c",
     r"\s=\S": "zsh replaces =WORD with the path of a program; quote it",
     r"(?:^|[;&|]|export)\s*(?:path|status)=|\bfor (?:path|status) ": "zsh reserves this variable; rename it",
     r"\bread (?:-\w+ )*-\w*[pa]\b": "this option of read has another meaning in zsh",
 }
 EXPANSION_HAZARDS = {
+    r"\b(?:mapfile|readarray|declare -A|source <)|&>>|\|&|\$\{\w+[,^@]": "macOS has bash 3.2, which lacks this",
     r"(?<!\$)![^\s=(]": "! expands the history; use single quotes",
     r"\$\w+(?::[aAcehlPqQrstu]|\[)": "zsh takes this for a modifier or a subscript; write ${NAME}",
 }
@@ -61,6 +62,7 @@ def test_the_examples_avoid_what_zsh_reads_differently():
         "fs get --exclude *.log",
         "[ a == b ]",
         "path=shop/",
+        "fs ls |& less",
         "read -rsp Token token",
         'fs write a "hello!there"',
         'scp "$host:ca.pem" .',
@@ -79,3 +81,12 @@ def test_the_shell_parses_every_example(shell):
         if script := "\n".join(examples(page)):
             parsed = subprocess.run([shell, "-fn"], input=script, capture_output=True, text=True, check=False)
             assert not parsed.stderr, page
+
+
+@pytest.mark.skipif(not shutil.which("dash"), reason="dash isn't installed")
+def test_the_scripts_need_only_a_posix_shell():
+    """On macOS, both sh and bash are bash 3.2. Dash lacks all that later releases of bash have added."""
+    for script in [*ROOT.glob("bin/*"), *ROOT.glob("tools/*")]:
+        if script.is_file() and script.suffix != ".py":
+            assert script.read_text().startswith(("#!/bin/sh\n", "# ")), script
+            subprocess.run(["dash", "-n", script], check=True)

@@ -5,6 +5,7 @@ import select
 import shlex
 import shutil
 import socket
+import subprocess
 import sys
 
 import pytest
@@ -106,6 +107,20 @@ def test_tab_completes_commands_and_names(shell, alone, tmp_path, pytestconfig):
 def test_candidates_replace_the_word_as_bash_sees_it(alone, line, word, candidates):
     done = invoke("fs", "complete", f"--bash-word={word}", "--", f"fs --timeout 60 --servers {alone} {line}")
     assert done.stdout.decode().splitlines() == ["words", *candidates]
+
+
+@pytest.mark.full
+def test_completion_works_without_the_builtins_that_bash_3_lacks(alone):
+    script = f"""
+        enable -n mapfile readarray compopt 2>/dev/null
+        fs() {{ {shlex.quote(sys.executable)} -m fileserver.cli fs "$@"; }}
+        eval "$(fs completion bash)"
+        COMP_LINE='fs --timeout 60 --servers {alone} ls do' COMP_POINT=99 _quintet_fs fs do
+        echo "${{COMPREPLY[@]}}"
+        complete -p fs
+    """
+    output = subprocess.check_output(["bash", "-c", script], stderr=subprocess.STDOUT, text=True)
+    assert output.splitlines() == ["docs/", "complete -o default -o nospace -F _quintet_fs fs"]
 
 
 def test_there_are_no_candidates_if_no_server_answers():
