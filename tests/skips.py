@@ -27,6 +27,7 @@ _DEBIAN_PACKAGES = {
     "qemu-aarch64": "qemu-user",
     "systemd-analyze": "systemd",
     "wine": "wine wine64",
+    "xvfb-run": "xvfb xauth",
 }
 """The packages that aren't named after their program."""
 _OTHER_SOURCES = {
