@@ -89,6 +89,26 @@ def test_saving_preserves_the_deadline(page: Page, client: Client, web: Web) -> 
     assert ttl(web, "edited") > 4000
 
 
+def test_a_save_whose_response_is_lost_is_not_a_conflict(page: Page, client: Client) -> None:
+    def lose_first_response(route: Route) -> None:
+        if route.request.method == "PUT" and client.read("lost").content == b"one":
+            assert route.fetch(post_data="two").ok
+            client.write("lost", "three")
+            route.abort()
+        else:
+            route.continue_()
+
+    client.write("lost", "one")
+    with page.expect_response("**/cluster"):
+        page.goto("/#/file/lost?edit")
+    page.get_by_label("Text").fill("two")
+    page.route("**/files/lost", lose_first_response)
+    with page.expect_response(lambda response: response.request.method == "PUT") as repeated:
+        press(page, "Save")
+    assert repeated.value.status == 200
+    assert client.read("lost").content == b"three"
+
+
 def test_restoring_a_version_leaves_the_deadline_alone(page: Page, client: Client, web: Web) -> None:
     client.write("reverted", "one")
     client.write("reverted", "two", expires_in_seconds=5000)

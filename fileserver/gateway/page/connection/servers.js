@@ -8,6 +8,9 @@ const PROBE_TIMEOUT_MS = 3000;
 const SEARCH_AGAIN_MS = 1000;
 const BUSY_TRIES = 5;
 const BUSY_MS_MAX = 5000;
+const IDEMPOTENCY_KEYS_SINCE = 8;
+const ROUTES_WITH_KEYS = /^(files|revert|versions)\b/;
+const KEY_REFUSAL = "Idempotency-Key can't be honoured";
 
 /** No server can be reached. */
 export class Unreachable extends Error {
@@ -36,6 +39,7 @@ export class Servers extends EventTarget {
   #givenUp = new AbortController();
   #search = null;
   #clusterId = null;
+  #clusterVersion = 0;
   #login;
 
   /** @param {Login} login signs the user in when a server asks for it */
@@ -64,6 +68,14 @@ export class Servers extends EventTarget {
     };
   }
 
+  /** Return the header that makes a change of files safe to repeat; null for other requests, or in an older cluster. */
+  newKey(path, method = "GET") {
+    const changesFiles = !["GET", "HEAD"].includes(method) && ROUTES_WITH_KEYS.test(path);
+    if (!changesFiles || this.#clusterVersion < IDEMPOTENCY_KEYS_SINCE) return null;
+    // `crypto.randomUUID` is missing on pages without HTTPS.
+    return { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
+  }
+
   /** Ask the user to sign in; return whether they have. */
   signIn() {
     return this.#login.signIn(this);
@@ -78,7 +90,9 @@ export class Servers extends EventTarget {
     const own = this.#all[0];
     const isFirst = own.id === null;
     own.id ??= answeringId;
-    this.#clusterId = servers.find(({ id }) => id === answeringId)?.status?.cluster_id ?? this.#clusterId;
+    const status = servers.find(({ id }) => id === answeringId)?.status;
+    this.#clusterId = status?.cluster_id ?? this.#clusterId;
+    this.#clusterVersion = status?.cluster_version ?? this.#clusterVersion;
     const others = servers.filter(({ id, http }) => id !== own.id && http !== null);
     this.#all = [own, ...others.map(({ id, http }) => ({ id, base: new URL(`${location.protocol}//${http}/`) }))];
     if (isFirst) this.dispatchEvent(new Event("change"));
@@ -87,8 +101,8 @@ export class Servers extends EventTarget {
   /**
    * Send a request, and return the response with its whole `body`.
    *
-   * It is sent again, perhaps to another server, if there is no answer or if the server is busy. So a change needs a
-   * condition such as `If-Match`, which makes the second time fail with 412.
+   * It is sent again, perhaps to another server, if there is no answer or if the server is busy. An idempotency key
+   * makes that safe. For older clusters, a change also needs a condition, which makes the second time fail with 412.
    *
    * @param {object} options as for `fetch`; `as` is `json`, `text`, `arrayBuffer` or `blob`, and `accept` lists errors
    *   that the caller handles
@@ -97,23 +111,28 @@ export class Servers extends EventTarget {
    * @throws {DOMException} `signal` was aborted
    */
   async request(path, { as = "text", accept = [], signal = null, ...options } = {}) {
+    let key = this.newKey(path, options.method);
     for (let tries = 1; ; tries += 1) {
       const { authorization } = this.#login;
       const response = await this.onAnyServer(async (base, givenUp) => {
         const either = signal ? AbortSignal.any([givenUp, signal]) : givenUp;
         // Chromium would join the parts of a file that it has stored with those of the next version.
-        const headers = { ...this.headers(base, options.method), ...options.headers };
+        const headers = { ...this.headers(base, options.method), ...key, ...options.headers };
         const request = { ...options, headers, cache: "no-store", credentials: "include", signal: either };
         const answer = await fetch(new URL(path, base), request);
         const { ok, status } = answer;
         return { ok, status, headers: answer.headers, body: await (ok ? answer[as]() : answer.text()) };
       }, signal);
+      if (key !== null && response.status === 400 && response.body.includes(KEY_REFUSAL)) {
+        key = null; // A revert in several transactions can't have one.
+        continue;
+      }
       if (response.ok || accept.includes(response.status)) return response;
       // A wrong token is answered late, so the user may have signed in meanwhile.
       const hasSignedIn = authorization !== this.#login.authorization;
       if (response.status === 401 && (hasSignedIn || (await this.signIn()))) continue;
-      // 503: nothing was changed. 502 (from a proxy) and 504: unknown, which the condition takes care of.
-      if (![502, 503, 504].includes(response.status) || tries === BUSY_TRIES) {
+      // 503: nothing was changed. 502 (from a proxy) and 504: unknown, which the key or the condition takes care of.
+      if (![502, 503, 504].includes(response.status) || tries >= BUSY_TRIES) {
         throw new Refused(response.status, detailOf(response.body));
       }
       const seconds = Number(response.headers.get("Retry-After")) || 1;

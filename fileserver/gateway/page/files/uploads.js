@@ -123,15 +123,16 @@ export class Uploads {
     if (file.size > limit) throw new Error(`It has ${size(file.size)}; the cluster accepts up to ${size(limit)}.`);
     if (whyInvalidPath(path) !== null) throw new Error(whyInvalidPath(path));
     const show = (sent) => this.#progress.advance(upload, sent);
+    const key = servers.newKey(fileTarget(path), "PUT");
     const sendTo = (base, givenUp) => {
-      const headers = { ...servers.headers(base, "PUT"), ...files.writeHeaders(version) };
+      const headers = { ...servers.headers(base, "PUT"), ...key, ...files.writeHeaders(version) };
       return send(new URL(fileTarget(path), base), file, headers, show, [givenUp, cancelled]);
     };
     show(0);
     let status;
     do status = await servers.onAnyServer(sendTo, cancelled);
     while (status === 401 && (await servers.signIn()));
-    // After a lost connection, the file may be there already.
+    // Without a key, the 412 may be due to an attempt whose connection was lost.
     if (status >= 400 && !(status === 412 && (await files.has(path, file)))) throw new Error(explain(status));
   }
 }
