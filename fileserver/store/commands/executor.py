@@ -55,12 +55,12 @@ from fileserver.model.versions import (
     EMPTY_TRANSACTIONS_CHECKED_SINCE,
     STRANGERS_FORGOTTEN_SINCE,
 )
-from fileserver.store.commands import receipts
 from fileserver.store.commands.changes import Changes
 from fileserver.store.commands.commit import Commit
 from fileserver.store.commands.handlers import handle
 from fileserver.store.commands.lock_handlers import note_transaction
 from fileserver.store.commands.protection_handlers import check_new_locks, set_new_locks
+from fileserver.store.commands.receipts import find_receipt, keep_receipt
 from fileserver.store.commands.shortcut import client_key, write_all
 from fileserver.store.formats.writes import Writes
 from fileserver.store.meter import Meter, Work
@@ -142,7 +142,7 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:  # 
     if once is not None:
         client = client_key(author.name, author.credential, once.client)
         if type(once) is KeyedId:
-            known = receipts.find(state, author, client)
+            known = find_receipt(state, author, client)
         else:
             known = state.clients.known_result(client, once.number, state.clock_us)
         if known is not None:
@@ -183,7 +183,7 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:  # 
     if state.meter.new_bytes and state.meter.is_enforced and isinstance(result, _RESULTS):
         state.meter.total_bytes += state.meter.new_bytes
     if type(once) is KeyedId:
-        receipts.keep(state, client, once.note, result)
+        keep_receipt(state, client, once.note, result)
     elif once is not None and _is_final(result, rights, state.cluster_version):
         remembered = result
         if isinstance(result, File) and type(commands[0]) is not AddToCounter:

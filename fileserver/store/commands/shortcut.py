@@ -14,6 +14,7 @@ from fileserver.model.files import NO_FILE, File, Name, as_file, deadline_after
 from fileserver.model.metadata_table import HAS_LASTING_FIELDS, LASTING_ATTRIBUTES
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.users import NOT_SIGNED_IN, Author
+from fileserver.store.commands.receipts import keep_all_receipts
 from fileserver.store.formats.writes import Writes
 from fileserver.store.meter import Work
 from fileserver.store.state import State
@@ -52,12 +53,16 @@ def write_all(state: State, writes: Writes) -> Work[range | None]:
 
     last_version = state.version
     versions = range(last_version + 1, last_version + 1 + len(names))
-    if writes.numbers:
+    if writes.clients:
         keys = writes.clients
         if credentials:
             keys = [*map(client_key, writes.authors, credentials, writes.clients)]
         # This must be the last check, because it records the results if it succeeds.
-        if not state.clients.record_all(keys, writes.numbers, versions, clock_us):
+        if writes.notes:
+            are_new = keep_all_receipts(state, keys, writes.notes, versions)
+        else:
+            are_new = state.clients.record_all(keys, writes.numbers, versions, clock_us)
+        if not are_new:
             return None
 
     deadlines = tuple(map(deadline_after, writes.exptimes, repeat(clock_us))) if writes.exptimes else ()

@@ -34,6 +34,9 @@ Theory of operation
     Kind 129 is followed by the date of the batch, in microseconds since 1970; its count is 8. Since cluster version
     4, kind 130 takes its place if the date is a `DoubtfulDate`.
 
+    Since cluster version 8, kind 131 has two columns of strings: the idempotency keys and the notes of the run that
+    follows it.
+
     A batch that uses promised blobs (:mod:`fileserver.store.tables.staging_table`) has a prefix: the byte 4, the number
     of these blobs (4 bytes), and their ids. Servers read the prefix before they save the entry, and ignore it
     afterwards.
@@ -69,10 +72,10 @@ from fileserver.model.files import (
 )
 from fileserver.model.skew import DoubtfulDate
 from fileserver.model.users import ANONYMOUS, Author
-from fileserver.model.versions import PROPOSAL_ADDRESSES_SINCE
+from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE, PROPOSAL_ADDRESSES_SINCE
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
-from fileserver.store.formats.fields import check_proposal
+from fileserver.store.formats.fields import check_proposal, match_note
 from fileserver.store.formats.released import legacy
 from fileserver.store.formats.released.origins import ORIGIN_KEY
 from fileserver.store.formats.writes import Writes, put_keys, run_type
@@ -104,6 +107,7 @@ _KEEPS_ACCESS: Final = 64
 _RUN_KINDS: Final = frozenset(kind for kind in range(_PUTS + _CAS) if kind & (_AUTHORS | _CREDENTIALS) != _CREDENTIALS)
 _TEXT_SIZES: Final = struct.Struct("<II")
 _PROPOSALS: Final = 128
+_KEYED: Final = 131
 _DATE_US: Final = struct.Struct("<Q")
 _DATE_HEAD: Final = _SECTION.pack(129, _DATE_US.size)
 _DOUBTFUL_DATE_HEAD: Final = _SECTION.pack(130, _DATE_US.size)
@@ -146,8 +150,10 @@ def encode_batch(
         buffers = [_PLAIN]
     content_bytes = 0
     try:
-        for (command_type, _), group in groupby(proposals, run_type):
-            if command_type is not None:
+        for (command_type, _, is_keyed), group in groupby(proposals, run_type):
+            if command_type is not None and is_keyed:
+                content_bytes += _encode_keyed_run([*group], buffers, cluster_version)
+            elif command_type is not None:
                 content_bytes += _encode_run([*group], buffers)
             else:
                 for keys, alike in groupby(group, put_keys):
@@ -226,6 +232,20 @@ def _encode_run(proposals: Sequence[Proposal], buffers: list[bytes], keys: tuple
         buffers += _encode_attributes(keys, [each.commands[1].attributes for each in proposals])  # type: ignore[union-attr]
     buffers[head] = _SECTION.pack(kind, count)
     return sum(sizes)
+
+
+def _encode_keyed_run(proposals: Sequence[Any], buffers: list[bytes], cluster_version: int) -> int:
+    """Do what `_encode_run` does, for writes that each have a `KeyedId`."""
+    keys = [each.once.client for each in proposals]
+    notes = [each.once.note for each in proposals]
+    _check_notes(notes, cluster_version)
+    buffers += _SECTION.pack(_KEYED, len(keys)), bytes(map(len, keys)), *keys, bytes(map(len, notes)), *notes
+    return _encode_run(proposals, buffers)
+
+
+def _check_notes(notes: Sequence[bytes], cluster_version: int) -> None:
+    if cluster_version < IDEMPOTENCY_KEYS_SINCE or not all(map(match_note, notes)):
+        raise ValueError(f"a run has idempotency keys that aren't valid in cluster version {cluster_version}")
 
 
 def _encode_attributes(keys: Sequence[str], attributes: Sequence[Attributes]) -> tuple[bytes, bytes, bytes]:
@@ -310,6 +330,8 @@ def decode_batch(payload: Payload, cluster_version: int) -> Batch:
             kind, count = _SECTION.unpack(head)
             if kind == _PROPOSALS:
                 batch += _decode_proposals(read(count), read, cluster_version)
+            elif kind == _KEYED:
+                batch.append(_decode_keyed_run(count, read, cluster_version))
             else:
                 batch.append(_decode_run(kind, count, read))
     except struct.error as error:
@@ -351,6 +373,19 @@ def _decode_run(kind: int, count: int, read: _Read) -> Writes:
         writes.if_versions = numbers_column(count).unpack(read(8 * count))
     elif kind & _PUTS:
         writes.attributes = _decode_attributes(count, read)
+    return writes
+
+
+def _decode_keyed_run(count: int, read: _Read, cluster_version: int) -> Writes:
+    keys = tuple(map(read, read(count)))
+    notes = tuple(map(read, read(count)))
+    _check_notes(notes, cluster_version)
+    kind, writes_count = _SECTION.unpack(read(_SECTION.size))
+    if writes_count != count:
+        raise ValueError(f"{writes_count} writes have {count} idempotency keys")
+    writes = _decode_run(kind, count, read)
+    writes.clients = keys
+    writes.notes = notes
     return writes
 
 

@@ -40,7 +40,7 @@ from fileserver.store.formats.released.origins import ORIGIN_KEY, is_folded_orig
 _INT_LIMIT: Final = 1 << 63
 _IN_TRANSACTIONS: Final = frozenset(get_args(TransactionCommand))
 _TAKE_STAGINGS: Final = {cls for cls in DECLARATIONS if "content" in attrs.fields_dict(cls)} - {SetUser, StagePiece}
-_match_note: Final = re.compile(rb"[!-~]{1,%d}" % NOTE_BYTES_MAX).fullmatch
+match_note: Final = re.compile(rb"[!-~]{1,%d}" % NOTE_BYTES_MAX).fullmatch
 _match_flags: Final = re.compile("[1-9][0-9]{0,10}").fullmatch
 
 
@@ -60,7 +60,7 @@ def _is_short(field: Any) -> bool:
 def _is_request_id(once: RequestId) -> bool:
     is_valid = _is_short(once.client) and _is_int(once.number)
     if type(once) is KeyedId:
-        return is_valid and type(once.note) is bytes and _match_note(once.note) is not None
+        return is_valid and type(once.note) is bytes and match_note(once.note) is not None
     return is_valid
 
 

@@ -13,7 +13,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.commands import Cas, Proposal, RequestId, Write
+from fileserver.model.commands import Cas, KeyedId, Proposal, RequestId, Write
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import FLAGS_ATTRIBUTE, SHORT_NAME_BYTES_MAX, Attributes, Exptime, Name
 from fileserver.model.s3.puts import put_of, small_put_in
@@ -23,10 +23,13 @@ from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES
 _key_in: Final = itemgetter(0)
 
 
-def run_type(proposal: Proposal) -> tuple[type | None, bool]:
-    """Return what the proposals of one `Writes` share: the type of command, None if not plain, and `keeps_access`."""
+def run_type(proposal: Proposal) -> tuple[type | None, bool, bool]:
+    """Return what the proposals of one `Writes` share: the command's type, `keeps_access`, and whether they have keys.
+
+    The type is None if the proposal isn't plain.
+    """
     if proposal.is_transaction or proposal.staged is not None or len(proposal.commands) != 1:
-        return None, proposal.keeps_access
+        return None, proposal.keeps_access, False
     command = proposal.commands[0]
     is_plain = (
         (type(command) is Write or type(command) is Cas)
@@ -34,9 +37,13 @@ def run_type(proposal: Proposal) -> tuple[type | None, bool]:
         and len(command.name) <= SHORT_NAME_BYTES_MAX
         and type(command.content) is bytes
         and len(command.content) <= PIECE_BYTES
-        and (proposal.once is None or proposal.once.number != 0)
+        and (proposal.once is None or proposal.once.number != 0 or _has_short_note(proposal.once))
     )
-    return type(command) if is_plain else None, proposal.keeps_access
+    return type(command) if is_plain else None, proposal.keeps_access, type(proposal.once) is KeyedId
+
+
+def _has_short_note(once: RequestId) -> bool:
+    return type(once) is KeyedId and len(once.note) <= SHORT_NAME_BYTES_MAX
 
 
 def put_keys(proposal: Proposal) -> tuple[str, ...] | None:
@@ -67,6 +74,8 @@ class Writes:
     attributes: Sequence[Attributes] = ()
     """If not empty, all proposals are puts."""
     keeps_access: bool = False
+    notes: Sequence[bytes] = ()
+    """If not empty, each write has a `KeyedId`, whose key is in ``clients``."""
 
     def proposals(self) -> list[Proposal]:
         """Return a proposal for each write."""
@@ -83,4 +92,7 @@ class Writes:
             proposal.keeps_access = self.keeps_access
             proposal.once = once if once.number else None
             proposal.author = by if by.name or by.credential else None
+        if self.notes:
+            for proposal, key, note in zip(proposals, self.clients, self.notes, strict=True):
+                proposal.once = KeyedId(key, 0, note)
         return proposals

@@ -126,7 +126,9 @@ class ClientTable:
             self._save(client)
         shard[client] = number, result, clock_us
 
-    def record_all(self, clients: Sequence[bytes], numbers: Sequence[int], versions: range, clock_us: int) -> bool:
+    def record_all(
+        self, clients: Sequence[bytes], numbers: Sequence[int], results: Sequence[Result], clock_us: int
+    ) -> bool:
         """Record several changes in a third of the time, except those with the number 0.
 
         If one of them has a `known_result`, or its client is forgotten, record nothing and return False.
@@ -135,7 +137,7 @@ class ClientTable:
         changes: dict[bytes, LastChange] = {}
         new = []
         known = self._last.get_all(clients, _UNKNOWN)
-        for client, number, version, last in zip(clients, numbers, versions, known, strict=True):
+        for client, number, result, last in zip(clients, numbers, results, known, strict=True):
             if number:
                 before = changes.get(client, last)
                 last_number, _, made_at_us = before
@@ -143,7 +145,7 @@ class ClientTable:
                     new.append(client)
                 elif before is _UNKNOWN or number <= last_number or made_at_us <= oldest_us:
                     return False
-                changes[client] = (number, version, clock_us)
+                changes[client] = (number, result, clock_us)
         if self._views:
             for client in changes.keys() - new:
                 self._save(client)

@@ -1,0 +1,140 @@
+"""How the protocol and the store carry HTTP's idempotency keys."""
+
+from __future__ import annotations
+
+import tracemalloc
+from io import BytesIO
+
+import pytest
+
+from fileserver.model.commands import (
+    NOTE_BYTES_MAX,
+    AddToCounter,
+    Delete,
+    KeepReceipt,
+    KeyedId,
+    Proposal,
+    RequestId,
+    SetUser,
+    Write,
+)
+from fileserver.model.errors import DENIED, NOT_FOUND
+from fileserver.model.queries import ListFiles
+from fileserver.model.users import Author
+from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE
+from fileserver.protocol.encoder import encode_request
+from fileserver.protocol.parser import RequestParser
+from fileserver.protocol.replies import encode_results, encode_stream
+from fileserver.protocol.reply_parser import Counted, End, Replayed, ReplyParser
+from fileserver.store.formats.batches import BadBatch, decode_batch, encode_batch
+from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
+from fileserver.store.store import Store
+from tests.stage1_fileserver.store.store_commands import restored
+from tests.support.fake_backend import Client, Server
+
+pytestmark = pytest.mark.covered
+HOUR_US = 3600 * 10**6
+KEY = KeyedId(b"key", 0, b"note")
+
+
+@pytest.fixture
+def store() -> Store:
+    store = Store()
+    store.upgrade(IDEMPOTENCY_KEYS_SINCE)
+    return store
+
+
+def run(store: Store, command, once=KEY, clock_us: int = 0, author: Author | None = None):
+    batch = encode_batch([Proposal((command,), once, author=author)], store.cluster_version)
+    (result,) = store.apply(clock_us, 1, BytesIO(batch))
+    return result
+
+
+def parsed(reply: bytes):
+    parser = ReplyParser()
+    parser.feed(reply)
+    return parser.next_item()
+
+
+@pytest.mark.parametrize(("command", "result"), [(Write(b"a", b"x"), 1), (AddToCounter(b"a", -7), Counted(1, -7))])
+def test_the_first_success_is_remembered_for_an_hour(store: Store, command, result) -> None:
+    assert run(store, Delete(b"a")) == NOT_FOUND
+    run(store, command)
+    receipt = run(store, Delete(b"a"), KeyedId(b"key", 0, b"other"), HOUR_US - 1)
+    assert parsed(encode_results([receipt], [Proposal((command,))])) == Replayed(b"note", result)
+    assert run(store, Write(b"a", b""), clock_us=HOUR_US) == 2
+
+
+def test_a_run_of_writes_skips_repetitions(store: Store) -> None:
+    def write_all(*ids):
+        proposals = [Proposal((Write(b"a", b""),), once, author=Author(b"anna", 1)) for once in ids]
+        return [*store.apply(0, 1, BytesIO(encode_batch(proposals, store.cluster_version)))]
+
+    second, third = KeyedId(b"2", 0, b"two"), KeyedId(b"3", 0, b"three")
+    assert write_all(KEY, None, RequestId(b"key", 1)) == [1, 2, 3]
+    assert write_all(second, second) == [4, b"two 4"]
+    assert write_all(third, KEY, second) == [5, b"note 1", b"two 4"]
+
+
+def test_a_run_needs_a_key_for_each_write() -> None:
+    batch = encode_batch([Proposal((Write(b"a", b""),), KEY)], IDEMPOTENCY_KEYS_SINCE)
+    with pytest.raises(BadBatch, match="2 writes have 1"):
+        decode_batch(BytesIO(batch.replace(b"note\0\1", b"note\0\2")), IDEMPOTENCY_KEYS_SINCE)
+
+
+def test_a_key_is_not_the_name_of_a_client(store: Store) -> None:
+    assert run(store, Write(b"a", b"")) == 1
+    assert run(store, Write(b"a", b""), RequestId(b"key", 1)) == 2
+
+
+def test_a_revoked_credential_neither_reads_nor_leaves_a_receipt(store: Store) -> None:
+    run(store, SetUser(b"root", b"admin\ntoken a b", exists=False), once=None)
+    assert run(store, KeepReceipt(), author=Author(b"root", 1)) == 0
+    assert run(store, KeepReceipt(), author=Author(b"root", 99)) == DENIED
+    assert run(store, KeepReceipt(), once=None, author=Author(b"root", 99)) == DENIED
+
+
+def test_long_receipts_fit_into_a_snapshot(store: Store) -> None:
+    keys = [KeyedId(b"%d" % number, 0, b"n" * NOTE_BYTES_MAX) for number in range(100)]
+    for key in keys:
+        run(store, KeepReceipt(), key)
+    assert max(map(len, store.snapshot())) <= CHUNK_BYTES_MAX
+    copy = restored(store.snapshot())
+    copy.upgrade(IDEMPOTENCY_KEYS_SINCE)
+    assert {run(copy, KeepReceipt(), key) for key in keys} == {b"n" * NOTE_BYTES_MAX + b" 0"}
+
+
+@pytest.mark.full
+def test_a_key_takes_less_than_300_bytes(store: Store) -> None:
+    keys = 10_000
+    proposals = [Proposal((KeepReceipt(),), KeyedId(b"%022d" % number, 0, b"n" * 28)) for number in range(keys)]
+    batch = encode_batch(proposals, store.cluster_version)
+    tracemalloc.start()
+    try:
+        store.apply(0, 1, BytesIO(batch))
+        used_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert used_bytes < 300 * keys
+
+
+def test_the_log_refuses_what_a_server_could_not_replay(store: Store) -> None:
+    with pytest.raises(ValueError, match="request id"):
+        run(store, KeepReceipt(), KeyedId(b"key", 0, b"two words"))
+    with pytest.raises(ValueError, match="cluster version"):
+        encode_batch([Proposal((Write(b"a", b""),), KEY)], IDEMPOTENCY_KEYS_SINCE - 1)
+
+
+def test_only_the_gateway_can_send_a_key() -> None:
+    proposal = Proposal((Write(b"a", b"x"),), KEY)
+    request = b"".join(encode_request(proposal))
+    parser = RequestParser()
+    parser.accepts_keys = True
+    parser.feed(request)
+    assert parser.next_requests(9) == [proposal]
+    assert Client(Server()).asks(request).startswith(b"ERR_CMD_ERR unknown command")
+
+
+def test_a_listing_can_state_its_version() -> None:
+    (pieces,) = encode_stream(ListFiles(with_details=True), iter(()), version=7)
+    assert parsed(b"".join(pieces)) == End(7)
