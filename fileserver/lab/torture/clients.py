@@ -54,13 +54,14 @@ class Record:
     numbers: itertools.count[int] = attrs.Factory(lambda: itertools.count(1))
     """Numbers for new clients."""
 
-    def add(self, operation: Operation) -> None:
-        """Record an operation."""
+    def add(self, operation: Operation, kind: str = "") -> None:
+        """Record an operation. Unless it has a ``kind``, it is counted under the name of its action."""
         self.operations.append(operation)
         outcome = "unknown" if operation.outcome is None else type(operation.outcome).__name__.lower()
         action = operation.action
         is_conditional = isinstance(action, S3Action) and action.expected is not None
-        self.counts["conditional " * is_conditional + type(action).__name__.lower(), outcome] += 1
+        name = "conditional " * is_conditional + type(action).__name__.lower()
+        self.counts[kind or name, outcome] += 1
 
     @property
     def answered(self) -> int:
@@ -93,7 +94,7 @@ class Pacer:
         self._given -= 1
 
 
-class _Lost(Exception):
+class Lost(Exception):
     """The connection is lost."""
 
 
@@ -108,7 +109,7 @@ class Connection:
         """Send a request and return the outcome; None if it is unknown.
 
         Raises:
-            _Lost: the connection ended without a reply.
+            Lost: the connection ended without a reply.
             BadReply: the reply doesn't fit the request.
         """
         assert not isinstance(action, S3Action)
@@ -117,37 +118,22 @@ class Connection:
             while (reply := self._buffer.next()) is None:
                 piece = await self._stream.receive_some(_RECEIVE_BYTES)
                 if not piece:
-                    raise _Lost
+                    raise Lost
                 self._buffer.feed(bytes(piece))
         except (OSError, trio.BrokenResourceError) as error:
-            raise _Lost from error
+            raise Lost from error
         return outcome_of(action, reply)
 
 
-class S3Connection:
-    """A connection to a server's S3 port, for one request at a time."""
+class HttpConnection:
+    """An HTTP connection, for one request at a time."""
 
-    def __init__(self, stream: trio.SocketStream, wire: S3Wire) -> None:
+    def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream
-        self._wire = wire
         self._http = h11.Connection(h11.CLIENT)
 
-    async def ask(self, file: str, action: Action) -> Outcome | None:
-        """Send a request and return the outcome; None if it is unknown. Raises _Lost and BadReply."""
-        assert isinstance(action, S3Action)
-        head, body = await self._exchange(self._wire.encode(file, action))
-        return self._wire.outcome_of(action, head, body)
-
-    async def create_bucket(self, name: str) -> bool:
-        """Create a bucket, and return whether it is known to exist."""
-        request = h11.Request(method="PUT", target=f"/{name}", headers=[("Host", "localhost")])
-        try:
-            head, body = await self._exchange([request, h11.EndOfMessage()])
-        except _Lost:
-            return False
-        return head.status_code == HTTPStatus.OK or b"BucketAlreadyOwnedByYou" in body
-
-    async def _exchange(self, request: Sequence[h11.Event]) -> tuple[h11.Response, bytes]:
+    async def exchange(self, request: Sequence[h11.Event]) -> tuple[h11.Response, bytes]:
+        """Send a request and return the response. Raises Lost and BadReply."""
         events: list[object] = []
         try:
             if self._http.our_state is not h11.IDLE:
@@ -162,13 +148,36 @@ class S3Connection:
                 elif piece := await self._stream.receive_some(_RECEIVE_BYTES):
                     self._http.receive_data(bytes(piece))
                 else:
-                    raise _Lost
+                    raise Lost
         except (OSError, trio.BrokenResourceError, h11.LocalProtocolError) as error:
-            raise _Lost from error
+            raise Lost from error
         except h11.RemoteProtocolError as error:
             raise BadReply(str(error)) from error
         (head,) = (event for event in events if isinstance(event, h11.Response))
         return head, b"".join(event.data for event in events if isinstance(event, h11.Data))
+
+
+class S3Connection(HttpConnection):
+    """A connection to a server's S3 port, for one request at a time."""
+
+    def __init__(self, stream: trio.SocketStream, wire: S3Wire) -> None:
+        super().__init__(stream)
+        self._wire = wire
+
+    async def ask(self, file: str, action: Action) -> Outcome | None:
+        """Send a request and return the outcome; None if it is unknown. Raises Lost and BadReply."""
+        assert isinstance(action, S3Action)
+        head, body = await self.exchange(self._wire.encode(file, action))
+        return self._wire.outcome_of(action, head, body)
+
+    async def create_bucket(self, name: str) -> bool:
+        """Create a bucket, and return whether it is known to exist."""
+        request = h11.Request(method="PUT", target=f"/{name}", headers=[("Host", "localhost")])
+        try:
+            head, body = await self.exchange([request, h11.EndOfMessage()])
+        except Lost:
+            return False
+        return head.status_code == HTTPStatus.OK or b"BucketAlreadyOwnedByYou" in body
 
 
 class Client:
@@ -227,7 +236,7 @@ class Client:
         with trio.move_on_after(REPLY_SECONDS):
             try:
                 outcome = await connection.ask(file, action)
-            except _Lost:
+            except Lost:
                 pass
             except BadReply as error:
                 self._record.bad_replies.append(f"{file}: {error}")

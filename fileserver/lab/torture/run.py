@@ -2,7 +2,7 @@
 
 1. Start the servers in their environment, and wait for a leader.
 2. Clients send requests through all servers and record the history, while faults happen as planned. Every third
-   client uses S3, on the same files as the others. A server that ends by itself is a finding.
+   client uses S3 and one uses HTTP, on the same files as the others. A server that ends by itself is a finding.
 3. Heal everything. The servers must agree on the leader, the applied index and the state. Then read every file once
    more through both ports of every server, as part of the history.
 4. Check the history with `fileserver.lab.linearizability`. If an acknowledged change was lost or made twice, no order
@@ -24,11 +24,13 @@ import attrs
 import trio
 
 from fileserver.config import Address
+from fileserver.host.process.unreleased import enabled_version
 from fileserver.lab.linearizability import checker
 from fileserver.lab.linearizability.history import GetObject, Read
 from fileserver.lab.linearizability.history_json import dump_operation
 from fileserver.lab.torture.clients import BACK_OFF_SECONDS, Client, Pacer, Record, S3Connection, connect
 from fileserver.lab.torture.environment import Environment
+from fileserver.lab.torture.http_client import RepeatingClient
 from fileserver.lab.torture.injection import (
     bandwidth_faults,
     content_faults,
@@ -44,6 +46,7 @@ from fileserver.lab.torture.s3_wire import S3Wire
 from fileserver.lab.torture.servers import Servers
 from fileserver.lab.torture.workload import BUCKET, Workload
 from fileserver.local_cluster.launcher import READY_SECONDS, NotReady
+from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE
 
 AGREEMENT_SECONDS = 90.0
 """How long the servers may take to agree after the last fault. It allows for the longest pause between two attempts to
@@ -53,6 +56,8 @@ LATE_SLACK_US = 10**13
 """How late a file may expire: there is no limit, because cluster time stands still without a majority."""
 WATCH_SECONDS = 0.2
 S3_CLIENT_EVERY = 3
+HTTP_CLIENT = 3
+"""The number of the client that uses HTTP, if the servers take idempotency keys."""
 INJECTIONS: dict[FaultKind, Injection] = {
     FaultKind.KILL: process_faults.kill,
     FaultKind.PAUSE: process_faults.pause,
@@ -172,6 +177,7 @@ async def _under_faults(
     is_over = False
     addresses = run.servers.addresses
     s3_addresses = [run.servers.config.server(server).addresses["s3"] for server in run.servers.ids]
+    http_addresses = [run.servers.config.server(server).addresses["http"] for server in run.servers.ids]
     pacer = Pacer(options.rate)
     schedule = Schedule(run.started_at, lambda: record.answered, options.rate_min if options.stretch else 0)
     async with trio.open_nursery() as watching:
@@ -179,8 +185,13 @@ async def _under_faults(
         # Clients aren't cancelled: a change that was sent but isn't in the history would look like a bug.
         async with trio.open_nursery() as working:
             for number in range(options.clients):
-                uses_s3 = number % S3_CLIENT_EVERY == S3_CLIENT_EVERY - 1
-                client = Client(record, s3_addresses, number, s3) if uses_s3 else Client(record, addresses, number)
+                client: Client | RepeatingClient
+                if number % S3_CLIENT_EVERY == S3_CLIENT_EVERY - 1:
+                    client = Client(record, s3_addresses, number, s3)
+                elif number == HTTP_CLIENT and enabled_version() >= IDEMPOTENCY_KEYS_SINCE:
+                    client = RepeatingClient(record, http_addresses, f"http {options.plan.seed}")
+                else:
+                    client = Client(record, addresses, number)
                 working.start_soon(client.work, workload, pacer, lambda: is_over)
             await FaultInjector(run, options.plan, INJECTIONS).run(schedule)
             await schedule.until(options.plan.duration_us)
