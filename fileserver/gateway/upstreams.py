@@ -14,8 +14,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self, TypeAlias, TypeVar
 
-from fileserver.client.core.call import Call
-from fileserver.client.core.connection import Connection
 from fileserver.client.errors import ClientError, NoSuchFileError
 from fileserver.client.operating.members import relay
 from fileserver.client.session import Channel, Download, PipeliningSession, Reply, Retry, Session, Upload, expect
@@ -57,22 +55,6 @@ class Principal(NamedTuple):
     """A user and a token that the server has to verify."""
 
 
-class _ServerSession(PipeliningSession):
-    """A session with the gateway's own server."""
-
-    async def upload_as(self, kind: Callable[..., Upload], proposal: Proposal, size_bytes: int | None) -> Upload:
-        """Do what `Session.upload` does, with a subclass of `Upload`."""
-        call = Call(proposal)
-
-        async def begin(connection: Connection) -> Upload:
-            connection.is_reusable = False
-            upload = kind(connection, call, size_bytes, self.timeout_seconds, self._take_back)
-            await upload.begin()
-            return upload
-
-        return await self.open(call, begin)
-
-
 class _Sender:
     """The two sessions of one principal."""
 
@@ -81,10 +63,10 @@ class _Sender:
         driver = AsyncioDriver(partial(connect, address, certified_user))
         name = user or certified_user or address.encode()
 
-        def new_session(*, is_counted: bool) -> _ServerSession:
+        def new_session(*, is_counted: bool) -> PipeliningSession:
             act_as = ActAs(name or b"-", credential, is_counted)
             greeting: list[SignIn | ActAs] = [act_as] if sign_in is None else [sign_in, act_as]
-            return _ServerSession(driver, [_OwnServer("server", 0)], timeout_seconds, retry=retry, greeting=greeting)
+            return PipeliningSession(driver, [_OwnServer("server", 0)], timeout_seconds, retry=retry, greeting=greeting)
 
         self.counted: Final = new_session(is_counted=True)
         self.uncounted: Final = new_session(is_counted=False)
@@ -122,7 +104,7 @@ class Upstream:
         self.credential: Final = sender.credential
         """The credential of the sender's `Principal`."""
         self._sender: Final = sender
-        self._next = sender.counted
+        self._next: Session = sender.counted
         self._download: Download | None = None
 
     def __enter__(self) -> Self:
@@ -174,7 +156,7 @@ class Upstream:
         """See `Session.upload`."""
         return self._session().upload(commands, size, with_trailer=with_trailer, author=self.author)
 
-    def _session(self) -> _ServerSession:
+    def _session(self) -> Session:
         session = self._next
         self._next = self._sender.uncounted
         return session

@@ -243,6 +243,7 @@ class Session:
         *,
         with_trailer: bool = False,
         author: Author | None = None,
+        kind: Callable[..., Upload] = Upload,
     ) -> Upload:
         """Begin a change whose content is sent in pieces, on a connection of its own. Close the result.
 
@@ -253,6 +254,7 @@ class Session:
             size_bytes: the size of the content; None if it is unknown.
             with_trailer: whether `Upload.commit` may add attributes.
             author: the author of the change, unless the session has a `name`.
+            kind: creates the result, which may be of a subclass.
         """
         is_transaction = with_trailer or len(commands) > 1 or size_bytes is None
         call = Call(Proposal(tuple(commands), author=author, is_transaction=is_transaction))
@@ -262,7 +264,7 @@ class Session:
             if connection.status.role != "leader" and self._retry is True:
                 await _look_first(connection, commands[-1], self.timeout_seconds / 2)
             connection.is_reusable = False
-            upload = Upload(connection, call, size_bytes, self.timeout_seconds, self._take_back)
+            upload = kind(connection, call, size_bytes, self.timeout_seconds, self._take_back)
             await upload.begin()
             return upload
 

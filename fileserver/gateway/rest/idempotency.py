@@ -205,8 +205,8 @@ class KeyedUpstream(Upstream):
 
     def upload(self, commands: Sequence[Command], size: int | None, **_options: bool) -> Awaitable[Upload]:
         """Begin a transaction, because the fingerprint is only known at its end."""
-        proposal = Proposal(tuple(commands), is_transaction=True, author=self.author)
-        return self._session().upload_as(partial(_KeyedUpload, self), proposal, size)
+        kind = partial(_KeyedUpload, self)
+        return self._session().upload(commands, size, with_trailer=True, author=self.author, kind=kind)
 
     async def commit(self, proposal: Proposal, send: Callable[[], Awaitable[Reply]]) -> Reply:
         """Give a proposal the key, send it, and return its result."""
