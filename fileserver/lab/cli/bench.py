@@ -38,6 +38,7 @@ from fileserver.lab.cli.bench_backup import backup
 from fileserver.lab.cli.bench_counters import counters
 from fileserver.lab.cli.bench_disk import disk
 from fileserver.lab.cli.bench_distance import distance
+from fileserver.lab.cli.bench_idempotency import idempotency
 from fileserver.lab.cli.bench_large_files import large_files
 from fileserver.lab.cli.bench_mount import mount
 from fileserver.lab.cli.bench_output import ProgressLine, describe, messages, show, tell, to_json
@@ -68,6 +69,7 @@ _OTHERS = {
     "scale": scale,
     "patches": patches,
     "counters": counters,
+    "idempotency": idempotency,
     "recipes": recipes,
     "backup": backup,
     "standby": standby,
@@ -204,7 +206,8 @@ def measure_one(
     comparison, "disk" the disk alone, "large-files" more content than fits in memory, "s3-puts" large objects, "scale"
     how costs grow with the files, "patches" random writes into one file, "backup" backups, "standby" the delay of copy
     --follow, "counters" contended and expiring files, "recipes" a rate limiter and a work queue, "distance" latency
-    across zones and regions, and "mount" programs that use a mount. See bin/bench suite --help and so on.
+    across zones and regions, "idempotency" the keys of HTTP, and "mount" programs that use a mount.
+    See bin/bench suite --help and so on.
     """
     kind = kind or ("write" if read_percent is None else "mixed")
     if read_percent is not None and kind != "mixed":
