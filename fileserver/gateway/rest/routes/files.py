@@ -175,7 +175,7 @@ def _written(upstream: Upstream, shape: Shape = Shape.VERSION, *, existed: bool)
 async def write(request: Request, upstream: Upstream, size_max: int) -> Response:
     """Answer a PUT."""
     name, given = file_and_parameters(request, "expires_in", "lock")
-    if "lock" in given:
+    if given.get("lock", b"false") != b"false":
         return await locks.acquire(request, upstream, name, given, size_max)
     seconds = exptime(request, given) or 0
     upstream.author = author(request)

@@ -46,7 +46,7 @@ async def acquire(
 
 def _refuse_misuse(request: Request, name: Name, given: Mapping[str, bytes]) -> None:
     if given["lock"] not in (b"", b"true"):
-        raise Problem(HTTPStatus.BAD_REQUEST, "lock takes no value; send ?lock, and the seconds in Expires-In")
+        raise Problem(HTTPStatus.BAD_REQUEST, "lock is only true or false; send ?lock, and the seconds in Expires-In")
     if name.endswith(b"/"):
         raise Problem(HTTPStatus.BAD_REQUEST, "a lock is a file, so its path can't end in a slash")
     for header in _UNSUITABLE_HEADERS:

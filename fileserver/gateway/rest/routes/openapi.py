@@ -268,7 +268,7 @@ _PARAMETERS: Final[Json] = {
     "take_lock": _query(
         "lock",
         "Take a lock for `Expires-In` seconds: 201 with the fencing token as ETag, or 412 if it is held.",
-        {**_TEXT, "enum": ["true", ""]},
+        {**_TEXT, "enum": ["true", "false", ""]},
         allowEmptyValue=True,
     ),
     "append": _query("append", "Append the body. Needs no value.", _TEXT, allowEmptyValue=True),
