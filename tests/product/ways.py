@@ -7,6 +7,7 @@ and returns bytes or None.
 import json
 import os
 import ssl
+from base64 import b64encode
 from collections.abc import Iterable
 from contextlib import ExitStack, closing, suppress
 from http.client import HTTPSConnection
@@ -270,6 +271,14 @@ class Http(Gateway):
 
     def append(self, path, content):
         self._ask("POST", f"/files/{quote(path)}?append", content)
+
+    def append_with_key(self, path, key, content):
+        self._ask("POST", f"/files/{quote(path)}?append", content, **{"Idempotency-Key": key})
+
+    def write_if_missing(self, path, other_path, content):
+        write = {"do": "write", "path": path, "base64": b64encode(content).decode()}
+        check = {"do": "check", "path": other_path, "version": 0}
+        self._ask("POST", "/transaction", json.dumps({"steps": [write, check]}))
 
     def write_keeping_expiry(self, path, content):
         self._ask("PUT", f"/files/{quote(path)}", content, **{"Expires-In": "keep"})

@@ -33,13 +33,15 @@ def replace_version(world, way, name):
     world.expect(result, _written(world, way, name, data))
 
 
-@step(name=NAMES, target=NAMES)
-def commit_if_missing(world, name, target):
+@step(way=("client", "http"), name=NAMES, target=NAMES)
+def commit_if_missing(world, way, name, target):
     """Write one file, and then check another, in one transaction."""
     assume(name != target)
     data = world.data(9)
-    result = world.via("client", "write_if_missing", world.top + target, world.top + name, data=data)
+    result = world.via(way, "write_if_missing", world.top + target, world.top + name, data=data)
     if name in world.model.tree.files or not world.model.may(world.user, "read", name):
         world.expect(result, Intent(obstacle=f"{name} exists or can't be read"))
     else:
-        world.expect(result, Intent({target: File(data.content)}))
+        world.expect(
+            result, _written(world, way, target, data) if way == "http" else Intent({target: File(data.content)})
+        )

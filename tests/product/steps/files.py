@@ -2,6 +2,7 @@
 
 import json
 
+from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE
 from tests.product.clusters import eventually
 from tests.product.model import DAY_SECONDS, FOLDERS, MAX_FILE_BYTES, NAMES, SIZES, File, Intent, have_clash, require
 from tests.product.steps import step
@@ -79,6 +80,17 @@ def append(world, way, name, size):
     data = world.data(size)
     new = lambda old: world.model.protection.edited(name, old, old.content + data.content)  # noqa: E731
     _change(world, way, "append", name, new=new, needs_file=way == "memcached", data=data)
+
+
+@step(name=NAMES, size=(9, 70_000))
+def append_twice_with_one_key(world, name, size):
+    assume(world.admin(world.here).status()["cluster_version"] >= IDEMPOTENCY_KEYS_SINCE)
+    data = world.data(size)
+    key = f"{world.top}{world.number()}"
+    new = lambda old: world.model.protection.edited(name, old, old.content + data.content)  # noqa: E731
+    _change(world, "http", "append_with_key", name, key, new=new, needs_file=False, data=data)
+    if not world.last.status:
+        world.expect(world.via("http", "append_with_key", world.top + name, key, data=data), Intent({}))
 
 
 @step(way=ways_to("patch"), name=NAMES, offset=(0, 1, 6000), size=(1, 5000, MAX_FILE_BYTES - 1))

@@ -17,6 +17,7 @@ from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster
 from tests.support.line_client import connected
 
 SETTINGS = Path(__file__).with_name("schemathesis.toml")
+HOOKS = Path(__file__).with_name("schemathesis_hooks.py")
 
 
 async def request(cluster: Cluster, server_id: int, method: str, path: str, body: bytes = b"") -> tuple[int, bytes]:
@@ -89,6 +90,6 @@ async def test_the_api_does_what_its_description_says(five: Cluster, tmp_path: P
         stderr=subprocess.STDOUT,
         check=False,
         cwd=tmp_path,  # It leaves a cache there.
-        env={**os.environ, "COLUMNS": "120"},
+        env={**os.environ, "COLUMNS": "120", "SCHEMATHESIS_HOOKS": str(HOOKS)},
     )
     assert run.returncode == 0, run.stdout.decode()

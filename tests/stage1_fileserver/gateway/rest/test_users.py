@@ -222,3 +222,14 @@ def test_the_cookie_is_no_permission_to_change_files_with_a_get(web: Web, target
     assert "set-cookie" not in answer.headers, "the user stays signed in"
     assert web("GET", target, Cookie=cookie, Authorization=basic("anna", "secret")).status == 403
     assert web("GET", "/get?key=conf/a", Cookie=cookie).body == b"x"
+
+
+@pytest.mark.full
+def test_idempotency_keys_belong_to_their_user(own_web: Web) -> None:
+    send = partial(own_web, "POST", Idempotency_Key="same")
+    denied = b'{"steps": [{"do": "incr", "path": "conf/anna"}, {"do": "check", "path": "other", "version": 0}]}'
+    assert send("/transaction", denied, Authorization=basic("anna", "secret")).status == 403
+    for user, number in ("anna", b"1"), ("root", b"2"), ("anna", b"1"):
+        assert send("/files/conf/anna?incr", Authorization=basic(user, "secret")).body == number
+    assert send("/files/conf/anna?incr", Client_Name="anna").status == 401
+    assert send("/files/conf/anna?incr", Authorization=basic("anna", "wrong")).status == 401

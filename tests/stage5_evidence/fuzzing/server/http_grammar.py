@@ -95,6 +95,14 @@ FIELDS: Final = {
             *(b"", b"null", b"[" * 4000, b"9" * 4000, b"\xff", b'{"user": 1, "token": []}', b" " * 5000),
         ),
     ),
+    "steps_content": Field(
+        (b'{"steps": [{"do": "incr", "path": "a/counter"}, {"do": "copy", "path": "a/1", "to": "a/2"}]}',),
+        (
+            *(b'{"steps": [{"do": "write", "path": "%b", "text": "%b"}]}' % (word, word) for word in WORDS),
+            *(b'{"steps": [{"do": "touch", "path": "a/1", "expires_in": %b}]}' % number for number in NUMBERS),
+            *(b"", b"null", b"[" * 4000, b'{"steps": [%b{}]}' % (b"{}," * 30_000)),
+        ),
+    ),
     "chunk_size": Field((b"1",), (*NUMBERS, b"f" * 16, b"1;" + b"x" * 30_000)),
 }
 
@@ -128,6 +136,10 @@ _REQUESTS: Final = (
     _request("{method} /files/a/1", "Expires-In: {expiry}"),
     _request("PATCH /files/{name}", "Expires-In: {raw_seconds}"),
     _request("DELETE /files/{name}"),
+    _request("POST /transaction", body="{steps_content}"),
+    _request("PUT /files/{name}?lock&expires_in={seconds}", body="{content}"),
+    _request("POST /files/{name}?append", "Idempotency-Key: {text}", body="{content}"),
+    _request("{method} /files/{name}", "Idempotency-Key: {text}", "If-Match: {tags}"),
     _request("DELETE /files/a/1", 'If-Match: "{raw_version}"'),
     _request("GET /files?prefix={prefix}&after={name}&limit={number}"),
     _request("GET /files?prefix={prefix}&delimiter=/&after={name}"),
