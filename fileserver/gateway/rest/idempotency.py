@@ -140,11 +140,13 @@ class _Fingerprint:
 
     def __init__(self, request: Request, body_bytes_max: int) -> None:
         headers = request.headers
-        meaning: list[object] = [request.method, unquote_to_bytes(request.raw_path), request.raw_query]
-        meaning += [(name, headers[name]) for name in sorted(_MEANINGFUL_HEADERS.intersection(headers))]
+        path = unquote_to_bytes(request.raw_path)
+        head = b"%b %d:%b %b" % (request.method.encode(), len(path), path, request.raw_query)
+        if not _MEANINGFUL_HEADERS.isdisjoint(headers):
+            head += b" %a" % [(name, headers[name]) for name in sorted(_MEANINGFUL_HEADERS.intersection(headers))]
         if "destination" in headers:
-            meaning.append(destination(request))  # Its host differs if the client has turned to another server.
-        self._hash: Final = sha256(ascii(meaning).encode())
+            head += b" %a" % destination(request)  # Its host differs if the client has turned to another server.
+        self._hash: Final = sha256(head + b"\n")
         self._headers: Final = headers
         self._bytes_max: Final = body_bytes_max
         self._size_bytes = 0

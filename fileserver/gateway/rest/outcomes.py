@@ -24,7 +24,7 @@ _NUMBER: Final = b"#"
 _COMPRESSED_JSON: Final = b"z"
 
 
-class Shape(Enum):
+class Shape(bytes, Enum):
     """The kinds of response. Servers of different releases read each other's, so a letter never changes its meaning."""
 
     VERSION = b"v"
@@ -63,7 +63,7 @@ class Outcome(NamedTuple):
 
     def encode(self) -> bytes:
         """Return one word: the shape's letter, the status, and the detail if there is one."""
-        word = b"%b%d" % (self.shape.value, self.status)
+        word = b"%b%d" % (self.shape, self.status)
         if self.detail is None:
             return word
         if isinstance(self.detail, int):

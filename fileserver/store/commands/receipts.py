@@ -23,9 +23,10 @@ _RECEIPT: Final = b"%b %d"
 
 def find_receipt(state: State, author: Author, key: bytes) -> Result | None:
     """Return the result of a proposal that must not be executed; None if its key is new."""
-    if state.users.rights(author) == NO_RIGHTS:
+    receipt = state.clients.known_result(_MARK + key, _ONLY_NUMBER, state.clock_us)
+    if receipt is not None and state.users.rights(author) == NO_RIGHTS:
         return DENIED
-    return state.clients.known_result(_MARK + key, _ONLY_NUMBER, state.clock_us)
+    return receipt
 
 
 def keep_receipt(state: State, key: bytes, note: bytes, result: Result) -> None:

@@ -58,8 +58,9 @@ def measure_keys(directory: Path, servers: int, seconds: float, keys: int, tell:
 def _put(connections: Sequence[HTTPConnection], *, has_key: bool) -> bool:
     """Write through each connection, every other one to a new file. Return whether all have succeeded."""
     for number, connection in enumerate(connections):
-        headers = {"Idempotency-Key": str(uuid4())} if has_key else {}
-        name = uuid4() if number % 2 else number
+        key = str(uuid4())  # In both cases, because the pace of the client decides the size of batches.
+        headers = {"Idempotency-Key": key} if has_key else {}
+        name = key if number % 2 else number
         connection.request("PUT", f"/files/{name}", _CONTENT, headers)
     responses = [connection.getresponse() for connection in connections]
     for response in responses:
