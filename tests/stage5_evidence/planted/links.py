@@ -1,4 +1,4 @@
-"""Bugs that show only on slow, lossy or long links. Release 0.8.0 had all of them."""
+"""Bugs that show only on slow, lossy or long links."""
 
 from __future__ import annotations
 
@@ -51,8 +51,8 @@ class SlowProposalsResent(BuggyServer):
     seconds = 1
 
     def patched(self) -> AbstractContextManager[object]:
-        """Repeat batches of any size without asking."""
-        return patch.object(proposer, "REPEATED_BYTES_MAX", 1 << 40)
+        """Repeat batches of any size without asking, and sooner than they can cross this link."""
+        return patch.multiple(proposer, REPEATED_BYTES_MAX=1 << 40, RESEND_US=200_000)
 
 
 class LateReadIndexDiscarded(BuggyServer):
