@@ -610,8 +610,8 @@ def test_a_backup_is_repeated_until_its_share_mounts(make_machines: MakeMachines
     assert show(machine, "SubState", "quintet-backup") == ["failed"]
 
 
-def install_on(first: Machine, *others: Machine) -> None:
-    first.run("quintet/bin/install")
+def install_on(first: Machine, *others: Machine, checkout: str = "quintet") -> None:
+    first.run(f"{checkout}/bin/install")
     for machine in others:
         copy_files(first, machine)
 
@@ -640,15 +640,19 @@ def replicates(main: Machine, standby: Machine, event: str) -> None:
 
 def test_a_standby_survives_reboots_and_upgrades_and_is_missed(make_machines: MakeMachines) -> None:
     machines = make_machines(6, installed=False)
-    install_on(*machines)
     main, second, third, standby, *others = machines
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", "--prefix=old/", "1fe8183e"])
+    subprocess.run(main.command("tar -x"), env=ENVIRONMENT, input=archive, check=True)
+    install_on(*machines, checkout="old")
     found(main, second, third)
     token = found(standby, *others)
     hand_over_authority(standby, main)
-    main.run(f"{OPERATOR} write shop/paint red")
+    main.run(f"{OPERATOR} write shop/paint red; {BACKUP}")
+    assert "updated the units of quintet-backup" in main.run("quintet/bin/install")
+    main.run("systemctl restart quintet-backup")
     assert "at version" in main.run(as_anna(copy_command(standby, f"QUINTET_TO_USER=admin QUINTET_TO_TOKEN={token}")))
     assert standby.run(f"{OPERATOR} read shop/paint") == "red"
-    assert permissions(main) == [["machine1-copy", "read", "''"]]
+    assert permissions(main) == [["machine1-backup", "backup"], ["machine1-copy", "read", "''"]]
     assert permissions(standby) == [["machine1-copy", "write", "''"]]
     assert not main.succeeds(f"grep -rqFe {token} /etc /var/lib")
 
@@ -667,6 +671,7 @@ def test_a_standby_survives_reboots_and_upgrades_and_is_missed(make_machines: Ma
     for machine in machines:
         if machine is not main:
             copy_files(main, machine, f".{release} opt/quintet/current")
+        machine.run("systemctl set-environment QUINTET_UNRELEASED=1")  # The status lists standbys from version 8 on.
         machine.run("quintet-fs health --wait 2m; systemctl restart quintet; quintet-fs health --wait 2m")
         replicates(main, standby, f"upgrading machine {machine.number}")
     assert show(main, "MainPID", "quintet-copy") == process
@@ -676,6 +681,7 @@ def test_a_standby_survives_reboots_and_upgrades_and_is_missed(make_machines: Ma
     def is_missed() -> bool:
         return "standby" in second.attempt("sleep 5; quintet-fs health 2>&1").stdout
 
+    until("the status lists the standby", lambda: standby.address in second.run(f"{OPERATOR} status"))
     assert not is_missed()
     main.run("systemctl stop quintet-copy")
     until("health reports the standby", is_missed, 420)
