@@ -19,8 +19,6 @@ no reason to send entries or chunks again: the leader asks, in order after them,
 
 from __future__ import annotations
 
-import attrs
-
 from statemachine.interface.events import EntriesRead
 from statemachine.interface.messages import (
     AppendEntries,
@@ -110,14 +108,22 @@ class Replication:
 
     def _heartbeat(self, progress: Progress) -> AppendEntries:
         """Return a message that claims only what the follower has acknowledged, as far as the log reaches back."""
-        base_index = self._raft.log.base_index
-        if progress.match_index >= base_index:
+        raft = self._raft
+        if progress.match_index >= raft.log.base_index:
             return self._append_entries(progress.match_index)
-        heartbeat = self._append_entries(base_index)
-        if progress.inflight:
-            # These entries were compacted on their way. Claiming them would earn a refusal, and a needless snapshot.
-            return attrs.evolve(heartbeat, prev_log_index=0, prev_log_term=0)
-        return heartbeat
+        if not progress.inflight:
+            return self._append_entries(raft.log.base_index)
+        # The entries in flight were compacted. Claiming them would earn a refusal, and a needless snapshot.
+        return AppendEntries(
+            term=raft.current_term,
+            leader_id=raft.server_id,
+            prev_log_index=0,
+            prev_log_term=0,
+            entries_term=0,
+            entries=(),
+            leader_commit=raft.commit_index,
+            round_number=self.round_number,
+        )
 
     def _send_entries(self, server: ServerId, progress: Progress) -> bool:
         """Send what a follower lacks, as far as its window allows. Return whether entries were sent.
