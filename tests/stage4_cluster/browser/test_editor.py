@@ -114,12 +114,13 @@ def test_saving_preserves_the_format(
     ids=["stray", "truncated", "forbidden", "bom"],
 )
 def test_damaged_utf_8_keeps_its_encoding_and_its_bytes(page: Page, client: Client, content: bytes) -> None:
-    client.write("damaged", content)
-    edit(page, "damaged")
+    name = f"damaged-{len(content)}"
+    client.write(name, content)
+    edit(page, name)
     expect(page.get_by_text("UTF-8 (damaged)")).to_be_visible()
     page.keyboard.insert_text("ü")
     save(page)
-    assert client.read("damaged").content == content.replace(b"caf", "ücaf".encode())
+    assert client.read(name).content == content.replace(b"caf", "ücaf".encode())
 
 
 def test_each_line_keeps_its_own_ending(page: Page, client: Client) -> None:
