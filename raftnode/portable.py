@@ -13,7 +13,7 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 if sys.platform != "win32":
     import fcntl
@@ -122,3 +122,42 @@ def socket_error(number: int) -> OSError:
         return ctypes.WinError(number)
     else:
         return OSError(number, os.strerror(number))
+
+
+def addresses_of(host: str) -> list[str]:
+    """Return the IP addresses of a host. Raises OSError and UnicodeError.
+
+    Apple's ``getaddrinfo`` checks whether an IPv4 address needs NAT64, with a framework that can crash after a fork. It
+    skips the check with AI_NUMERICHOST, and if each family is asked for separately.
+    """
+    if sys.platform == "darwin":
+        found = []
+        for family in socket.AF_INET, socket.AF_INET6:
+            try:
+                # Any flag disables Apple's default, which maps IPv4 addresses to IPv6 and then checks them.
+                found += socket.getaddrinfo(host, None, family, socket.SOCK_STREAM, flags=socket.AI_CANONNAME)
+            except socket.gaierror:
+                if family == socket.AF_INET6 and not found:
+                    raise
+    else:
+        found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    return list(dict.fromkeys(str(place[0]) for *_, place in found))
+
+
+def connect_to_ip(ip: str, port: int, timeout: float | None) -> socket.socket:
+    """Return a TCP connection to a numeric address, without the check that `addresses_of` avoids. Raises OSError."""
+    # Given text, `socket` would load the codec for international names, which an IP address doesn't need.
+    host: Any = ip.encode() if ip.isascii() else ip
+    if sys.platform == "darwin":
+        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+        family, kind, _, _, address = found[0]
+        connection = socket.socket(family, kind)
+        try:
+            connection.settimeout(timeout)
+            connection.connect(address)
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+    else:
+        return socket.create_connection((host, port), timeout=timeout)

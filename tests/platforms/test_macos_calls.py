@@ -24,7 +24,7 @@ from fileserver.client.drivers.system import SocketChannel
 from fileserver.config import Address
 from fileserver.host.durable_file import write_durably
 from fileserver.host.process.free_memory import FreeMemory, Memory
-from fileserver.platforms import inspection, machine, resolver, server_sockets, support
+from fileserver.platforms import inspection, machine, server_sockets, support
 from fileserver.server.directory import pidfile
 from fileserver.server.frontends.limits import Limits, raise_open_files_limit
 from fileserver.server.resources.memory_watch import MemoryWatch
@@ -43,7 +43,7 @@ SO_NWRITE = 0x1024
 @pytest.fixture(autouse=True)
 def darwin(monkeypatch: pytest.MonkeyPatch) -> None:
     system = SimpleNamespace(**vars(sys) | {"platform": "darwin"})
-    for module in (inspection, isolation, machine, portable, resolver, server_sockets, support):
+    for module in (inspection, isolation, machine, portable, server_sockets, support):
         monkeypatch.setattr(module, "sys", system)
 
 
@@ -164,16 +164,16 @@ def test_the_client_avoids_the_lookups_that_crash_after_a_fork(monkeypatch: pyte
         return real(records.get((host, family), host), port, family, socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
-    assert resolver.addresses_of("six.test") == ["::1"]
+    assert portable.addresses_of("six.test") == ["::1"]
     with pytest.raises(socket.gaierror):
-        resolver.addresses_of("none.test")
+        portable.addresses_of("none.test")
 
     monkeypatch.undo()
     with testing.cluster() as cluster, monkeypatch.context() as patch:
-        patch.setattr(resolver, "sys", SimpleNamespace(platform="darwin"))
+        patch.setattr(portable, "sys", SimpleNamespace(platform="darwin"))
         patch.setattr(socket, "getaddrinfo", look_up)
         with Client([f"four.test:{cluster.address().port}"]) as client:
-            assert client.list() == []
+            assert client.list() == ()
 
 
 def test_busy_sockets_do_not_starve_the_others() -> None:

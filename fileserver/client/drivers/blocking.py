@@ -16,8 +16,7 @@ from fileserver.client.core.failures import NoConnectionError, raise_if_from_ala
 from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
 from fileserver.client.forks import process_id
 from fileserver.config import Address
-from fileserver.platforms.resolver import connect_to_ip
-from raftnode.portable import SIGNALS_INTERRUPT_WAITS
+from raftnode.portable import SIGNALS_INTERRUPT_WAITS, connect_to_ip
 
 T = TypeVar("T")
 _WAIT_SECONDS_MAX: Final = 1e6

@@ -13,7 +13,7 @@ from itertools import zip_longest
 
 from fileserver.client.core.failures import NoConnectionError, SlowSetupError
 from fileserver.client.forks import OriginalProcess
-from fileserver.platforms.resolver import addresses_of
+from raftnode.portable import addresses_of
 
 FRESH_SECONDS = 30.0
 """How long to use a result without asking again."""
