@@ -111,8 +111,8 @@ class TlsSocket:
         return b"".join(pieces)
 
     def recv_into(self, buffer: memoryview) -> int:
-        """Receive into a buffer, which must have room for more than `RECORD_BYTES_MAX`."""
-        if self._is_shut or self._incoming.pending:
+        """Receive into a buffer, which must be larger than `RECORD_BYTES_MAX` unless only the end is expected."""
+        if self._is_shut or self._incoming.pending or len(buffer) <= RECORD_BYTES_MAX:
             data = self.recv(max(len(buffer) - RECORD_BYTES_MAX, 1))
             buffer[: len(data)] = data
             return len(data)

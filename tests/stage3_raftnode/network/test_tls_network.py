@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import socket
 import ssl
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
+from random import Random
 from unittest.mock import Mock
 
+import attrs
 import pytest
 import trio
 import trio.testing
@@ -19,7 +21,7 @@ from raftnode.network.sockets.tls_network import PeerTls, TlsNetwork
 from raftnode.network.tls.certificates import client_context, server_context
 from raftnode.network.tls.files import TlsFiles
 from raftnode.network.tls.names import is_named, names_of
-from raftnode.network.tls.tls_socket import TlsSocket, shake_hands
+from raftnode.network.tls.tls_socket import RECORD_BYTES_MAX, TlsSocket, shake_hands
 from tests.stage3_raftnode.network.transports import Member, start_on_ports
 
 PATIENCE_SECONDS = 60
@@ -201,3 +203,50 @@ def test_a_large_upload_doesnt_enlarge_the_buffer_that_openssl_never_shrinks(cer
     assert TlsSocket(connection, server, Incoming(), to_client).recv(1 << 20) == content
     assert max(sizes) < 100_000
     assert connection.shutdown.called == ends
+
+
+async def test_a_clone_is_told_that_its_original_is_running(certificates: Path) -> None:
+    with trio.fail_after(PATIENCE_SECONDS):
+        async with trio.open_nursery() as nursery:
+            members = await start_on_ports(nursery, 2, lambda number: network(certificates, f"server-{number}"))
+            for number, member in members.items():
+                member.transport.identity = attrs.evolve(member.transport.identity, cluster_id=7, nonce=number)
+            link = await network(certificates, "server-2").dial(members[2].transport.peers[1])
+            with closing(link):
+                send_hello(link, attrs.evolve(members[2].transport.identity, nonce=99, recipient=1))
+                answer = await receive_hello(link)
+            nursery.cancel_scope.cancel()
+    assert answer.found_original
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_random_writes_survive_full_buffers_and_split_records(certificates: Path, seed: int) -> None:
+    random = Random(seed)
+    tls = network(certificates).tls
+    ends: dict[str | None, TlsSocket] = {}
+
+    async def begin(plain: socket.socket, context: ssl.SSLContext, host: str | None) -> None:
+        plain.setblocking(False)
+        ends[host] = await shake_hands(plain, context, host=host)
+
+    dialling, accepting = socket.socketpair()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(begin, dialling, tls.dialling, "127.0.0.1")
+        nursery.start_soon(begin, accepting, tls.accepting, None)
+    content = random.randbytes(2_000_000)
+    sent_bytes = 0
+    received = bytearray()
+    with closing(ends["127.0.0.1"]) as sender, closing(ends[None]) as receiver:
+        while len(received) < len(content):
+            middle = sent_bytes + random.choice([0, 1, 100, 70_000])
+            end = middle + random.choice([1, 20_000, 200_000])
+            buffer = memoryview(bytearray(RECORD_BYTES_MAX + random.choice([1, 5_000, 100_000])))
+            with suppress(BlockingIOError):
+                sent_bytes += sender.sendmsg([content[sent_bytes:middle], content[middle:end]])
+            with suppress(BlockingIOError):
+                size_bytes = receiver.recv_into(buffer)
+                assert size_bytes, "the connection is open"
+                received += buffer[:size_bytes]
+        assert received == content
+        with pytest.raises(BlockingIOError):
+            receiver.recv_into(memoryview(bytearray(1)))
