@@ -124,6 +124,7 @@ class Incoming:
     is_open: bool = True
     is_active: bool = False
     """Whether messages have arrived since the peer's urgent lane was last read."""
+    had_background_lane: bool = False
 
     def note_progress(self, inflow: Inflow, size_bytes: int) -> None:
         """Count received bytes, but not the heartbeats of a peer that has only one connection."""

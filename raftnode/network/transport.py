@@ -734,7 +734,12 @@ class Transport:
         send_hello(link, attrs.evolve(self._hello(), lane=theirs.lane))
         if previous := main.peer.incoming_lanes.get(theirs.lane):
             self._close_incoming(previous)
-        inflow = self.inflows[theirs.server_id] if theirs.lane == Lane.BACKGROUND else None
+        inflow = None
+        if theirs.lane == Lane.BACKGROUND:
+            inflow = self.inflows[theirs.server_id]
+            if main.had_background_lane:  # The peer may have noticed the break later, and lost messages until then.
+                inflow.interrupted()
+            main.had_background_lane = True
         lane = Incoming(main.peer, link, FrameDecoder(self.limits.message_bytes_max), theirs, inflow)
         if theirs.lane == Lane.URGENT:
             self._poller.add(link, partial(self._receive_urgent, main, lane))

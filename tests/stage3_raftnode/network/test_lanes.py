@@ -89,7 +89,7 @@ async def test_broken_lanes_are_reported_and_reopened_without_a_disconnection(nu
     await trio.sleep(1)
     assert sender.news == ["+2"] * 3
     assert receiver.news == ["+1"]
-    assert receiver.transport.inflows[1].interruptions == 1
+    assert receiver.transport.inflows[1].interruptions == 2, "when the lane broke, and when it reopened"
     assert len(sender.network.links) == 5
     sender.transport.send_in_background(2, LARGE)
     assert await received_by(receiver) == [LARGE]
@@ -123,3 +123,16 @@ async def test_only_a_connected_process_can_open_a_lane(nursery, pair, change):
     assert answer.refusal
     await trio.sleep(1)
     assert sender.news == ["+2"]
+
+
+async def test_the_receiver_learns_of_messages_that_were_lost_while_a_lane_was_down(nursery, pair):
+    _, sender, receiver = pair
+    await connect(nursery, sender, receiver)
+    for lane in sender.network.links[1:]:
+        lane.incoming.reset()
+    await trio.sleep(0.02)
+    inflow = receiver.transport.inflows[1]
+    interruptions = inflow.interruptions
+    sender.transport.send_in_background(2, b"answer")
+    assert await received_by(receiver) == []
+    assert inflow.interruptions > interruptions
