@@ -104,6 +104,8 @@ class ContentStatus(_JsonObject):
     unsaved_bytes: int = 0
     missing_bytes: int = 0
     damaged_files: int = 0
+    replicating_bytes: int = 0
+    """How much this server's uploads are waiting to get to a majority."""
 
 
 class CheckpointStatus(_JsonObject):

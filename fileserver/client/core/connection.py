@@ -334,12 +334,15 @@ class Connection:
         stream = self.stream
         reply_seconds = max(reply_seconds, stream.replication_seconds)
         led_at = progress_at = stream.progress_at  # The request may have taken long to leave the kernel's buffer.
-        while self.now() < progress_at + reply_seconds:
+        while True:
             waited_seconds = self.now() - progress_at
             unacknowledged_bytes = stream.channel.unacknowledged_bytes()
-            if unacknowledged_bytes and waited_seconds >= stream.backpressure_seconds:
-                break
-            if await stream.run_probe(self.has_leader, silence_seconds, waited_seconds):
+            is_stuck = unacknowledged_bytes > 0 and waited_seconds >= stream.backpressure_seconds
+            if is_stuck or self.now() >= progress_at + reply_seconds:
+                if not await stream.is_queued(self.has_leader, waited_seconds):
+                    raise late
+                led_at = self.now()  # Without a leader, the server would give up its backlog.
+            elif await stream.run_probe(self.has_leader, silence_seconds, waited_seconds):
                 led_at = self.now()
             elif self.now() >= led_at + _ELECTION_SECONDS:
                 raise LateReplyError(f"{self.server}: the server is cut off from the others")
@@ -349,17 +352,18 @@ class Connection:
                 late = error
             if stream.channel.unacknowledged_bytes() < unacknowledged_bytes:
                 progress_at = stream.progress_at
-        raise late
 
     async def has_leader(self, seconds: float) -> bool:
         """Ask on another connection whether the server knows a leader. Raises LateReplyError if it doesn't reply."""
         until = self.now() + seconds
         try:
             channel = await self._driver.connect(self.server, self.endpoint, until)
+            other = Connection(self._driver, channel, self.server, self.endpoint)
             try:
-                await Connection(self._driver, channel, self.server, self.endpoint).check(until)
+                await other.check(until)
             finally:
-                channel.close()
+                other.close()
+                self.stream.note_backlog(other.status.content.replicating_bytes)
         except NoConnectionError as error:
             raise LateReplyError(f"{self.server}: {error}") from error
         except NoReplyError as error:

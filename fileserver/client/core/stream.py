@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Final, TypeAlias
 
@@ -22,6 +23,8 @@ BUFFERED_BYTES_MAX: Final = 64 << 20
 _WINDOW_BYTES: Final = 16 << 20
 """After this much, a server may stop reading until its peers have caught up."""
 _WINDOW_SECONDS: Final = 120.0
+_QUEUED_SECONDS_MAX: Final = 900.0
+"""How long to wait behind other uploads. At a server that always has some, a broken connection looks the same."""
 STALL_SECONDS: Final = 5.0
 """Any transfer that has lasted this long may pause as long, since TCP backs off for seconds under packet loss."""
 
@@ -51,6 +54,7 @@ class Stream:
         """When the current wait began, or data last moved. The answer to a probe doesn't count."""
         self._in_flight: int | None = None
         """How many sent bytes were unacknowledged at the last look; None before the first."""
+        self._queued_until = -math.inf
 
     @property
     def replication_seconds(self) -> float:
@@ -80,8 +84,22 @@ class Stream:
                 raise
             return True
 
+    def note_backlog(self, replicating_bytes: int) -> None:
+        """Record what a probe has found. After its backlog, a server still needs a moment to commit the change."""
+        if replicating_bytes:
+            self._queued_until = math.inf
+        else:
+            self._queued_until = min(self._queued_until, self._now() + STALL_SECONDS)
+
+    async def is_queued(self, probe: Probe, waited_seconds: float) -> bool:
+        """Ask whether overdue content may be waiting for the server's links, which all of its uploads share."""
+        if self.content_bytes <= _LARGE_BYTES or waited_seconds >= _QUEUED_SECONDS_MAX:
+            return False
+        await self.run_probe(probe, _LOOK_SECONDS, waited_seconds)
+        return self._now() < self._queued_until
+
     async def send(self, pieces: Sequence[bytes], silence_seconds: float, probe: Probe | None = None) -> None:
-        """Send all of the pieces. A server that answers the probe may read nothing for `backpressure_seconds`."""
+        """Send all of the pieces. A server that answers the probe may read nothing for a while."""
         chunks = pieces if len(pieces) == 1 else joined(pieces)
         for data in chunks:
             left: bytes | memoryview = data
@@ -134,9 +152,12 @@ class Stream:
             return self._next_wait(error, silence_seconds)
         except LateReplyError:
             stalled_seconds = self._now() - self.progress_at
-            if probe is None or stalled_seconds >= self.backpressure_seconds:
+            if probe is None:
                 raise
-        await self.run_probe(probe, silence_seconds, stalled_seconds)
+            if stalled_seconds < self.backpressure_seconds:
+                await self.run_probe(probe, silence_seconds, stalled_seconds)
+            elif not await self.is_queued(probe, stalled_seconds):
+                raise
         self._heard_at = self._now()
         return _LOOK_SECONDS
 

@@ -117,6 +117,7 @@ def status_of(
             unsaved_bytes=blobs.states.size_bytes[BlobState.UNSAVED],
             missing_bytes=blobs.fetcher.missing_bytes,
             damaged_files=len(blobs.states.damaged),
+            replicating_bytes=blobs.distributor.replicating_bytes,
         ),
         awaits_vote=config.wants_vote and raft.server_id not in raft.configuration.electors,
         members_index=node.members_index,

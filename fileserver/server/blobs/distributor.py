@@ -72,6 +72,12 @@ class BlobDistributor:
         self._late: frozenset[int] = frozenset()
         self._ends_changed: Final = Condition(runtime)
 
+    @property
+    def replicating_bytes(self) -> int:
+        """The size of the blobs for which `spread` awaits an answer."""
+        awaited = {blob_id for ids in self._uploads for blob_id in ids}
+        return sum(blob_id.size for blob_id in awaited)
+
     def spread(self, ids: BlobIds, replicated: Callable[[], None]) -> None:
         """Ask the leader to bring blobs of this server to a majority. The request may be lost."""
         self._uploads[ids] = replicated

@@ -82,6 +82,7 @@ CONTENT_HELP: Final = {
     "cached_bytes": "The part of the large content on disk that is in memory, too.",
     "unsaved_bytes": "Large content that waits in memory to be written to a file of its own.",
     "missing_bytes": "Large content that this server has yet to fetch in order to catch up.",
+    "replicating_bytes": "Large content that was uploaded to this server, and isn't on a majority yet.",
     "damaged_files": "Files of large content that are damaged or missing, and haven't been repaired yet.",
 }
 """Help texts of the numbers in the status's ``content``."""

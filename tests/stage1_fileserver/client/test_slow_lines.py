@@ -13,7 +13,7 @@ import pytest
 
 from fileserver import client as library
 from fileserver.client import Address, Client, File
-from fileserver.client.core import retries
+from fileserver.client.core import retries, stream
 from tests.support.scripted_server import HEALTHY
 
 pytestmark = [pytest.mark.full, pytest.mark.usefixtures("every_kind")]
@@ -34,6 +34,7 @@ class Server:
     def __init__(self, serve: Callable[[socket.socket], None]) -> None:
         self.is_frozen = False
         """Whether to ignore new connections."""
+        self.status = HEALTHY
         self._serve = serve
         self._listener = socket.socket()
         self._listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
@@ -59,7 +60,7 @@ class Server:
     def _answer(self, connection: socket.socket) -> None:
         with connection:
             if not self.is_frozen and connection.recv(100) == b"status\r\n":
-                connection.sendall(HEALTHY)
+                connection.sendall(self.status)
                 self._serve(connection)
 
 
@@ -213,3 +214,45 @@ def test_content_is_not_resent_while_a_working_server_replicates_it(size: int) -
     with Server(replicate_slowly) as server, client_of(server) as client:
         assert client.write("a", LARGE[:size]) == 8
     assert len(attempts) == 1
+
+
+def status_with_backlog() -> bytes:
+    fields = b'{"leader": 1, "content": {"replicating_bytes": 30000000}}'
+    return b"STATUS %d\r\n%s\r\n" % (len(fields), fields)
+
+
+@pytest.mark.parametrize("size", [200_000, 4 * len(LARGE)], ids=["in the system's buffers", "still being sent"])
+def test_an_upload_waits_behind_those_of_other_clients(size: int) -> None:
+    attempts = []
+
+    def serve_others_first(connection: socket.socket) -> None:
+        if received := connection.recv(100):
+            attempts.append(received)
+            time.sleep(2 * TIMEOUT_SECONDS)
+            receive_request(connection, size, received)
+            connection.sendall(b"OK 8\r\n")
+            connection.recv(1)
+
+    with Server(serve_others_first) as server, client_of(server) as client:
+        server.status = status_with_backlog()
+        assert client.write("a", bytes(size)) == 8
+    assert len(attempts) == 1
+
+
+def test_a_stuck_upload_is_given_up_once_the_backlog_is_gone(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stream, "STALL_SECONDS", 0.3)
+    is_over = threading.Event()
+
+    def never_read(connection: socket.socket) -> None:
+        if connection.recv(100):
+            time.sleep(TIMEOUT_SECONDS)
+            server.status = HEALTHY
+            is_over.wait()
+
+    with Server(never_read) as server, client_of(server) as client:
+        server.status = status_with_backlog()
+        try:
+            with pytest.raises(library.NotAppliedError):
+                client.write("a", LARGE * 4)
+        finally:
+            is_over.set()
