@@ -3,7 +3,7 @@
 
 import { randomUUID } from "node:crypto";
 
-const RETRIED_STATUSES = [502, 503, 504];
+const RETRIED_STATUSES = [307, 408, 502, 503, 504];
 const FIRST_ATTEMPT_MS = 2_000;
 const RETRY_PAUSE_MS = 200;
 const TIMEOUT_MS_MAX = 1_800_000; // The cluster forgets a key after an hour, so retries must stop well before.
@@ -43,9 +43,12 @@ export class Quintet {
   // Failover
 
   /** Send a request that is safe to repeat, until a server answers. Errors throw, unless they are `expected`. */
-  async request(method, target, { headers, text, expected = [], timeoutMs = this.#timeoutMs } = {}) {
+  async request(method, target, { headers, text, expected = [], timeoutMs = this.#timeoutMs, ...unknown } = {}) {
+    const [mistake] = Object.keys(unknown); // Ignoring `body`, for example, would write an empty file.
+    if (mistake) throw new TypeError(`unknown option ${mistake}; use headers, text, expected or timeoutMs`);
     const body = text === undefined ? undefined : Buffer.from(text); // A string would set the file's Content-Type.
-    const options = { method, body, headers: { ...this.#credentials, ...headers } };
+    // Fail over instead of following a redirect, for which `fetch` would drop the credentials.
+    const options = { method, body, headers: withDefaults(headers, this.#credentials), redirect: "manual" };
     new Request(this.#servers[0] + target, options); // Throw now for a bad argument, which no retry can fix.
     const deadline = performance.now() + timeoutMs;
     let attemptMs = Math.min(FIRST_ATTEMPT_MS, timeoutMs / 4);
@@ -57,7 +60,7 @@ export class Quintet {
         const response = await fetch(server + target, { ...options, signal: AbortSignal.timeout(Math.ceil(limitMs)) });
         await throwIfRefused(response, expected);
         const bytes = Buffer.from(await response.arrayBuffer());
-        return { status: response.status, version: versionOf(response), bytes };
+        return { status: response.status, headers: response.headers, version: versionOf(response), bytes };
       } catch (error) {
         if (isFinal(error)) throw error;
         if (error.name === "TimeoutError") attemptMs *= 2; // The whole cluster may just be slow.
@@ -70,7 +73,7 @@ export class Quintet {
 
   /** Send a change. All attempts carry the same key, so the cluster applies at most one of them. */
   change(method, target, options = {}) {
-    const headers = { "Idempotency-Key": randomUUID(), ...options.headers };
+    const headers = withDefaults(options.headers, { "Idempotency-Key": randomUUID() });
     return this.request(method, target, { ...options, headers });
   }
 
@@ -109,6 +112,10 @@ export class Quintet {
 
   /** Apply all steps or none, and return the last version. A failed condition throws a RefusedError with 412. */
   async transaction(steps) {
+    // JSON omits an undefined field, which would make the step unconditional.
+    if (steps.some((step) => "version" in step && step.version === undefined)) {
+      throw new TypeError("a step's version is undefined; use 0 for a file that must not exist");
+    }
     const headers = { "Content-Type": "application/json" };
     const reply = await this.change("POST", "/transaction", { headers, text: JSON.stringify({ steps }) });
     return JSON.parse(reply.bytes).version;
@@ -136,7 +143,10 @@ export class Quintet {
 
   // Locks
 
-  /** Wait for a lock, return the result of `work(lock)`, and release the lock. `signal` aborts the wait. */
+  /**
+   * Wait for a lock, return the result of `work(lock)`, and release the lock. `signal` aborts the wait.
+   * A LockLostError doesn't undo the transactions that `work` has already committed.
+   */
   async withLock(path, work, { leaseSeconds = 10, signal } = {}) {
     const lock = await this.#acquire(path, leaseSeconds, signal);
     try {
@@ -162,6 +172,8 @@ export class Quintet {
           if (lock.isHeld) return lock;
           await lock.release(); // The retries took longer than the lease.
         }
+      } else if (!holder.headers.has("Expires-In")) {
+        throw new Error(`${path} isn't a lock but a permanent file; give the lock a path of its own`);
       }
       await sleepUpTo(RETRY_PAUSE_MS);
     }
@@ -265,7 +277,7 @@ async function* serverSentEvents(url, headers, signal) {
   signal?.addEventListener("abort", close);
   let watchdog = setTimeout(close, WATCH_SILENCE_MS);
   try {
-    const response = await fetch(url, { headers, signal: connection.signal });
+    const response = await fetch(url, { headers, redirect: "manual", signal: connection.signal });
     await throwIfRefused(response, []);
     let unfinished = "";
     for await (const text of response.body.pipeThrough(new TextDecoderStream())) {
@@ -307,6 +319,15 @@ function fileUrl(path) {
 function versionOf(response) {
   const etag = response.headers.get("ETag");
   return etag === null ? null : Number(etag.replace(/\D/g, ""));
+}
+
+/** Add the headers that are missing. Their names are case-insensitive. */
+function withDefaults(given, defaults) {
+  const headers = new Headers(given);
+  for (const [name, value] of Object.entries(defaults)) {
+    if (!headers.has(name)) headers.set(name, value);
+  }
+  return headers;
 }
 
 function ifMatch(version) {

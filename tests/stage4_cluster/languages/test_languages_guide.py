@@ -9,6 +9,7 @@ from pathlib import PurePosixPath
 
 import pytest
 
+from fileserver import testing
 from fileserver.client import Client
 from fileserver.lab.bench.local import local_servers
 from tests.support.clusters import ROOT
@@ -19,6 +20,7 @@ pytestmark = [
 ]
 
 GUIDE = (ROOT / "docs/other-languages.md").read_text()
+NODE = ("node", "--input-type=module", "--eval")
 PRELUDE = """
 import assert from "node:assert/strict";
 import { LockLostError, OutcomeUnknownError, Quintet } from "./quintet.mjs";
@@ -49,7 +51,7 @@ def run(cluster, *program, code, check=True):
 
 
 def run_node(cluster, code):
-    return run(cluster, "node", "--input-type=module", "--eval", code=code)
+    return run(cluster, *NODE, code=code)
 
 
 def test_the_javascript_example_can_be_repeated(cluster, client):
@@ -142,3 +144,37 @@ def test_a_silent_server_is_skipped_and_a_watch_can_be_aborted(cluster):
             for await (const change of client.watch("", 0, {{ signal: AbortSignal.timeout(100) }})) console.log(change);
         """
         assert run_node(cluster, PRELUDE + code) == "null\n"
+
+
+def test_first_guesses_either_work_or_throw(cluster, client):
+    client.write("file", "old")
+    code = """
+        await assert.rejects(client.change("PUT", "/files/file", { body: "new" }), /unknown option body/);
+        const step = { do: "write", path: "file", text: "new", version: undefined };
+        await assert.rejects(client.transaction([step]), /version is undefined/);
+        await assert.rejects(client.withLock("file", assert.fail), /isn't a lock/);
+        const headers = new Headers({ "If-None-Match": "*" });
+        await assert.rejects(client.change("PUT", "/files/file", { headers, text: "new" }), { status: 412 });
+        for (const name of ["idempotency-key", "Idempotency-Key"]) {
+          await client.change("POST", "/files/orders?incr", { headers: { [name]: "order-1" } });
+        }
+    """
+    run_node(cluster, PRELUDE + code)
+    assert client.read("file").text == "old"
+    assert client.read("orders").text == "1"
+
+
+def test_a_user_stays_signed_in_if_followers_redirect():
+    with testing.cluster(2, forward=False) as cluster, Client(cluster.servers, auth=cluster.operator) as operator:
+        token = operator.users.add("root", admin=[""])
+        operator.users.remove("anyone")
+        code = f"""
+            const servers = {json.dumps([*map(cluster.url, cluster.ids)])};
+            for (const order of [servers, servers.toReversed()]) {{
+              const connect = () => new Quintet(order, {{ user: "root", token: "{token}" }});
+              await connect().change("POST", "/files/file?append", {{ text: "x" }});
+              for await (const change of connect().watch("file", 0)) break;
+            }}
+        """
+        subprocess.run([*NODE, PRELUDE + code], cwd=ROOT / "docs/examples", check=True, timeout=60)
+        assert operator.read("file").text == "xx"
