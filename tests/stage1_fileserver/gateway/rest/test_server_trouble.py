@@ -335,3 +335,9 @@ def test_a_value_over_the_limit_does_not_reach_the_server() -> None:
     with scripted(replying(), max_file_bytes=10) as web:
         answer = web("GET", "/set?key=a&val=01234567890")
     assert (answer.status, answer.json["detail"]) == (400, "content is larger than 10 bytes")
+
+
+def test_a_key_can_be_sent_again_while_the_cluster_version_is_being_raised() -> None:
+    refusal = f"ERR_CMD_ERR {Reason.UPGRADING.text(8, 7)}\r\n".encode()
+    with scripted(replying(refusal)) as web:
+        assert web("DELETE", "/files/a", Idempotency_Key="k").status == 503
