@@ -136,6 +136,7 @@ class Reason(Enum):
     DISK_EXHAUSTED = "no room on the disk of the leader, or on a majority's, not even for deletes: make room there"
     STAGING_MEMORY_FULL = "other transactions and large files use all memory for uploads"
     LISTING_MEMORY_FULL = "this server has too little memory for so long a listing now: get it in pages, or try later"
+    TOO_MANY_KEYS = "the idempotency keys of the last hour fill their share of memory: slow down, or add memory"
     TOO_MANY_DUMPS = "{} other clients are reading dumps from this server"
     DUMP_TOO_SLOW = "the files change faster than the client reads them"
     TOO_MANY_CONNECTIONS = "too many connections"

@@ -37,7 +37,6 @@ from fileserver.model.queries import (
     Watch,
 )
 from fileserver.model.users import Author
-from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE
 from fileserver.protocol.help import HELP_REPLY
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.replies import (
@@ -233,8 +232,8 @@ class LineConversation(Conversation[Request]):
         service = self._service
         requests = self.input.requests
         is_restricted = service.is_restricted or self.input.follows_timeout
-        if self._parser.has_seen_keys and service.store.cluster_version < IDEMPOTENCY_KEYS_SINCE:
-            is_restricted = True  # A key is too new, whatever the command is.
+        if self._parser.has_seen_keys and service.may_refuse_keys():
+            is_restricted = True
         recent_commands = service.recent_commands
         may_be_refused = is_restricted or not recent_commands.isdisjoint(map(type, first.commands))
         if may_be_refused and (error := self._refusal(first)):
@@ -367,7 +366,7 @@ class LineConversation(Conversation[Request]):
         service = self._service
         requests = self.input.requests
         is_restricted = service.is_restricted or self.input.follows_timeout
-        if self._parser.has_seen_keys and service.store.cluster_version < IDEMPOTENCY_KEYS_SINCE:
+        if self._parser.has_seen_keys and service.may_refuse_keys():
             is_restricted = True
         group: list[Proposal] = []
         owed: list[bytes] = []

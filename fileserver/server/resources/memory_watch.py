@@ -23,7 +23,7 @@ import attrs
 import trio
 
 from fileserver.host.process import heap
-from fileserver.host.process.free_memory import FreeMemory, Memory
+from fileserver.host.process.free_memory import FreeMemory, Memory, usable_bytes
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.blobs.blob_store import BlobStore
@@ -45,6 +45,8 @@ ROW_BYTES: Final = 130
 """The approximate overhead of a kept version or a tombstone."""
 CLIENT_BYTES: Final = 250
 """What it takes to remember a client that numbers its changes. The memory of forgotten ones is used again."""
+KEYS_FRACTION: Final = 4
+"""Idempotency keys may take a quarter of the memory. Nobody can delete them, so they must not crowd out the files."""
 BLOB_BYTES: Final = 700
 """The approximate overhead of a blob's object, whether or not its bytes are in memory."""
 REUSABLE_FRACTION: Final = 15 / 16
@@ -183,6 +185,11 @@ def cache_bytes_max(memory: Memory, cached_bytes: int) -> int:
     if spare_bytes >= 0:
         return cached_bytes + spare_bytes // CACHE_GROWTH_FRACTION
     return max(cached_bytes - min(-spare_bytes, CACHE_SHRINK_BYTES_MAX), 0)
+
+
+def keys_max() -> int:
+    """Return how many idempotency keys this server has memory for."""
+    return usable_bytes() // KEYS_FRACTION // CLIENT_BYTES
 
 
 def resident_bytes(store: Store, *, has_disk: bool) -> int:

@@ -1,4 +1,4 @@
-"""Limits how fast the store's table of clients grows while memory is short.
+"""Limits how fast the store's table of clients grows while memory is short, or idempotency keys fill their share.
 
 Deletions have to work then, and programs number them. But the store remembers each new client for an hour, even if its
 deletion fails. Without a limit, a stream of such requests would use up the reserve of every server.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -23,6 +24,7 @@ from fileserver.model.commands import (
     CopyPart,
     DeleteAll,
     Extend,
+    KeyedId,
     LockRule,
     Patch,
     Prepend,
@@ -50,8 +52,8 @@ from fileserver.model.contents import PIECE_BYTES, pieces_of, size_of
 from fileserver.model.errors import OVERLOADED, Busy, Error, NotApplied, Reason
 from fileserver.model.files import SHORT_NAME_BYTES_MAX
 from fileserver.model.queries import GetStatus, Query, SignIn
-from fileserver.model.users import OPERATOR
-from fileserver.model.versions import PREVIOUS_VERSION
+from fileserver.model.users import ANONYMOUS, OPERATOR
+from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE, PREVIOUS_VERSION
 from fileserver.server.service.access import AccessControl, is_operator
 from fileserver.server.service.accounting.activity import Activity
 from fileserver.server.service.accounting.slow_turns import SUSPECT_US, SlowTurns
@@ -75,9 +77,12 @@ from fileserver.server.service.scheduler import (
 )
 from fileserver.server.service.uploads.staging import Stagings
 from fileserver.server.service.uploads.staging_memory import STAGING_MEMORY_BYTES, StagingMemory
+from fileserver.store.commands.receipts import has_receipt
+from fileserver.store.commands.shortcut import client_key
 
 _T = TypeVar("_T")
 _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
+_TOO_MANY_KEYS: Final = Busy(Reason.TOO_MANY_KEYS)
 _BY_PREFIX: Final = (RenameAll, DeleteAll)
 _SETTINGS: Final = (SetRule, LockRule, SetObjectLock, Unlock, SetLifecycle, SetBucket)
 _SLOW: Final = (*_BY_PREFIX, *_SETTINGS, CopyPart, CompleteUpload, RevertAll, Purge)
@@ -114,6 +119,7 @@ class Service:
         blob_bytes: int = BLOB_BYTES_MAX,
         work_us: Callable[[], int] | None = None,
         free_bytes: Callable[[], int | None] = lambda: None,
+        keys_max: int = sys.maxsize,
         admit: Admit | None = None,
         log: RequestLog | None = None,
     ) -> None:
@@ -122,6 +128,7 @@ class Service:
         Stagings are sealed in blobs of ``blob_bytes``, rounded up to whole pieces. ``config`` has the hosts for links.
         ``work_us`` is the scheduler's work clock, and ``free_bytes`` returns the free memory if that is known.
         ``admit`` issues and accepts join tokens.
+        Beyond ``keys_max`` remembered keys and clients, new keys are rationed.
         """
         self.store: Final = backend.store
         """For reading only."""
@@ -162,6 +169,8 @@ class Service:
         self._other_queries: dict[Barrier, QueryBatch] = {}
         self._refusal: Error | None = None
         self._new_clients: Final = NewClients()
+        self._keys_max: Final = keys_max
+        self._rations_keys = False
         self._seen_version = self.store.version
         self._own_commands = 0  # Applied since `_seen_version`.
 
@@ -221,9 +230,14 @@ class Service:
         self.access.answer_failed_sign_ins()
         self.activity.tick()
         self._new_clients.tick()
+        self._rations_keys = self.store.clients.estimate_remembered(self.clock_us()) >= self._keys_max
         self.access.counts.forget_others(self.store.users.by_name)
 
     # For connections
+
+    def may_refuse_keys(self) -> bool:
+        """Return whether proposals with an idempotency key have to pass `refusal`, whatever their commands are."""
+        return self._rations_keys or self.store.cluster_version < IDEMPOTENCY_KEYS_SINCE
 
     def refusal(self, caller: Caller, proposal: Proposal) -> Error | None:
         """Return why a proposal can't be accepted now, if so."""
@@ -235,9 +249,11 @@ class Service:
                 return LOADING
         refusal = self._refusal
         if refusal is None:
-            return None
+            return self._key_refusal(caller, proposal) if self._rations_keys else None
         declarations = [DECLARATIONS[type(command)] for command in proposal.commands]
         if isinstance(refusal, NotApplied) and refusal.reason in _MEMORY_REASONS:
+            if self._is_repetition(caller, proposal):
+                return None
             if not declarations or any(each.needs_memory for each in declarations):
                 return refusal
             is_new_client = proposal.once is not None and proposal.once.number <= 1  # A key has the number 0.
@@ -249,6 +265,20 @@ class Service:
                 return NotApplied(Reason.DISK_FULL)
             return refusal if isinstance(refusal, Busy) else None
         return refusal
+
+    def _key_refusal(self, caller: Caller, proposal: Proposal) -> Busy | None:
+        """Count a new idempotency key against its user's allowance, and return an error if that is used up."""
+        if type(proposal.once) is not KeyedId or self._is_repetition(caller, proposal):
+            return None
+        return None if self._new_clients.admit(self.access.user_of(caller)) else _TOO_MANY_KEYS
+
+    def _is_repetition(self, caller: Caller, proposal: Proposal) -> bool:
+        """Return whether a proposal will only fetch its receipt, which takes no memory."""
+        if type(proposal.once) is not KeyedId:
+            return False
+        author = caller.author or ANONYMOUS
+        key = client_key(author.name, author.credential, proposal.once.client)
+        return has_receipt(self.store.clients, key, self.clock_us())
 
     def cost_of(self, proposal: Proposal) -> int:
         """Return what a proposal costs in a group. One that needs a staging or may be slow exceeds every budget."""

@@ -14,11 +14,17 @@ from fileserver.model.files import File
 from fileserver.model.users import NO_RIGHTS, Author
 from fileserver.store.formats.results import CONTENT_BYTES_MAX
 from fileserver.store.state import State
+from fileserver.store.tables.clients import ClientTable
 
 _MARK: Final = b"\0"
 """Keeps keys apart from the clients of ``once``, whose names have no control characters."""
 _ONLY_NUMBER: Final = 1
 _RECEIPT: Final = b"%b %d"
+
+
+def has_receipt(clients: ClientTable, key: bytes, clock_us: int) -> bool:
+    """Return whether a key is remembered."""
+    return clients.known_result(_MARK + key, _ONLY_NUMBER, clock_us) is not None
 
 
 def find_receipt(state: State, author: Author, key: bytes) -> Result | None:

@@ -18,14 +18,15 @@ from fileserver.model.commands import (
     SetUser,
     Write,
 )
-from fileserver.model.errors import DENIED, NOT_FOUND
+from fileserver.model.errors import DENIED, NOT_FOUND, Busy, NotApplied, Reason
 from fileserver.model.queries import ListFiles
 from fileserver.model.users import Author
 from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.parser import RequestParser
-from fileserver.protocol.replies import encode_results, encode_stream
+from fileserver.protocol.replies import encode_error, encode_results, encode_stream
 from fileserver.protocol.reply_parser import Counted, End, Replayed, ReplyParser
+from fileserver.server.service.new_clients import BURST
 from fileserver.store.formats.batches import BadBatch, decode_batch, encode_batch
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.store import Store
@@ -138,3 +139,44 @@ def test_only_the_gateway_can_send_a_key() -> None:
 def test_a_listing_can_state_its_version() -> None:
     (pieces,) = encode_stream(ListFiles(with_details=True), iter(()), version=7)
     assert parsed(b"".join(pieces)) == End(7)
+
+
+def gateway_of(server: Server, user: bytes = b"- 0") -> Client:
+    gateway = Client(server)
+    gateway.conversation.is_relayed = True
+    assert gateway.asks(b"act-as %b\r\n" % user) == b"OK\r\n"
+    return gateway
+
+
+def keyed_write(key: int) -> bytes:
+    return b"keyed %d note write a 0\r\n\r\n" % key
+
+
+def test_with_little_memory_a_new_key_is_refused_and_an_old_one_answered() -> None:
+    gateway = gateway_of(Server())
+    assert gateway.asks(keyed_write(1)) == b"OK 1\r\n"
+    gateway.backend.refused = NotApplied(Reason.MEMORY_FULL)
+    assert gateway.asks(keyed_write(2)) == encode_error(gateway.backend.refused)
+    assert gateway.asks(keyed_write(1)) == b"RECEIPT note 1\r\n"
+    gateway.backend.refused = None
+    assert gateway.asks(keyed_write(2)) == b"OK 2\r\n"
+
+
+def test_a_flood_of_keys_holds_up_only_the_new_keys_of_its_user() -> None:
+    server = Server(keys_max=1)
+    run(server.backend.store, SetUser(b"root", b"admin\ntoken a b", exists=False), once=None)
+    flooder = gateway_of(server)
+    flooder.asks(keyed_write(0))
+    server.service.tick()
+    assert b"ERR" not in flooder.asks(b"".join(map(keyed_write, range(1, BURST + 1))))
+
+    refusal = encode_error(Busy(Reason.TOO_MANY_KEYS))
+    assert flooder.asks(keyed_write(-1)) == refusal
+    assert flooder.asks(b"begin\r\ndelete a\r\nkeyed -1 note commit\r\n").endswith(refusal)
+    assert flooder.asks(keyed_write(0)) == b"RECEIPT note 1\r\n"
+    assert flooder.asks(b"once new 1 write a 0\r\n\r\n").startswith(b"OK")
+    assert gateway_of(server, b"root 1").asks(keyed_write(-1)).startswith(b"OK")
+
+    server.backend.now_us += HOUR_US
+    server.service.tick()
+    assert b"ERR" not in flooder.asks(b"".join(map(keyed_write, range(-100, 0))))
