@@ -1,4 +1,4 @@
-"""``bin/bench suite``: many loads on a fresh cluster, how the cost grows, and docs/development/benchmarks.md."""
+"""``bin/bench suite``: many loads on a fresh cluster, and how the cost grows."""
 
 from __future__ import annotations
 
