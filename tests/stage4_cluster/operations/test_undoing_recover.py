@@ -18,7 +18,7 @@ def blocks_of_the_manual():
 
 
 async def follow(aged, server, lines, backups):
-    """Run lines on a server's machine, with the test in the place of systemd. Return what ``bin/fs`` prints."""
+    """Run lines on a server's machine, with the test in the place of systemd. Return what ``quintet-fs`` prints."""
     output = ""
     for line in lines:
         line = re.sub(r"/var/lib/quintet/server-\d", str(aged.place(server)), line.replace("/backups", str(backups)))
@@ -26,8 +26,8 @@ async def follow(aged, server, lines, backups):
             await aged.stop(server)
         elif line == "sudo systemctl start quintet":
             aged.launch(server)
-        elif line.startswith("bin/fs "):
-            done = aged.run(server, line.removeprefix("bin/"))
+        elif line.startswith("quintet-fs "):
+            done = aged.run(server, line.removeprefix("quintet-"))
             assert done.returncode == 0 or "--dry-run" in line, done.stderr  # A dry run fails if a file differs.
             output += done.stdout + done.stderr
         else:
