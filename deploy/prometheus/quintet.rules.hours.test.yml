@@ -21,6 +21,7 @@ tests:
           - exp_labels: {severity: warning, job: main, standby: "stopped:8080"}
             exp_annotations:
               summary: The standby at stopped:8080 is 15m 0s behind.
+              description: Read the log of its copy, or retire it with `quintet-fs members remove stopped:8080`.
 
   - name: backups stop in one cluster, and never begin in another
     interval: 5m

@@ -148,6 +148,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The standby at {{ $labels.standby }} is {{ $value | humanizeDuration }} behind."
+          description: "Read the log of its copy, or retire it with `quintet-fs members remove {{ $labels.standby }}`."
 
       - alert: QuintetServerProblem
         # Every kind that has no alert of its own, so that none goes unnoticed.

@@ -775,7 +775,7 @@ class NoteStandby:
 
 @command(142, "retire standby", since=8, needs_memory=False, needs_disk=False)
 class RetireStandby:
-    """Forget the standbys at an address whose prefixes begin with ``name``."""
+    """Forget the standbys at an address whose prefixes begin with ``name``, if the author administers them."""
 
     name: Name
     address: bytes

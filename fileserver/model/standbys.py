@@ -38,5 +38,13 @@ class StandbyRecord(NamedTuple):
 
 
 def is_label(word: bytes) -> bool:
-    """Return whether a word can be a standby's address or id. Advice quotes it in a shell command."""
+    """Return whether a word can be a standby's id."""
     return re.fullmatch(rb"[\w.:%\[\]-]{1,300}", word) is not None
+
+
+def is_address(word: bytes) -> bool:
+    """Return whether a word is a host and a port.
+
+    Advice passes it to ``members remove``, which mustn't take it for an option or the id of a server.
+    """
+    return is_label(word) and re.fullmatch(rb"[^-].*:\d+", word) is not None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from fileserver.model.commands import NoteStandby, RetireStandby
 from fileserver.model.errors import DENIED, NOT_FOUND, Invalid, Reason
 from fileserver.model.names import is_too_long
-from fileserver.model.standbys import STANDBYS_MAX, StandbyRecord, is_label
+from fileserver.model.standbys import STANDBYS_MAX, StandbyRecord, is_address, is_label
 from fileserver.model.users import is_within
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.refused import Refused
@@ -16,7 +16,7 @@ def note_standby(command: NoteStandby, changes: Changes) -> None:
     if not is_within(command.name, changes.rights.read):
         raise Refused(DENIED)
     state = changes.state_as(Role.USER)
-    has_valid_names = is_label(command.address) and is_label(command.cluster_id) and not is_too_long(command.name)
+    has_valid_names = is_address(command.address) and is_label(command.cluster_id) and not is_too_long(command.name)
     if not has_valid_names or not 0 <= command.version <= state.version or min(command.clock_us, command.date_us) < 0:
         raise Refused(Invalid(Reason.BAD_STANDBY))
     changes.meter.charge(len(state.standbys))
@@ -48,10 +48,14 @@ def note_standby(command: NoteStandby, changes: Changes) -> None:
 
 def retire_standby(command: RetireStandby, changes: Changes) -> None:
     """Forget a standby, so that it no longer counts as a problem."""
-    state = changes.state_as(Role.ADMIN, command.name)
-    remaining = tuple(
-        each for each in state.standbys if each.address != command.address or not each.prefix.startswith(command.name)
-    )
-    if remaining == state.standbys:
+    if not changes.rights.admin:
+        raise Refused(DENIED)
+    state = changes.state_as(Role.USER)
+    changes.meter.charge(len(state.standbys))
+    named = [it for it in state.standbys if it.address == command.address and it.prefix.startswith(command.name)]
+    if not named:
         raise Refused(NOT_FOUND)
-    state.standbys = remaining
+    retired = {each for each in named if is_within(each.prefix, changes.rights.admin)}
+    if not retired:
+        raise Refused(DENIED)
+    state.standbys = tuple(each for each in state.standbys if each not in retired)

@@ -69,9 +69,14 @@ def test_retiring_affects_only_one_address_and_prefix():
     assert lags(store, 100) == [("host:2", None)]
 
 
-@pytest.mark.parametrize("command", [note(address=b"$(x)"), note(version=1), note(prefix=b"x" * 2000), note(-1)])
+@pytest.mark.parametrize("command", [note(version=1), note(prefix=b"x" * 2000), note(-1)])
 def test_invalid_reports(command):
     assert run(new_store(), command).reason is Reason.BAD_STANDBY
+
+
+@pytest.mark.parametrize("address", [b"$(x):1", b"3", b"--x:1"])
+def test_an_address_cannot_change_the_meaning_of_the_advice(address):
+    assert run(new_store(), note(address=address)).reason is Reason.BAD_STANDBY
 
 
 def test_the_reader_of_a_folder_reports_only_on_that_and_leaves_space():

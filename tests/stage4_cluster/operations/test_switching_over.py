@@ -73,7 +73,7 @@ def test_switching_over_and_back_by_the_guide():
     with cluster(tls=True) as first, cluster(tls=True) as second:
         main, standby = Site(first, "anna"), Site(second, "bert")
         guide = GUIDE.read_text().replace("$MAIN", first.servers[0]).replace("$STANDBY", second.servers[0])
-        forth, prove, discard, back, _retire = re.findall(r"^ *quintet-fs (.* copy .*)", guide, re.MULTILINE)
+        forth, prove, discard, back = re.findall(r"^ *quintet-fs (.* copy .*)", guide, re.MULTILINE)
         with main.client, standby.client:
             main.client.keep("shop/", days=30)
             main.client.write("shop/photo", os.urandom(5 << 20), attributes={"content-type": "image/png"})
@@ -143,11 +143,15 @@ def test_a_copy_with_the_least_permissions_is_listed_until_it_is_retired(capfd):
             table = invoke("fs", "--servers", first.servers[0], "--ca", str(first.tls.ca), "status").stdout.decode()
             assert f"standby {second.servers[0]}: " in table
 
-            main.user = "carl"
-            main.token = main.client.users.add("carl", admin=[""])
-            for status in (0, 1):
-                with started(f"{line} --retire", main, standby) as process:
-                    assert process.wait(30) == status
+            def remove(*words):
+                options = "--servers", first.servers[0], "--ca", str(first.tls.ca), "--user", "operator"
+                token = first.directory / "server-1/operator-token"
+                return invoke("fs", *options, "--token-file", token, "members", "remove", *words)
+
+            assert f"the status lists {second.servers[0]}" in remove(first.servers[0]).stderr.decode()
+            assert b"give either ids" in remove("1", second.servers[0]).stderr
+            assert remove(second.servers[0]).returncode == 0
+            assert remove(second.servers[0]).returncode == 2
             assert main.client.status()["standbys"] == []
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final, TypeAlias
 
 import click
@@ -26,7 +26,7 @@ from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.registry import SERVICE_DIRECTORY
 from fileserver.model.admin import LEADER, ChangeMembers, Invite
 from fileserver.model.answers import Status
-from fileserver.model.commands import Proposal, RevokeInvitations
+from fileserver.model.commands import Proposal, RetireStandby, RevokeInvitations
 from fileserver.model.join_tokens import VALID_SECONDS, VALID_SECONDS_MAX
 from fileserver.model.status import MemberStatus, ServerStatus
 
@@ -127,16 +127,44 @@ def add(cluster: ClusterAccess, pairs: Sequence[str], no_vote: bool) -> None:
 
 
 @members.command()
-@click.argument("ids", nargs=-1, required=True, type=click.IntRange(1), metavar="ID...")
+@click.argument("words", nargs=-1, required=True, metavar="ID...")
 @click.pass_obj
-def remove(cluster: ClusterAccess, ids: Sequence[int]) -> None:
+def remove(cluster: ClusterAccess, words: Sequence[str]) -> None:
     """Remove servers from the cluster, and shut them down.
 
     Removing all servers that are still joining cancels a replacement, and the old servers stay.
+
+    To retire a standby whose copy you have stopped, give its address from the status instead of an ID. The standby
+    keeps running, and keeps its files.
     """
+    if all(":" in word for word in words):
+        _retire_standbys(cluster, words)
+        return
+    ids = [_parse_removed_id(word) for word in words]
     with _changing(cluster) as change:
         change.remove(ids)
     warn(f"a removed machine {_KEEPS_ACCESS}")
+
+
+def _parse_removed_id(word: str) -> int:
+    with suppress(ValueError):
+        if int(word) >= 1:
+            return int(word)
+    raise click.UsageError(f"{word!r} isn't the id of a server: give either ids, or the HOST:PORT of standbys")
+
+
+def _retire_standbys(cluster: ClusterAccess, addresses: Sequence[str]) -> None:
+    """Remove standbys from the status. They needn't exist any more."""
+    cluster.act_as_admin()
+    with cluster.connected() as client:
+        listed = {each.address for each in _leaders_status(cluster, client).standbys}
+        for address in addresses:
+            if address not in listed:
+                known = ", ".join(sorted(listed)) or "none"
+                fail(f"no standby is at {address} (the status lists {known}); to remove a server, give its id")
+        for address in dict.fromkeys(addresses):
+            run(client.session.call(Proposal((RetireStandby(b"", address.encode()),))))
+            print(f"retired the standby at {address}; it is listed again if its copy still runs")
 
 
 @members.command()

@@ -55,7 +55,6 @@ _NAMED_FILES_MAX: Final = 10
 @click.option("--follow", is_flag=True, help="Keep sending changes until stopped.")
 @click.option("--delete", is_flag=True, help="Delete files that exist only on the target.")
 @click.option("--check", is_flag=True, help="Only list the differences, and exit with 1 if there are any.")
-@click.option("--retire", is_flag=True, help="Only remove a stopped standby from this cluster's status.")
 @click.option("-n", "--dry-run", "is_dry_run", is_flag=True, help="List the changes without making them.")
 @click.option("--service", is_flag=True, help="With --follow, run under systemd, also after a reboot. Requires root.")
 @JSON
@@ -69,7 +68,6 @@ def copy(
     follow: bool,
     delete: bool,
     check: bool,
-    retire: bool,
     is_dry_run: bool,
     service: bool,
     as_json: bool,
@@ -91,12 +89,6 @@ def copy(
     """
     if not targets:
         raise click.UsageError("--to names no server")
-    if retire:
-        if follow or delete or check or is_dry_run or service:
-            raise click.UsageError("--retire copies nothing, so use it with only --to and a PREFIX")
-        with cluster.connected() as client:
-            standby.retire(client, encode_prefix(os.fsencode(prefix)), targets, as_json=as_json)
-        return
     same = {*targets}.intersection(cluster.servers)  # From here, a stored member's address may lead to another cluster.
     if same and (same.intersection(cluster.known(()).given) or cluster.status_of(cluster.known(same))):
         fail(f"--to: {same.pop()} belongs to the cluster to copy from: use --servers to name that")

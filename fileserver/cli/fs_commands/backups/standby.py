@@ -1,11 +1,10 @@
-"""Runs ``bin/fs copy --follow``, reports how far the standby is behind, and retires it."""
+"""Runs ``bin/fs copy --follow``, and reports how far the standby is behind."""
 
 from __future__ import annotations
 
 import sys
 import threading
 import time
-from collections.abc import Sequence
 from contextlib import closing, suppress
 from functools import cache
 from typing import Final
@@ -13,14 +12,11 @@ from typing import Final
 from fileserver.backup.standby.comparing import Pair
 from fileserver.backup.standby.following import Standby
 from fileserver.backup.standby.heartbeat import send_heartbeat
-from fileserver.cli.common import discard_output, ended_as_by_interrupt, fail, warn
+from fileserver.cli.common import discard_output, ended_as_by_interrupt, warn
 from fileserver.cli.fs_commands.json_output import print_json
-from fileserver.client import BadRequestError, Client, ClientError, NoSuchFileError
+from fileserver.client import BadRequestError, ClientError
 from fileserver.client.session import run
 from fileserver.config import Address
-from fileserver.host.process.exit_status import Exit
-from fileserver.model.commands import Proposal, RetireStandby
-from fileserver.model.files import Name
 from fileserver.systemd import notify
 
 CAUGHT_UP: Final = "at version"
@@ -47,21 +43,6 @@ def follow(pair: Pair, address: Address, *, as_json: bool) -> None:
     finally:
         stopped.set()
         reporter.join()
-
-
-def retire(source: Client, prefix: Name, addresses: Sequence[Address], *, as_json: bool) -> None:
-    """Remove a standby from the source's status. The standby needn't exist any more. Raises ClientError."""
-    retired = []
-    for address in map(str, addresses):
-        with suppress(NoSuchFileError):
-            run(source.session.call(Proposal((RetireStandby(prefix, address.encode()),))))
-            retired.append(address)
-    if not retired:
-        fail(f"no such standby is listed at {addresses[0]}: use the address that bin/fs status shows", Exit.FAILED)
-    if as_json:
-        print_json(retired=retired)
-    else:
-        print(f"retired the standby at {', '.join(retired)}; it is listed again if its copy still runs")
 
 
 def _send_heartbeats(pair: Pair, standby: Standby, address: Address, stopped: threading.Event) -> None:
