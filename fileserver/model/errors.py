@@ -94,7 +94,7 @@ class Reason(Enum):
         "wait until that ends, or ask the operator to lift it with bin/fs keep --unlock"
     )
     BAD_STANDBY = "the address, the id, the prefix or the progress of this standby is invalid"
-    TOO_MANY_STANDBYS = "the status lists {} standbys already: remove unused ones with bin/fs members remove"
+    TOO_MANY_STANDBYS = "the limit of {} standbys is reached: retire unused ones with bin/fs members remove"
     RULE_LOCKED = (
         "the rule for {} is locked, so it can only be lengthened, and no rule within it can keep less: "
         "the operator can lift that with bin/fs keep --unlock"

@@ -371,6 +371,7 @@ def _standbys(status: ServerStatus, _server: str) -> _Found:
             message = f"the first copy to the standby at {address} is still incomplete after {limit}"
         advice = (
             "Check that `copy --follow` is running, and read its log. "
-            f"If you have stopped it for good, run `bin/fs members remove {shlex.quote(address)}`."
+            f"If you have stopped it for good, or changed its user, "
+            f"run `bin/fs members remove {shlex.quote(address)}`."
         )
         yield "standby_behind", message, advice

@@ -12,6 +12,8 @@ from fileserver.model.versions import STANDBYS_SINCE
 
 STANDBYS_MAX: Final = 100
 """Every status lists them all."""
+STANDBYS_PER_USER_MAX: Final = 20
+"""This doesn't apply to admins of all files."""
 
 
 class StandbyRecord(NamedTuple):
@@ -26,12 +28,18 @@ class StandbyRecord(NamedTuple):
     clock_us: Annotated[int, Since(STANDBYS_SINCE)] = 0
     date_us: Annotated[int, Since(STANDBYS_SINCE)] = 0
     """The standby has all changes up to this instant, which is recorded on the cluster clock and as a date."""
+    user: Annotated[bytes, Since(STANDBYS_SINCE)] = b""
+    """Who has reported it; empty without a sign-in."""
 
     def status(self, clock_us: int, date_us: int) -> StandbyStatus:
         """Return the entry for the status. The clock misses outages and the date can stall, so use the larger age."""
         age_us = max(clock_us - self.clock_us, date_us - self.date_us, 0)
         age_seconds = age_us / MICROSECONDS
-        status = StandbyStatus(address=self.address.decode(), prefix=self.prefix.decode(errors="replace"))
+        status = StandbyStatus(
+            address=self.address.decode(),
+            prefix=self.prefix.decode(errors="replace"),
+            user=self.user.decode(errors="replace"),
+        )
         if self.is_filled:
             return StandbyStatus(**status.json, version=self.version, behind_seconds=age_seconds)
         return StandbyStatus(**status.json, version=None, behind_seconds=None, filling_seconds=age_seconds)

@@ -123,6 +123,7 @@ class StandbyStatus(_JsonObject):
 
     address: str = ""
     prefix: str = ""
+    user: str = ""
     version: int | None = None
     behind_seconds: float | None = None
     filling_seconds: float = 0

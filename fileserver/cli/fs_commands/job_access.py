@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from hashlib import sha256
 from pathlib import Path
@@ -16,13 +17,16 @@ from fileserver.cli.fs_commands.admin.users import shown_prefix
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.job_logins import is_safe_source
-from fileserver.client import Client, DeniedError
+from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.access.users import User
 from fileserver.client.options import setting
+from fileserver.client.session import run
+from fileserver.config import Address
 from fileserver.host.durable_file import write_durably
 from fileserver.local_cluster import login_file
 from fileserver.local_cluster.login_file import Login
 from fileserver.local_cluster.registry import login_path
+from fileserver.model.commands import Proposal, RetireStandby
 from fileserver.model.status import ServerStatus
 from fileserver.platforms import probes
 from fileserver.systemd import jobs
@@ -145,6 +149,15 @@ class JobAccess:
             users.change(self._previous.name, **self._need.rights)
         if not (self._files and self._files.cert):
             self._certificate.unlink(missing_ok=True)
+
+    def retire_replaced_copy(self, targets: Sequence[Address]) -> None:
+        """Retire what another user has reported on this standby. The job can't update that, so it would alert."""
+        prefix = self._need.prefix or b""
+        with suppress(ClientError):  # The job works anyway, and `health` says how to retire the entry.
+            for each in ServerStatus.parse(self._client.status()).standbys:
+                is_same = each.prefix.encode() == prefix and each.address in map(str, targets)
+                if is_same and each.user not in ("", self.login.user):
+                    run(self._client.session.call(Proposal((RetireStandby(prefix, each.address.encode()),))))
 
 
 def _extend(client: Client, user: User, rights: dict[str, Any]) -> str:

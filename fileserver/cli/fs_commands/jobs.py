@@ -76,6 +76,7 @@ def install_copy(cluster: ClusterAccess, targets: tuple[Address, ...], tls: TlsF
         _refuse_second_standby(unit, standby_login, target.login)
         _install(job, [source, target])
         print(f"{_wait_until_caught_up(unit)}\n{unit} keeps the standby up to date, and starts at boot")
+        source.retire_replaced_copy(targets)
 
 
 def _refuse_second_standby(unit: str, place: jobs.JobLogin, new: Login) -> None:

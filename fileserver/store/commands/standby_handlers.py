@@ -5,15 +5,18 @@ from __future__ import annotations
 from fileserver.model.commands import NoteStandby, RetireStandby
 from fileserver.model.errors import DENIED, NOT_FOUND, Invalid, Reason
 from fileserver.model.names import is_too_long
-from fileserver.model.standbys import STANDBYS_MAX, StandbyRecord, is_address, is_label
-from fileserver.model.users import is_within
+from fileserver.model.standbys import STANDBYS_MAX, STANDBYS_PER_USER_MAX, StandbyRecord, is_address, is_label
+from fileserver.model.users import Rights, is_within
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.refused import Refused
 
 
 def note_standby(command: NoteStandby, changes: Changes) -> None:
-    """Record a standby's progress. Whoever may copy a prefix may report on it."""
-    if not is_within(command.name, changes.rights.read):
+    """Record a standby's progress. Any user who may copy a prefix may report on it."""
+    rights = changes.rights
+    user = changes.client if changes.credential else b""
+    reportable = rights.read if user else rights.write  # Publishing a folder mustn't let strangers raise alerts.
+    if not is_within(command.name, reportable):
         raise Refused(DENIED)
     state = changes.state_as(Role.USER)
     has_valid_names = is_address(command.address) and is_label(command.cluster_id) and not is_too_long(command.name)
@@ -24,18 +27,21 @@ def note_standby(command: NoteStandby, changes: Changes) -> None:
     record = StandbyRecord(
         command.name, command.address, command.cluster_id, clock_us=state.clock_us, date_us=state.date_us
     )
+    is_admin = is_within(command.name, rights.admin)
     others = []
     for old in state.standbys:
-        if old.prefix == command.name and old.cluster_id == command.cluster_id:
-            record = old._replace(address=command.address)  # A copy that keeps restarting mustn't reset the lag.
-        elif old.prefix != command.name or old.address != command.address:  # Otherwise the standby was replaced.
+        # If readers could replace each other's reports, any of them could hide that a copy has stopped.
+        may_replace = is_admin or old.user in (user, b"")
+        if old.prefix != command.name or not may_replace:
             others.append(old)
-    # The readers of single folders can't crowd out a standby of the whole cluster.
-    limit = STANDBYS_MAX if is_within(b"", changes.rights.read) else STANDBYS_MAX // 2
-    is_new = len(others) == len(state.standbys)
-    if is_new and len(others) >= limit:
-        raise Refused(Invalid(Reason.TOO_MANY_STANDBYS, (len(others),)))
+        elif old.cluster_id == command.cluster_id:
+            record = old  # A copy that keeps restarting mustn't reset the lag.
+        elif old.address != command.address:  # Otherwise the standby was replaced.
+            others.append(old)
+    if len(others) == len(state.standbys):
+        _check_space(others, user, rights)
 
+    record = record._replace(address=command.address, user=user)
     if command.date_us:
         record = record._replace(
             is_filled=True,
@@ -44,6 +50,16 @@ def note_standby(command: NoteStandby, changes: Changes) -> None:
             date_us=min(state.date_us, command.date_us),
         )
     state.standbys = tuple(sorted([*others, record]))
+
+
+def _check_space(listed: list[StandbyRecord], user: bytes, rights: Rights) -> None:
+    """Refuse a new entry, so that neither one user nor the readers of single folders can crowd out the others."""
+    own_count = sum(each.user == user for each in listed)
+    if own_count >= STANDBYS_PER_USER_MAX and not rights.has_all:
+        raise Refused(Invalid(Reason.TOO_MANY_STANDBYS, (STANDBYS_PER_USER_MAX,)))
+    limit = STANDBYS_MAX if is_within(b"", rights.read) else STANDBYS_MAX // 2
+    if len(listed) >= limit:
+        raise Refused(Invalid(Reason.TOO_MANY_STANDBYS, (limit,)))
 
 
 def retire_standby(command: RetireStandby, changes: Changes) -> None:

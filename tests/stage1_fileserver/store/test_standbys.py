@@ -1,13 +1,14 @@
 """What the source records about its standbys."""
 
 from io import BytesIO
+from random import Random
 
 import pytest
 
 from fileserver.model.commands import NoteStandby, Proposal, RemoveUser, RetireStandby, SetUser
 from fileserver.model.errors import DENIED, NOT_FOUND, Reason
-from fileserver.model.standbys import STANDBYS_MAX
-from fileserver.model.users import BY_SERVER, OPERATOR, Author
+from fileserver.model.standbys import STANDBYS_MAX, STANDBYS_PER_USER_MAX
+from fileserver.model.users import ANONYMOUS, BY_SERVER, OPERATOR, Author
 from fileserver.store.formats.batches import encode_batch
 from tests.stage1_fileserver.store.store_commands import new_store, restored
 
@@ -79,15 +80,62 @@ def test_an_address_cannot_change_the_meaning_of_the_advice(address):
     assert run(new_store(), note(address=address)).reason is Reason.BAD_STANDBY
 
 
-def test_the_reader_of_a_folder_reports_only_on_that_and_leaves_space():
+def with_users(*permissions):
+    """Return a store, and a signed-in user for each permission."""
     store = new_store()
     run(store, SetUser(b"root", b"admin \ntoken a b", exists=False))
-    run(store, SetUser(b"anna", b"read a/\ntoken a b", exists=False))
     run(store, RemoveUser(b"anyone"))
-    anna = Author(b"anna", store.users.by_name[b"anna"].credential)
+    authors = []
+    for number, permission in enumerate(permissions):
+        name = b"user%d" % number
+        run(store, SetUser(name, permission + b"\ntoken a b", exists=False))
+        authors.append(Author(name, store.users.by_name[name].credential))
+    return store, authors
+
+
+def test_the_readers_of_a_folder_report_only_on_that_and_leave_space():
+    store, readers = with_users(*[b"read a/"] * 3)
+    anna = readers[0]
     assert run(store, note(), author=anna) == DENIED
-    results = [run(store, note(prefix=b"a/%d" % number), author=anna) for number in range(STANDBYS_MAX)]
-    assert results[-1].reason is Reason.TOO_MANY_STANDBYS
+    counts = []
+    for reader in readers:
+        results = [run(store, note(prefix=b"a/%d" % number), author=reader) for number in range(STANDBYS_MAX)]
+        assert results[-1].reason is Reason.TOO_MANY_STANDBYS
+        counts.append(results.count(0))
+    assert max(counts) == STANDBYS_PER_USER_MAX
+    assert sum(counts) == STANDBYS_MAX // 2
     assert run(store, note(90, prefix=b"a/0"), author=anna) == 0
     assert run(store, RetireStandby(b"a/", b"host:1"), author=anna) == DENIED
     assert run(store, note()) == 0
+
+
+def test_the_admin_of_a_folder_retires_only_its_standbys():
+    store, (admin,) = with_users(b"admin a/")
+    run(store, note())
+    run(store, note(prefix=b"a/"))
+    assert run(store, RetireStandby(b"", b"host:1"), author=admin) == 0
+    assert run(store, RetireStandby(b"", b"host:1"), author=admin) == DENIED
+    assert [each.prefix for each in store.standbys] == [b""]
+
+
+def test_strangers_cannot_report_on_public_files():
+    store, _ = with_users()
+    assert run(store, SetUser(b"anyone", b"read ", exists=False)) == 0
+    assert run(store, note(), author=ANONYMOUS) == DENIED
+
+
+def test_only_an_admin_can_hide_another_users_stopped_copy():
+    store, (job, *others) = with_users(b"read ", b"read ", b"write ", b"admin a/")
+    run(store, SetUser(b"anyone", b"write ", exists=False))
+    others.append(Author(job.name))  # This client merely calls itself so.
+    run(store, note(10), author=job)
+    (stopped,) = store.standbys
+    choose = Random(0).choice
+    for _ in range(300):
+        prefix = choose([b"", b"a/"])
+        address = choose([b"host:1", b"host:2"])
+        report = note(choose([0, 100]), prefix=prefix, address=address, cluster_id=choose([b"a", b"b"]))
+        run(store, choose([report, RetireStandby(prefix, address)]), author=choose(others))
+        assert stopped in store.standbys
+    run(store, note(100))
+    assert stopped not in store.standbys

@@ -25,6 +25,8 @@ RETRYING: Final = "trying again: "
 _LOOK_SECONDS: Final = 0.5
 _REPORT_SECONDS: Final = 10.0
 _HEARTBEAT_SECONDS: Final = 5.0
+_REFUSED_HEARTBEAT_SECONDS: Final = 60.0
+"""Each denial adds a line to the audit log."""
 
 
 def follow(pair: Pair, address: Address, *, as_json: bool) -> None:
@@ -60,6 +62,7 @@ def _send_heartbeats(pair: Pair, standby: Standby, address: Address, stopped: th
             run(send_heartbeat(pair, standby, address))
         except BadRequestError as error:
             warn_once(f"warning: the source's status can't show this standby's progress: {error}")
+            due_at = time.monotonic() + _REFUSED_HEARTBEAT_SECONDS
         except ClientError:
             continue  # The copy itself reports an outage.
 
