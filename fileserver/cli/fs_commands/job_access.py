@@ -19,7 +19,7 @@ from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.job_logins import is_safe_source
 from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.access.users import User
-from fileserver.client.options import setting
+from fileserver.client.options import setting, variable_for
 from fileserver.client.session import run
 from fileserver.config import Address
 from fileserver.host.durable_file import write_durably
@@ -134,6 +134,9 @@ class JobAccess:
             warn(f"warning: an admin's login remains in {source}; remove it with {command_line('logout')}")
         elif source and probes.is_file(source):
             warn(f"warning: an admin's token remains in {source}, which the job doesn't need")
+        elif source is None and setting(need.cluster.token_variable) and os.environ.get("SUDO_USER"):
+            variable = variable_for(need.cluster.token_variable)
+            warn(f"warning: sudo may have logged the admin's token in {variable}; replace that token{need.where}")
 
     def save(self) -> None:
         """Store the job's login."""
