@@ -53,6 +53,7 @@ def test_the_overview_shows_a_stopped_standby_until_it_is_retired(cluster: Clust
         page = visit()
         expect(page.get_by_text(re.compile(r"Standby far:8080: .* behind"))).to_be_visible()
         expect(page.get_by_text("standby at far:8080 is more than 5 minutes behind").first).to_be_visible()
+        expect(page.get_by_text("members remove far:8080").first).to_be_visible()
         run(client.session.call_idempotent([RetireStandby(b"", b"far:8080")]))
     expect(page.get_by_text("far:8080")).to_have_count(0)
 
