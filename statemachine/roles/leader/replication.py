@@ -19,6 +19,8 @@ no reason to send entries or chunks again: the leader asks, in order after them,
 
 from __future__ import annotations
 
+from collections import deque
+
 from statemachine.interface.events import EntriesRead
 from statemachine.interface.messages import (
     AppendEntries,
@@ -59,8 +61,9 @@ class Replication:
         self.majority_first = MajorityFirst(raft, self.progress)
         self._withheld_bytes = 0
         """The size of the entries since all followers were last served."""
-        self._heartbeat_index = raft.log.last_index
-        """The log's end at the last heartbeat."""
+        heartbeats_per_timeout = raft.options.election_timeout_us_min // raft.options.heartbeat_us
+        self._recent_log_ends = deque([raft.log.last_index], maxlen=heartbeats_per_timeout)
+        """The log's end at each heartbeat within an election timeout, oldest first."""
         self._built: dict[tuple[int, bool], AppendEntries] = {}
         """Messages built by one call of :meth:`send`. Followers at one index share them, so they are encoded once."""
         self._committed = Committed(raft.current_term, 0)
@@ -74,7 +77,7 @@ class Replication:
         self._contact_due = self.is_due = True
         if heartbeat:
             self._heartbeat_due = True
-            self._heartbeat_index = self._raft.log.last_index
+            self._recent_log_ends.append(self._raft.log.last_index)
         else:
             self.majority_first.reads_begun()
 
@@ -357,13 +360,13 @@ class Replication:
         self._raft.choose_peers()
 
     def is_close(self, server: ServerId) -> bool:
-        """Return whether a new member has what the log had at the last heartbeat, so that it will keep up (4.2.1).
+        """Return whether a new member lags by less than an election timeout, so that it will keep up (4.2.1).
 
         The leader itself can be one: it had a vote before, and returns.
         """
         if server == self._raft.server_id:
             return True
-        return self.progress[server].match_index >= max(self._heartbeat_index, self._raft.configuration_index)
+        return self.progress[server].match_index >= max(self._recent_log_ends[0], self._raft.configuration_index)
 
     # Time and connections
 

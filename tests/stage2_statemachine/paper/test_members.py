@@ -13,7 +13,7 @@ from statemachine.interface.events import PeerConnected, PeerDisconnected, Recei
 from statemachine.interface.messages import Removed, ServerId
 from statemachine.interface.options import Options
 from statemachine.interface.ready import Ready
-from tests.stage2_statemachine.harness import MS, Cluster
+from tests.stage2_statemachine.harness import MS, Cluster, Weather
 from tests.stage2_statemachine.test_configuration import CONFIGURATIONS
 
 OPTIONS = Options()
@@ -108,6 +108,20 @@ def test_a_new_server_joins_without_a_vote_until_it_has_caught_up() -> None:
     cluster.start(4)
     cluster.run_until(lambda: cluster.settled)
     assert voters_of(cluster) == {1, 2, 3, 4}
+
+
+@pytest.mark.parametrize(("round_trip_ms", "gets_vote"), [(80, True), (250, True), (400, False)])
+def test_a_distant_server_gets_its_vote_although_writes_never_pause(round_trip_ms: int, gets_vote: bool) -> None:
+    """It is close enough if it lags by less than an election timeout (4.2.1)."""
+    cluster = cluster_of(3, spares=[4])
+    delay_us = round_trip_ms * MS // 2
+    cluster.weather = Weather(delay_us=(delay_us, delay_us))
+    cluster.change_members([1, 2, 3, 4])
+    for number in range(300):
+        assert cluster.leader is not None
+        cluster.submit(cluster.leader.server_id, b"write %d" % number)
+        cluster.run(10 * MS)
+    assert (4 in voters_of(cluster)) == gets_vote
 
 
 def test_a_server_that_never_comes_can_be_given_up() -> None:
