@@ -26,9 +26,9 @@ RESEND_US: Final = 2_000_000
 """Batches may be lost when none has been applied for this long."""
 REPEATED_BYTES_MAX: Final = 1_000
 """This much fits into a packet, so repeating it costs no more than asking about it."""
-MESSAGE_BYTES: Final = 1 << 20
+MESSAGE_BYTES: Final = 128 << 10
 MESSAGE_COUNT: Final = 1024
-"""The size of one message to the leader, in bytes and in batches."""
+"""The size of one message to the leader, in bytes and in batches. The leader passes it on while the next arrives."""
 
 
 @attrs.define(eq=False)
@@ -142,6 +142,8 @@ class Proposer:
         if not submissions.session:
             self._retry_us = now_us + RESEND_US
             return [Propose(OPENS_SESSION, self._nonce, self._replica.session_number(self._raft.server_id), b"")]
+        if now_us >= submissions.shrinks_at_us:
+            submissions.shrink_window(now_us)
         if not submissions.in_flight:
             own = submissions.take()
             self._retry_us = now_us + RESEND_US if own else NEVER_US

@@ -4,6 +4,9 @@ A batch gets its sequence number when it is first proposed. From then on it is s
 until this server's replica has applied it. The lanes share the session but have a window each, so that a small
 change never queues behind a large file, or behind a series of slow changes.
 
+The window of the small lane follows the throughput, so that it holds a few seconds' worth. On a slow link, more would
+be under way for so long that the leader drops it, and the clients' retries would keep the link full for ever.
+
 A session ends only by an entry in the log, and batches of an ended session are never applied later. So whatever wasn't
 applied by then can safely go out again under the next session.
 
@@ -36,7 +39,10 @@ class Lane(enum.IntEnum):
 
 
 WINDOW_BYTES: Final = {Lane.SMALL: 16 << 20, Lane.BULK: 1 << 20, Lane.SLOW: 1}
-"""How much may be proposed and not yet applied."""
+"""How much may be proposed and not yet applied, at most."""
+SMALL_WINDOW_BYTES_MIN: Final = 512 << 10
+"""This takes two seconds at 2 Mbit/s. The window grows from here by the size of each batch that is applied."""
+WINDOW_HALF_LIFE_US: Final = 2_000_000
 
 
 @attrs.define(slots=True, eq=False)
@@ -49,6 +55,8 @@ class Submission:
     lane: Lane = Lane.SMALL
     sequence: int = 0
     """0 until it is first proposed."""
+    proposed_bytes: int = 0
+    """Its share of the window. Withdrawing it doesn't free that, since the bytes still have to cross the network."""
     withdrawn: bool = False
     is_applied: bool = False
 
@@ -73,7 +81,10 @@ class Submissions:
         self._next_to_send = 0
         """The position in `_proposed` of the first batch that the current leader wasn't sent."""
         self._sequence = 0
-        self._window_bytes = dict.fromkeys(Lane, 0)
+        self._used_bytes = dict.fromkeys(Lane, 0)
+        self._window_bytes = WINDOW_BYTES | {Lane.SMALL: SMALL_WINDOW_BYTES_MIN}
+        self.shrinks_at_us = 0
+        """When :meth:`shrink_window` is due."""
 
     def __len__(self) -> int:
         """Count the batches without a result, including withdrawn ones that were proposed."""
@@ -87,7 +98,7 @@ class Submissions:
     @property
     def in_flight_bytes(self) -> int:
         """The size of these batches."""
-        return sum(self._window_bytes.values())
+        return sum(len(submission.payload) for submission in self._proposed)
 
     @property
     def is_oldest_sent(self) -> bool:
@@ -128,10 +139,14 @@ class Submissions:
         return True
 
     def _drop_payload(self, submission: Submission) -> None:
-        size_bytes = len(submission.payload)
+        self.pending_bytes -= len(submission.payload)
         submission.payload = b""
-        self.pending_bytes -= size_bytes
-        self._window_bytes[submission.lane] -= size_bytes
+
+    def shrink_window(self, now_us: int) -> None:
+        """Halve the window of the small lane for each half-life that has passed."""
+        halvings = 1 + (now_us - self.shrinks_at_us) // WINDOW_HALF_LIFE_US
+        self.shrinks_at_us += halvings * WINDOW_HALF_LIFE_US
+        self._window_bytes[Lane.SMALL] = max(self._window_bytes[Lane.SMALL] >> halvings, SMALL_WINDOW_BYTES_MIN)
 
     @property
     def can_take(self) -> bool:
@@ -140,7 +155,7 @@ class Submissions:
             return True
         if self._waiting_count and self.session:
             for lane, waiting in self._waiting.items():
-                if waiting and self._window_bytes[lane] < WINDOW_BYTES[lane]:
+                if waiting and self._used_bytes[lane] < self._window_bytes[lane]:
                     return True
         return False
 
@@ -159,13 +174,14 @@ class Submissions:
 
     def _fill_windows(self) -> None:
         for lane, waiting in self._waiting.items():
-            while waiting and self._window_bytes[lane] < WINDOW_BYTES[lane]:
+            while waiting and self._used_bytes[lane] < self._window_bytes[lane]:
                 submission = waiting.popleft()
                 self._waiting_count -= 1
                 self._sequence += 1
                 submission.sequence = self._sequence
                 self._proposed.append(submission)
-                self._window_bytes[lane] += len(submission.payload)
+                submission.proposed_bytes = len(submission.payload)
+                self._used_bytes[lane] += submission.proposed_bytes
 
     def send_again(self) -> None:
         """Send all proposed batches again: the leader may lack them."""
@@ -179,6 +195,10 @@ class Submissions:
         if self._next_to_send:
             self._next_to_send -= 1
         self._drop_payload(submission)
+        lane = submission.lane
+        self._used_bytes[lane] -= submission.proposed_bytes
+        if self._window_bytes[lane] + submission.proposed_bytes <= WINDOW_BYTES[lane]:
+            self._window_bytes[lane] += submission.proposed_bytes
         submission.is_applied = True
         if not submission.withdrawn:
             submission.done(results)
@@ -200,7 +220,7 @@ class Submissions:
         self._proposed.clear()
         self._next_to_send = 0
         self._sequence = 0
-        self._window_bytes = dict.fromkeys(Lane, 0)
+        self._used_bytes = dict.fromkeys(Lane, 0)
         self.session = 0
 
     def restored(self, session: SessionProgress | None) -> None:

@@ -6,6 +6,7 @@ connection breaks. Then:
 * Every server takes writes, and answers reads.
 * An upload through a follower succeeds, and so do writes that are large for the log.
 * A follower that was cut off catches up, from the log or from a snapshot, and fetches the blobs that it lacks.
+* A burst of writes that exceeds the bandwidth may time out, but the next write succeeds.
 * Meanwhile no server loses its leader, and no data is sent twice.
 """
 
@@ -39,6 +40,9 @@ UPLOAD_BYTES: Final = 1_500_000
 ENTRY_BYTES: Final = 60_000
 """A file of this size travels in the log."""
 ENTRIES: Final = 10
+BURST_ENTRIES: Final = 70
+"""This many take longer than a request's timeout on the slow link."""
+BURST_PAUSE_US: Final = 30_000
 DATA_BYTES_MIN: Final = 2_000
 """Anything smaller costs no more to repeat than to ask about."""
 FIRST_CLIENT: Final = 20_000
@@ -74,6 +78,7 @@ class _Errand(SimulatedClient):
     """A client that sends some requests to one server, and insists that they succeed."""
 
     _may_dawdle = False
+    _may_fail = False
 
     def __init__(
         self, environment: Environment, server: SimulatedServer, number: int, operations: Sequence[Operation]
@@ -94,10 +99,16 @@ class _Errand(SimulatedClient):
 
     def _judge(self, request: Request, reply: Reply) -> None:
         super()._judge(request, reply)
-        if reply.word in (b"ERR_BUSY", b"ERR_INTERNAL"):
+        if reply.word in (b"ERR_BUSY", b"ERR_INTERNAL") and not self._may_fail:
             what = f"{type(request.operation).__name__} of {request.name!r}"
             raise Violation(f"a bad link makes server {self._server_id} fail the {what}: {reply.line!r}")
         self.unanswered -= 1
+
+
+class _ExcessErrand(_Errand):
+    """One of more clients than the link can serve in time."""
+
+    _may_fail = True
 
 
 class _Trial:
@@ -125,6 +136,9 @@ class _Trial:
         self._leave_behind(follower)
         with self._links(kind):
             self._network.cut_exactly(frozenset())
+        if kind is BadLink.SLOW:
+            with self._links(kind):
+                self._overload(follower)
 
     @contextmanager
     def _links(self, kind: BadLink) -> Iterator[None]:
@@ -158,6 +172,17 @@ class _Trial:
     def _write_much(self, server: SimulatedServer) -> None:
         self._ask(server, [self._write(b"%d" % number, ENTRY_BYTES) for number in range(ENTRIES)])
         self._ask(server, [self._write(b"upload", UPLOAD_BYTES)])
+
+    def _overload(self, server: SimulatedServer) -> None:
+        errands = []
+        for number in range(BURST_ENTRIES):
+            write = self._write(b"burst-%d" % number, ENTRY_BYTES)
+            errand = _ExcessErrand(self._environment, server, next(self._numbers), [write])
+            errand.think()
+            errands.append(errand)
+            self._loop.run_until(self._loop.now_us + BURST_PAUSE_US)
+        self._wait(lambda: not any(errand.unanswered for errand in errands), "a burst of writes")
+        self._ask(server, [self._write(b"small", 20)])
 
     def _write(self, name: bytes, size_bytes: int) -> Write:
         return Write(b"link-" + name, self._rng.randbytes(size_bytes))

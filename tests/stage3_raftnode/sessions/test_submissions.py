@@ -6,7 +6,7 @@ import pytest
 
 from raftnode.network.proposals import Propose
 from raftnode.sessions.replica import SessionProgress
-from raftnode.sessions.submissions import WINDOW_BYTES, Lane, Submission, Submissions
+from raftnode.sessions.submissions import SMALL_WINDOW_BYTES_MIN, WINDOW_BYTES, Lane, Submission, Submissions
 
 SESSION = 10
 
@@ -127,6 +127,24 @@ def test_a_batch_larger_than_the_window_goes_alone() -> None:
     assert client.taken() == [(2, b"next")]
 
 
+def test_the_window_of_small_batches_doubles_with_each_round_trip_and_shrinks_with_time() -> None:
+    client = Client()
+    payload = bytes(SMALL_WINDOW_BYTES_MIN)
+    for _ in range(200):
+        client.add(payload)
+
+    def round_trip() -> int:
+        sequences = [sequence for sequence, _ in client.taken()]
+        client.apply(*sequences)
+        return len(sequences)
+
+    assert [round_trip() for _ in range(7)] == [1, 2, 4, 8, 16, 32, 32]
+    client.submissions.shrink_window(client.submissions.shrinks_at_us)
+    assert round_trip() == 16
+    client.submissions.shrink_window(60_000_000)
+    assert round_trip() == 1
+
+
 def test_withdrawn_before_it_was_proposed() -> None:
     client = Client()
     withdrawn, kept = client.add(b"withdrawn"), client.add(b"kept")
@@ -148,18 +166,20 @@ def test_withdrawn_after_it_was_proposed() -> None:
 
 
 @pytest.mark.parametrize("lane", Lane)
-def test_what_was_withdrawn_keeps_its_place_and_nothing_else(lane: Lane) -> None:
+def test_what_was_withdrawn_keeps_its_place_and_its_share_of_the_window(lane: Lane) -> None:
     client = Client()
     withdrawn = client.add(bytes(WINDOW_BYTES[lane]), lane)
     client.taken()
     client.add(b"next", lane)
     assert client.taken() == [], "there is no room beside it"
     client.submissions.withdraw(withdrawn)
-    assert client.taken() == [(2, b"next")]
+    assert client.taken() == [], "it may still be on the link"
     client.submissions.send_again()
-    assert client.taken() == [(1, b""), (2, b"next")]
+    assert client.taken() == [(1, b"")]
     assert client.submissions.pending_bytes == len(b"next")
-    client.apply(1, 2)
+    client.apply(1)
+    assert client.taken() == [(2, b"next")]
+    client.apply(2)
     assert client.told == [(b"next", 200)]
     assert client.submissions.pending_bytes == 0
 

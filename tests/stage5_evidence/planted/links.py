@@ -7,7 +7,7 @@ from typing import Any
 from unittest.mock import patch
 
 from fileserver.lab.simulation.cluster.tcp import Channel
-from raftnode.sessions import proposer
+from raftnode.sessions import proposer, submissions
 from statemachine.roles.following import Following
 from statemachine.roles.leader.replication import Replication
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
@@ -53,6 +53,17 @@ class SlowProposalsResent(BuggyServer):
     def patched(self) -> AbstractContextManager[object]:
         """Repeat batches of any size without asking, and sooner than they can cross this link."""
         return patch.multiple(proposer, REPEATED_BYTES_MAX=1 << 40, RESEND_US=200_000)
+
+
+class ProposalsFloodTheLink(BuggyServer):
+    """After a burst of writes, a follower's batches arrive so late that the leader drops them."""
+
+    conditions = "faults=none bad-links=slow"
+    seconds = 1
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Use the largest window at any bandwidth."""
+        return patch.object(submissions, "SMALL_WINDOW_BYTES_MIN", submissions.WINDOW_BYTES[submissions.Lane.SMALL])
 
 
 class LateReadIndexDiscarded(BuggyServer):
