@@ -2,7 +2,7 @@
 
 The text ``a%20b`` is the name of one file and the path of another. Most methods take names, but `put` and `get` take
 paths. So ambiguous results get a subclass that says which they are. All others stay plain, because some serializers
-reject subclasses.
+reject subclasses. `text_name` and a mirror's keys are always plain: programs serialize them, and spaces are common.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class _Named:
     @property
     def text_name(self) -> str:
         """The name as text. Names are always valid UTF-8."""
-        return returned_text(self.name.decode())
+        return self.name.decode()
 
     @property
     def path(self) -> str:

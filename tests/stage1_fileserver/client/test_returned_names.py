@@ -34,15 +34,19 @@ def lookalikes(client):
 
 
 @pytest.mark.parametrize("field", ["name", "text_name", "path"])
-def test_each_form_finds_its_file(client, field, tmp_path):
+def test_each_form_finds_its_file(client, field):
     with client.mirror("up/") as mirror:
         for files in client.list("up/"), client.dir("up/"), client.log("up/")[-len(PATHS) :]:
             keys = pickle.loads(pickle.dumps([getattr(file, field) for file in files]))
             assert [client.read(key).text for key in keys] == PATHS
             assert [mirror[key].decode() for key in keys] == PATHS
             assert [mirror.get(key).decode() for key in keys] == PATHS
-    for key, path in zip(keys, PATHS, strict=True):
-        client.get(key, tmp_path / "copy")
+
+
+@pytest.mark.parametrize("field", ["name", "path"])
+def test_get_takes_names_and_paths(client, field, tmp_path):
+    for file, path in zip(client.list("up/"), PATHS, strict=True):
+        client.get(getattr(file, field), tmp_path / "copy")
         assert (tmp_path / "copy").read_text() == path
 
 
@@ -64,3 +68,9 @@ def test_the_paths_of_folders_and_summaries(client, tmp_path):
 
 def test_unambiguous_paths_are_plain_text(client):
     assert [type(file.path) for file in client.list("up/", limit=2)] == [str, str]
+
+
+def test_names_as_text_suit_serializers_that_reject_subclasses(client):
+    assert {type(file.text_name) for file in client.list("up/")} == {str}
+    with client.mirror("up/") as mirror:
+        assert {type(key) for key in mirror} == {str}
