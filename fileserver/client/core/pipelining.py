@@ -22,6 +22,7 @@ from fileserver.client.core.driver import Flag, Task
 from fileserver.client.core.failures import AttemptError, NoReplyError, QueuedTooLongError
 from fileserver.client.core.session import Session
 from fileserver.model.commands import Proposal
+from fileserver.model.queries import Dump
 
 CONNECTIONS: Final = 3
 """How many batches of one queue are in flight at a time."""
@@ -43,6 +44,8 @@ class PipeliningSession(Session):
     def submit(self, call: Call) -> Awaitable[None]:
         """Make the next attempt at a request, together with others if possible."""
         if call.transfer is not None or not call.needs_leader:
+            if type(call.request) is Dump and not call.keeps_connection:  # This is `read_all`.
+                return self._queues().dumps.submit(call)
             return super().submit(call)  # The caller's file may be slow, and must not be used after a cancellation.
         queues = self._queues()
         if call.is_urgent:
@@ -69,6 +72,7 @@ class PipeliningSession(Session):
         if getattr(local, "home", None) != home:
             local.queues = _Queues(
                 long=_Queue(self, commands_max=1),
+                dumps=_Queue(self, commands_max=1),
                 queries=_Queue(self, BATCH_COMMANDS_MAX),
                 changes=_Queue(self, BATCH_COMMANDS_MAX),
                 urgent_queries=_Queue(self, BATCH_COMMANDS_MAX),
@@ -102,6 +106,7 @@ class EagerSession(PipeliningSession):
 
 class _Queues(NamedTuple):
     long: _Queue
+    dumps: _Queue
     queries: _Queue
     changes: _Queue
     urgent_queries: _Queue

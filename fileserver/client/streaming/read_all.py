@@ -7,13 +7,16 @@ from typing import Final
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.downloads import Download, pass_on
+from fileserver.client.core.failures import AttemptError
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError
 from fileserver.client.results import NamedFile, returned_name
 from fileserver.model.answers import DumpHead, FilePage
 from fileserver.model.contents import bytes_of
+from fileserver.model.errors import Busy, Reason
 from fileserver.model.files import MICROSECONDS
+from fileserver.model.names import path_of
 from fileserver.model.queries import Dump
 from fileserver.protocol.reply_parser import End
 
@@ -28,13 +31,22 @@ async def read_all(session: Session, prefix: bytes) -> list[NamedFile]:
     files: list[NamedFile] = []
 
     async def attempt(connection: Connection) -> Reply:
-        with await Download.begin(connection, call.request, call.retries.silence_seconds, pass_on) as dump:
+        with await _begin(connection, call) as dump:
             files.extend(await _collect(dump, prefix.decode(errors="replace")))
             return dump.item
 
     call.transfer = attempt
     await session.perform(call)
-    return files
+    return sorted(files, key=lambda file: path_of(file.name))  # A dump is sorted by name.
+
+
+async def _begin(connection: Connection, call: Call) -> Download:
+    try:
+        return await Download.begin(connection, call.request, call.retries.silence_seconds, pass_on)
+    except AttemptError as failure:
+        if isinstance(failure.error, Busy) and failure.error.reason is Reason.TOO_MANY_DUMPS:
+            failure.pause_seconds = 0.0  # The server expects long exports, and its pause would use up the timeout.
+        raise
 
 
 async def _collect(dump: Download, prefix: str) -> list[NamedFile]:

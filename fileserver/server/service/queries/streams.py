@@ -276,7 +276,10 @@ class Streams:
 
     def _dump(self, caller: Caller, query: Dump, prefixes: tuple[Name, ...]) -> Stream:
         if [*self._dumps.values()].count(query.with_settings) >= DUMPS_MAX:
-            yield Busy(Reason.TOO_MANY_DUMPS, (DUMPS_MAX,), _RETRY_SECONDS)
+            if items := self._dump_at_once(caller, query, prefixes):
+                yield from items
+            else:
+                yield Busy(Reason.TOO_MANY_DUMPS, (DUMPS_MAX,), _RETRY_SECONDS)
             return
         store = self._store
         clock_us = self._backend.clock_us()
@@ -322,6 +325,21 @@ class Streams:
                 yield Busy(Reason.DUMP_TOO_SLOW, retry_seconds=_RETRY_SECONDS)
         finally:
             self._end_dump(view)
+
+    def _dump_at_once(self, caller: Caller, query: Dump, prefixes: tuple[Name, ...]) -> list[StreamItem]:
+        """Return a plain dump if it is a single page in memory, and otherwise nothing.
+
+        Like a read, it leaves no view open. So slow dumps needn't hold up a `read_all` of a few small files.
+        """
+        count = sum(map(self._store.count, prefixes))
+        if query != Dump(query.prefix) or count > _HALF_PAGE_ITEMS:
+            return []
+        with closing(self._store.view(prefixes)) as view:
+            files = view.next_slice(_HALF_PAGE_ITEMS, PAGE_BYTES)
+        caller.account.cost += 2 * ITEM_COST * len(files)
+        if len(files) < count or not all(isinstance(file.content, bytes) for _, file in files):
+            return []
+        return [DumpHead(self._store.version, count), FilePage(files, self._backend.clock_us())]
 
     def _settings_for(self, query: Dump, clock_us: int) -> ClusterSettings:
         """Return the users, quotas and rules that a dump asks for."""

@@ -146,6 +146,19 @@ def test_few_dumps_are_read_at_the_same_time() -> None:
     assert clients[-1].takes_all().startswith(b"DUMP")
 
 
+def test_small_dumps_do_not_wait_for_slow_ones(client: Client) -> None:
+    write_large(client.backend, b"a", 16)
+    client.backend.apply(Write(b"b", b"x"))
+    for _ in range(DUMPS_MAX):
+        Client(client.server).sends(b"dump\r\n")
+    client.server.complete_all()
+    client.sends(b"dump b\r\ndump none\r\n")
+    assert client.takes_all() == b"DUMP 2 1\r\n" + file(b"b", 2) + b"END\r\nDUMP 2 0\r\nEND\r\n"
+    for request in b"dump\r\n", b"export b\r\n":
+        client.sends(request)
+        assert client.takes_all().startswith(b"ERR_BUSY")
+
+
 def test_a_dump_that_takes_too_much_memory_ends(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """Files that change before their turn are kept for it. The other dumps go on."""
     backend, content = client.backend, b"x" * 4096
