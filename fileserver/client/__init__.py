@@ -7,7 +7,7 @@ outside this package imports either.
 
 from typing import TYPE_CHECKING
 
-from fileserver.client.arguments import name_of, path_of
+from fileserver.client.arguments import name_of
 from fileserver.client.client import Client
 from fileserver.client.errors import (
     BadRequestError,
@@ -117,5 +117,4 @@ __all__ = [
     "VersionError",
     "Watch",
     "name_of",
-    "path_of",
 ]

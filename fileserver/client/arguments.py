@@ -16,7 +16,7 @@ from typing import Any, Final, TypeAlias
 
 from fileserver.client.core.servers import KnownServers
 from fileserver.client.errors import BadRequestError
-from fileserver.client.results import LiteralPath, returned_path
+from fileserver.client.results import LiteralPath
 from fileserver.config import Address
 from fileserver.config.addresses import parse_hosts
 from fileserver.model import commands, names
@@ -139,11 +139,6 @@ def name_of(path: AnyName) -> str:
     if isinstance(path, os.PathLike):
         path = encode_path(path)
     return names.name_of(path.encode() if isinstance(path, str) else path).decode()
-
-
-def path_of(name: AnyName) -> str:
-    """Return the path of the file with this name, such as a mirror's key."""
-    return returned_path(names.path_of(encode_name(name)).decode())
 
 
 def encode_attributes(attributes: Mapping[str, str] | None) -> Attributes:

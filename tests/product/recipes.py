@@ -6,7 +6,7 @@ Each recipe takes two clients and a free name, checks what they see, and leaves 
 import time
 from contextlib import ExitStack, suppress
 
-from fileserver.client import Client, LockHeldError, LockLostError, NoSuchFileError, path_of
+from fileserver.client import Client, LockHeldError, LockLostError, NoSuchFileError
 from tests.product.clusters import eventually
 from tests.product.model import DAY_SECONDS, Broken, require
 
@@ -41,7 +41,8 @@ def hand_over(first: Client, second: Client, path: str) -> None:
         _require_lease(second, path)
         leader = second.leader(path)
         require(leader and leader.value == b"first", f"the leader is {leader}")
-        values = [(file.content, file.version) for file in second.read_all(path) if file.path == path_of(path)]
+        name = second.info(path).name
+        values = [(file.content, file.version) for file in second.read_all(path) if file.name == name]
         require(values == [(b"first", term.version)], f"read_all returns {values}")
         with suppress(LockHeldError), second.election(path, "second", lease_seconds=DAY_SECONDS, wait_seconds=0):
             raise Broken("two candidates lead at once")

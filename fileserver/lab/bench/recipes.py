@@ -9,7 +9,6 @@ import random
 from collections.abc import Callable
 from contextlib import suppress
 from hashlib import sha256
-from pathlib import PurePosixPath
 from typing import Final
 
 from fileserver.client import (
@@ -21,6 +20,7 @@ from fileserver.client import (
     NotAppliedError,
     OutcomeUnknownError,
     VersionError,
+    name_of,
 )
 
 OUTAGE: Final = (NotAppliedError, OutcomeUnknownError)
@@ -76,5 +76,5 @@ def run_job(client: Client, job: str, handle: Callable[[bytes], bytes], held: He
 def submit(client: Client, job: str, content: bytes) -> None:
     """Queue a job, unless it is already queued or done."""
     with suppress(VersionError), client.transaction() as changes:
-        changes.check(PurePosixPath(f"results/{job}"), 0)
-        changes.cas(PurePosixPath(f"queue/jobs/{job}"), 0, content)
+        changes.check(name_of(f"results/{job}"), 0)
+        changes.cas(name_of(f"queue/jobs/{job}"), 0, content)

@@ -145,13 +145,13 @@ def test_the_limiter_repairs_a_counter_without_a_ttl(client, count):
 
 
 def test_lookalike_names_stay_distinct(client):
-    settings = {"a b": 1, "a%20b": 2}
+    settings = {"a b": 1, "a%20b": 2, "a/b": 3, "a//b": 4, "a/b/": 5, "a%2Fb": 6, "50% é": 7}
     for key in [*settings] * 2:
         recipes.count_once(client, "lookalikes", key)
         recipes.submit(client, key, "")
         recipes.publish_settings(client, settings)
-    assert client.read("lookalikes").text == "2"
-    assert len(client.list("queue/jobs/")) == 2
+    assert client.read("lookalikes").text == "7"
+    assert len(client.list("queue/jobs/")) == 7
     with client.mirror("config/") as mirror:
         assert recipes.current_settings(mirror) == settings
 
@@ -203,3 +203,15 @@ def test_publishing_can_be_interrupted_and_repeated(client, servers, tmp_path):
     for _ in range(2):
         recipes.publish_folder(client, tmp_path, "site/live")
         assert published() == {"site/live/a%20b/video": 3_000_000, "site/live/index.html": 3, "site/lively": 1}
+
+
+def test_publishing_leaves_nothing_out(client, tmp_path):
+    for directory in "public", "shared":
+        (tmp_path / directory).mkdir()
+        (tmp_path / directory / "file").write_text("x")
+    (tmp_path / "public/assets").symlink_to(tmp_path / "shared")
+    recipes.publish_folder(client, tmp_path / "public", "linked")
+    (tmp_path / "shared").rename(tmp_path / "moved")
+    with pytest.raises(FileNotFoundError):
+        recipes.publish_folder(client, tmp_path / "public", "linked")
+    assert [file.path for file in client.list("linked/")] == ["linked/assets/file", "linked/file"]
