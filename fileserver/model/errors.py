@@ -44,6 +44,7 @@ class Reason(Enum):
     TOO_MANY_PIECES = "the file would consist of more than {} pieces: copy longer ranges, or upload the bytes"
     EMPTY_PREFIX = "the prefix is empty, which would affect all files: name a folder"
     PATH_TOO_LONG = "a new path would be longer than {} bytes: choose a shorter prefix"
+    FILE_ONTO_FOLDER = "the prefix is a file's whole name, and the target is a folder: give the file its full new name"
     NO_UPLOAD = "there is no such upload: it may have been completed or aborted, or have expired"
     UPLOAD_EXISTS = "this file has an upload with this id: choose another one"
     TOO_MANY_UPLOADS = "a transaction can begin or complete only one upload"

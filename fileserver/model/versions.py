@@ -137,6 +137,8 @@ LOCKS_NOT_KEPT_SINCE: Final = 8
 """Retention rules don't keep locks, and no revert turns a file into one."""
 RENAMES_FOLLOWED_SINCE: Final = 8
 """An expiry, and the limit of versions, also affect the names that a file had before it was renamed."""
+MARKERS_GUARDED_SINCE: Final = 8
+"""Renaming a prefix can't turn a file into a folder's marker."""
 PUBLIC_FILES_SINCE: Final = 8
 """A bucket's settings can make single files public, besides prefixes."""
 BLOB_FOLDERS_SINCE: Final = 8

@@ -71,6 +71,7 @@ from fileserver.model.versions import (
     KEPT_DEADLINES_SINCE,
     KEPT_TAGS_NEED_ADMIN_SINCE,
     LOCKS_NOT_KEPT_SINCE,
+    MARKERS_GUARDED_SINCE,
     ORIGINS_SINCE,
     RANGE_REBUILDS_SINCE,
     REVERTS_KEEP_EXPIRY_SINCE,
@@ -561,6 +562,11 @@ class Changes:
     def all_reverts_spare_locks(self) -> bool:
         """Whether no version of a lock comes back, not even in place of data, or as a copy onto its own name."""
         return self._state.cluster_version >= LOCKS_NOT_KEPT_SINCE
+
+    @property
+    def guards_markers(self) -> bool:
+        """Whether `RenameAll` refuses to move a file onto a folder's marker, where listings would hide it."""
+        return self._state.cluster_version >= MARKERS_GUARDED_SINCE
 
     @property
     def records_deadlines(self) -> bool:

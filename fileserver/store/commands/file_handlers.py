@@ -202,6 +202,9 @@ def rename_all(command: commands.RenameAll, changes: Changes) -> Work[int]:
     targets = {command.target + name[len(command.name) :]: (name, file) for name, file in files}
     if any(map(is_too_long, targets)):
         raise Refused(Invalid(Reason.PATH_TOO_LONG, (PATH_BYTES_MAX,)))
+    gains_slash = command.target.endswith(b"/") and not command.name.endswith(b"/")
+    if gains_slash and command.target in targets and changes.guards_markers:
+        raise Refused(Invalid(Reason.FILE_ONTO_FOLDER))
     if command.target != command.name:
         yield from changes.meter.for_each(targets, lambda target: changes.move(*targets[target], target))
         vacated = (name for name, _ in files if name not in targets)

@@ -193,3 +193,12 @@ def test_a_folder_that_may_not_merge_needs_an_empty_target(store: Store) -> None
     pairs = (b"a/", b"ab"), (b"nothing/", b"ab"), (b"a/", b"b/")
     assert run(store, *(propose(RenameAll(*pair, merges=False)) for pair in pairs)) == [WrongVersion(3), 0, 2]
     assert contents(store) == {b"ab": b"other", b"b/1": b"one", b"b/2": b"two"}
+
+
+@pytest.mark.covered
+@pytest.mark.parametrize(("cluster_version", "result"), [(7, 1), (8, Invalid(Reason.FILE_ONTO_FOLDER))])
+def test_a_file_does_not_become_a_marker(cluster_version, result):
+    store = new_store(cluster_version=cluster_version)
+    run(store, write(b"in/a"), write(b"job-1"), write(b"empty/", b""))
+    assert run(store, rename_all(b"in/a", b"done/")) == [result]
+    assert run(store, rename_all(b"job-", b"jobs/"), rename_all(b"empty/", b"other/")) == [1, 1]

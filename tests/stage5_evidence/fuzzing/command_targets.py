@@ -186,7 +186,7 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (*map(propose, (TouchVersion(b"a", 9, 1), CasKeepingExpiry(b"a", b"7", 1), WriteKeepingExpiry(b"a", b" 8"))),),
     (*map(propose, (Extend(b"a", b"z", -1, 99, 3, 4), Prepend(b"a", b"y", -1, 99), Checkpoint(b"now"))),),
     (*map(propose, (Write(b"d/a%20b", b"x", 0, (("k", "v"),)), Copy(b"a", b"d/c"), Rename(b"d/c", b"e"))),),
-    (*map(propose, (Copy(b"a", b"a/b", (("k", "v"),), False), RenameAll(b"a", b"b/"), DeleteAll(b"b/"))),),
+    (*map(propose, (Copy(b"a", b"a/b", (("k", "v"),), False), RenameAll(b"a", b"b/c"), DeleteAll(b"b/"))),),
     (
         *map(
             propose, (BeginUpload(b"m", b"u"), PutPart(b"m", b"u", 1, b"x", 9), CompleteUpload(b"m", b"u", 1, b"1", 9))

@@ -35,6 +35,8 @@ class RenameAllOneByOne(BuggyServer):
         def handle(command: Any, pending: Changes) -> int | File:
             if not isinstance(command, RenameAll):
                 return handlers.handle(command, pending)
+            if command.target.endswith(b"/") and not command.name.endswith(b"/"):  # Keep the guard of markers.
+                return handlers.handle(command, pending)
             files = finish(pending.select(command.name))
             for name, _ in files:
                 handlers.handle(Rename(name, name.replace(command.name, command.target, 1)), pending)

@@ -62,6 +62,7 @@ from fileserver.model.values import replace
 from fileserver.model.versions import (
     KEPT_DEADLINES_SINCE,
     LOCKS_NOT_KEPT_SINCE,
+    MARKERS_GUARDED_SINCE,
     PREVIOUS_VERSION,
     RENAMES_FOLLOWED_SINCE,
     SUPPORTED_VERSION,
@@ -77,6 +78,7 @@ _Housekeeping: TypeAlias = (
     c.Checkpoint | c.ReportDigest | c.Compact | c.Seal | c.Unseal | c.NoteErased | c.ConfirmMemory
 )
 TAGS = "x-amz-tagging"
+FILE_ONTO_FOLDER = Invalid(Reason.FILE_ONTO_FOLDER)
 PATH_TOO_LONG = Invalid(Reason.PATH_TOO_LONG, (1024,))
 
 
@@ -876,6 +878,9 @@ class FilesModel:
             moves = {name: name.replace(command.name, command.target, 1) for name in names}
         if any(len(unescaped(target)) > 1024 for target in moves.values()):
             return PATH_TOO_LONG
+        hides_file = any(new.endswith(b"/") and not old.endswith(b"/") for old, new in moves.items())
+        if hides_file and self.cluster_version >= MARKERS_GUARDED_SINCE:
+            return FILE_ONTO_FOLDER
         self._move(index, moves)
         return len(names)
 

@@ -15,7 +15,7 @@ from random import Random
 
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.consistency import Listed
-from fileserver.lab.simulation.checks.model import PATH_TOO_LONG
+from fileserver.lab.simulation.checks.model import FILE_ONTO_FOLDER, PATH_TOO_LONG
 from fileserver.lab.simulation.checks.requests import Request, Violation, unescaped
 from fileserver.lab.simulation.clients.connected_client import ConnectedClient
 from fileserver.lab.simulation.clients.line_protocol import encode, is_put, queued_requests
@@ -238,7 +238,7 @@ def judge(environment: Environment, source: RequestSource, request: Request, rep
 
 
 def _refusal_by_the_store(reply: Reply) -> Invalid | None:
-    errors = (OVER_QUOTA, OVER_QUOTA_KEPT, PATH_TOO_LONG) if reply.word == b"ERR_CMD_ERR" else ()
+    errors = (OVER_QUOTA, OVER_QUOTA_KEPT, PATH_TOO_LONG, FILE_ONTO_FOLDER) if reply.word == b"ERR_CMD_ERR" else ()
     return next((error for error in errors if gives_reason(reply, error.reason)), None)
 
 
