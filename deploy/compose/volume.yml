@@ -2,12 +2,12 @@
 # secure.yml, run this in the checkout. It creates the application's own directory with a token and the CA certificate,
 # and a retention rule, so that you can undo a deletion:
 #
-#   mkdir -m 700 ~/shop
-#   cp deploy/compose/volume.yml ~/shop/compose.yml
+#   mkdir -p -m 700 ~/shop
+#   test -e ~/shop/compose.yml || cp deploy/compose/volume.yml ~/shop/compose.yml
 #   export COMPOSE_FILE=deploy/compose/secure.yml
-#   docker compose exec -T quintet-1 quintet-fs users add shop --write shop/ >~/shop/token
+#   token=$(docker compose exec -T quintet-1 quintet-fs users add shop --write shop/) && echo "$token" >~/shop/token
 #   docker compose exec -T quintet-1 quintet-fs --user operator keep shop/ --days 7 --versions 10
-#   docker compose exec -T quintet-1 cat /var/lib/quintet/ca.pem >~/shop/ca.pem
+#   ca=$(docker compose exec -T quintet-1 cat /var/lib/quintet/ca.pem) && echo "$ca" >~/shop/ca.pem
 #   docker compose -f ~/shop/compose.yml up --wait
 #
 # In the service "app", put your own image, user and command, and keep the rest. Give quintet-volume the same user. For a
