@@ -131,7 +131,7 @@ class TlsSocket:
             try:
                 while incoming.pending and not has_ended:
                     # The stubs don't know that `read` returns a size when it gets a buffer.
-                    size_bytes: int = self._tls.read(_RECEIVE_BYTES, buffer[filled_bytes:])  # type: ignore[assignment, arg-type]
+                    size_bytes: int = self._tls.read(_RECEIVE_BYTES, buffer[filled_bytes:])  # type: ignore[assignment]
                     filled_bytes += size_bytes
                     has_ended = not size_bytes
             except ssl.SSLWantReadError:
