@@ -205,7 +205,10 @@ class BlobExchange:
         """Return the other servers: first the one most likely to have the blob, and otherwise the leader last."""
         raft = self._node.raft
         fetch = search.fetch
-        candidates = {*raft.configuration.members, raft.leader_id, *search.slow}
+        candidates = {raft.leader_id, *search.slow}
+        # The leader passes an unfinished upload on. Asking the uploader too would send it over that link twice.
+        if fetch.callbacks or raft.is_leader or fetch.blob_id not in self._store.stagings.promised:
+            candidates.update(raft.configuration.members)
         first = self._preferred
         if fetch.source is not None:
             first = fetch.source.server

@@ -438,3 +438,18 @@ def test_content_is_requested_again_soon_after_its_connection_breaks(cluster: Cl
     cluster.network.lets_pass = None
     cluster.finish_asks(ask, within_us=3 * SECOND_US)
     assert ask.ok
+
+
+@scenario(NEAR)
+def test_a_slow_upload_leaves_its_server_once_and_counts_as_its_backlog(cluster: Cluster) -> None:
+    leader, origin, _ = roles(cluster)
+    distributor = cluster.server(origin).blobs.distributor
+    trickle = Trickle(cluster)
+    ask = cluster.ask(origin, upload(cluster))
+    trickle.flow(12)  # Each server looks for the blobs that it lacks meanwhile.
+    assert [to for _, to, _ in trickle.held] == [leader]
+    assert distributor.replicating_bytes == SIZE
+    trickle.finish()
+    cluster.finish_asks(ask)
+    assert ask.ok
+    assert distributor.replicating_bytes == 0
