@@ -94,9 +94,7 @@ class Leadership(RoleState):
         raft = self.raft
         if self.transfer_target is not None and raft.now_us >= self._transfer_deadline_us:
             self.transfer_target = None
-        review_at_us = self.replication.majority_first.review_at_us
-        if review_at_us is not None and raft.now_us >= review_at_us:
-            self.replication.review_deferred()
+        self._review_if_due()
         if raft.now_us < self._heartbeat_deadline_us:
             return
         if not raft.configuration.is_quorum({raft.server_id, *self.replication.answering()}):
@@ -105,10 +103,16 @@ class Leadership(RoleState):
         self._heartbeat_deadline_us = raft.now_us + raft.options.heartbeat_us
         self.replication.ask_again()
         self._go_on_with_change()
+        self._review_if_due()  # The change's entry may have made the leader busy.
         self._dismiss_removed()
         self._check_disk()
         self.replication.begin_round(heartbeat=True)
         self._hand_over_if_caught_up()
+
+    def _review_if_due(self) -> None:
+        review_at_us = self.replication.majority_first.review_at_us
+        if review_at_us is not None and self.raft.now_us >= review_at_us:
+            self.replication.review_deferred()
 
     # The log
 
