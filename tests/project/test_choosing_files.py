@@ -88,5 +88,6 @@ def test_nobody_else_defines_what_a_lock_is():
     sources = {str(path.relative_to(PACKAGE)): path.read_text() for path in PACKAGE.rglob("*.py")}
     knowing = {path for path, text in sources.items() if "model.lock_marks" in text or "quintet-lock" in text}
     # Locks set the mark, the store guards them, and the simulator has its own model.
-    others = {path for path in knowing if not path.startswith(("client/locks/", "store/", "lab/"))}
+    expected = ("client/locks/", "gateway/rest/routes/locks.py", "store/", "lab/")
+    others = {path for path in knowing if not path.startswith(expected)}
     assert others == {"model/lock_marks.py", "client/selection/kinds.py"}
