@@ -133,9 +133,10 @@ def name_file(error: ClientError, request: Request) -> ClientError:
         error.args = (f"{error}: {error.name}",)
         _blame_version(error, subject)
         if not name.isascii():
-            from fileserver.client.guesses.invisible import blame_invisible  # noqa: PLC0415 - only errors need it
+            from fileserver.client.guesses.invisible import invisible_in  # noqa: PLC0415 - only errors need it
 
-            blame_invisible(error, "the name", name)
+            if found := invisible_in(name):  # The message has to end in the name, since scripts parse it.
+                error.add_note(f"the name contains {found}")
     return error
 
 
