@@ -74,7 +74,8 @@ class Pass:
         else:
             review.carry_over()
         self.sender.sends_everything = pair.deletes and not self.originals.lost
-        self.sender.begin(pair.differences(self.originals.files, self._copies.files, needs_date=not pair.deletes))
+        wanted = pair.differences(self.originals.files, self._copies.files, needs_date=not pair.deletes)
+        self.sender.begin(wanted, self.originals.files)
         for name in self.originals.lost:
             self.sender.wanted.pop(name, None)
 

@@ -189,7 +189,7 @@ class Standby:
         self._source.feed.skip_to(originals.version, began_at)
         self._drift.covered = Position(originals.version, began_at)
         pair.checked_version = copies.version
-        self.sender.begin(pair.differences(originals.files, copies.files))
+        self.sender.begin(pair.differences(originals.files, copies.files), originals.files)
         for name, original in originals.files.items():
             self.sender.latest.note(name, original)
         for name in copies.files:

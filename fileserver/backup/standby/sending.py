@@ -92,13 +92,22 @@ class Sender:
         self._target = pair.target
         self._on_sent = on_sent
 
-    def begin(self, wanted: dict[Name, File]) -> None:
+    def begin(self, wanted: dict[Name, File], originals: Mapping[Name, File]) -> None:
         """Replace all that is known about the target by the result of a comparison."""
         self.wanted = wanted
         self.blocked.clear()
         self.latest = LatestChanges()
         self.last_commit = SentTransaction(0, set(), set())
-        self._newest_version = 0
+        self._newest_version = max((file.version for file in originals.values()), default=0)
+        if not wanted:
+            self._pair.ledger.complete = self._complete_once_sent()
+
+    def _complete_once_sent(self) -> int:
+        """Return the source's version up to which the target has every file, once nothing is `wanted`."""
+        complete = self._pair.ledger.complete
+        if self.sends_everything and not self.blocked:
+            return max(complete, self._newest_version)
+        return complete
 
     async def send(self, copies: Mapping[Name, File] | None, *, takes_latest: bool) -> int:
         """Send the `wanted` versions, and return the number of transactions. ``copies`` may be a recent inventory.
@@ -127,6 +136,7 @@ class Sender:
                     raise
                 transactions = await self._send_freeing_space_first(leftovers, takes_latest=takes_latest)
         self.wanted.clear()
+        self._pair.ledger.complete = self._complete_once_sent()  # Equal files need no transaction.
         return transactions
 
     async def record_checkpoint(self) -> None:
@@ -336,9 +346,7 @@ class Sender:
     def _stamp(self, steps: Sequence[FilePlan], *, is_last: bool) -> CopyCheckpoint:
         """Stamp the files of a transaction with the checkpoint that holds once it is committed, and return that."""
         ledger = self._pair.ledger
-        complete = ledger.complete
-        if is_last and self.sends_everything and not self.blocked:
-            complete = max(complete, self._newest_version)
+        complete = self._complete_once_sent() if is_last else ledger.complete
         checkpoint = CopyCheckpoint(ledger.accepted, complete)
         for step in steps:
             if step.seal is not None:
