@@ -36,6 +36,8 @@ class FilePlan(NamedTuple):
     """Whether the last command's content has yet to be read."""
     seal: CopySeal | None = None
     """Describes the file that the commands write, if any."""
+    replaced: File | None = None
+    """The copy that the commands overwrite or delete."""
 
 
 class Base(NamedTuple):
@@ -93,10 +95,10 @@ class WritePlanner:
             if step is not None:
                 self._spare_patches -= step.size_bytes // BLOCK_BYTES
                 self._spare_commands -= len(step.commands) - 1
-                return step._replace(seal=seal)
+                return step._replace(seal=seal, replaced=copy)
         content = b"" if is_large else original.content
         write = Cas(name, content, version, attributes=attributes)
-        return FilePlan(name, original, [write], original.size, is_streamed=is_large, seal=seal)
+        return FilePlan(name, original, [write], original.size, is_streamed=is_large, seal=seal, replaced=copy)
 
     async def plan_expiry(self, name: Name, original: File, copy: File) -> FilePlan:
         """Return the commands that correct the expiry of an otherwise equal copy."""
@@ -177,6 +179,17 @@ def add_stamp(step: FilePlan, pair: Pair, checkpoint: CopyCheckpoint, original_v
 def touch_step(name: Name, copy: File, seconds: int) -> FilePlan:
     """Return the commands that change only a copy's time to live."""
     return FilePlan(name, None, [Check(name, copy.version), Touch(name, seconds)])
+
+
+def tag_checks(steps: Sequence[FilePlan]) -> list[Command]:
+    """Return conditions on the tags of the replaced copies, as far as they fit. A version check can't see new tags."""
+    checks: list[Command] = [
+        commands.CheckTags(step.name, step.replaced.version, files.tags_checksum(step.replaced.attributes))
+        for step in steps
+        if step.replaced is not None
+    ]
+    spare_commands = TRANSACTION_COMMANDS_MAX - sum(len(step.commands) for step in steps)
+    return checks[:spare_commands]
 
 
 def transactions_of(steps: Sequence[FilePlan], bytes_max: int) -> Iterator[list[FilePlan]]:

@@ -20,6 +20,7 @@ from fileserver.backup.standby.planning import (
     WritePlanner,
     add_stamp,
     has_space_for_stamp,
+    tag_checks,
     touch_step,
     transactions_of,
 )
@@ -280,7 +281,7 @@ class Sender:
             if self.spares(name, ABSENT, copy):
                 continue
             if self._pair.deletes:
-                yield FilePlan(name, ABSENT, [commands.Delete(name, copy.version)])
+                yield FilePlan(name, ABSENT, [commands.Delete(name, copy.version)], replaced=copy)
             elif not is_due(copy, self._source.now_us()):
                 yield touch_step(name, copy, seconds=1)  # The original has expired, so let the copy expire too.
 
@@ -317,6 +318,8 @@ class Sender:
             if isinstance(last, Touch):
                 touched.add(step.name)
         plain = tuple(command for step in steps if not step.is_streamed for command in step.commands)
+        if self._before_commit is not None:
+            plain = (*tag_checks(steps), *plain)
         try:
             if streamed := [step for step in steps if step.is_streamed]:
                 version = await self._stream(plain, streamed)
@@ -380,6 +383,8 @@ class Sender:
                         await upload.add(step.commands[0])
                     async for block in self._source.blocks(step.name, step.original or ABSENT):
                         await upload.send(block)
+                if self._before_commit is not None:  # An upload can take long, and no condition sees a new expiry.
+                    await self._before_commit([])
                 self._pair.require_same_source()
                 return expect(int, await upload.commit())
             except (NotAppliedError, OutcomeUnknownError) as error:
