@@ -242,11 +242,14 @@ class Review:
     async def _was_copied_back(self, name: Name) -> bool:
         """Return whether the source received this version. Programs there may have overwritten its stamp since."""
         received = await self._source_past.last_copy(name)
-        if received is None or self._was_amended(name):
+        if received is None:
             return False
         _, stamp = received
-        is_from_target = stamp.source_id == self._pair.target.cluster_id
-        return is_from_target and stamp.original_version == self._copies.files[name].version
+        if stamp.seal is None or stamp.source_id != self._pair.target.cluster_id:
+            return False
+        present = self._seal_of(name)
+        has_same_amendments = (present.tags, present.expiry) == (stamp.seal.tags, stamp.seal.expiry)
+        return has_same_amendments and stamp.original_version == self._copies.files[name].version
 
     def _was_amended(self, name: Name) -> bool:
         """Return whether a copy's tags or expiry match neither its stamp nor its original. These take no version."""

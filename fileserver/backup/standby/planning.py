@@ -38,6 +38,8 @@ class FilePlan(NamedTuple):
     """Describes the file that the commands write, if any."""
     replaced: File | None = None
     """The copy that the commands overwrite or delete."""
+    original_version: int = 0
+    """For the stamp, if there is no `original`."""
 
 
 class Base(NamedTuple):
@@ -108,7 +110,8 @@ class WritePlanner:
             return step
         check, touch = step.commands
         seal = CopySeal.of(name, await self._digests(name, original), copy.attributes, original.deadline_us)
-        return FilePlan(name, None, [check, commands.SetAttributes(name), touch], seal=seal)
+        plan = [check, commands.SetAttributes(name), touch]
+        return FilePlan(name, None, plan, seal=seal, original_version=original.version)
 
     async def _digests(self, name: Name, original: File) -> bytes:
         """Return what an inventory will list as the copy's content."""
@@ -167,8 +170,9 @@ def has_space_for_stamp(attributes: files.Attributes) -> bool:
     return attributes_bytes(others) + STAMP_BYTES_MAX <= ATTRIBUTES_BYTES_MAX
 
 
-def add_stamp(step: FilePlan, pair: Pair, checkpoint: CopyCheckpoint, original_version: int) -> None:
+def add_stamp(step: FilePlan, pair: Pair, checkpoint: CopyCheckpoint) -> None:
     """Stamp the file that a step writes. The checkpoint is known only once the steps are grouped into transactions."""
+    original_version = step.original.version if step.original else step.original_version
     stamp = Stamp(pair.source.cluster_id, scope_of(pair.prefix), checkpoint, original_version, step.seal)
     for position, command in enumerate(step.commands):
         if isinstance(command, Cas | commands.SetAttributes) and has_space_for_stamp(command.attributes):

@@ -353,7 +353,7 @@ class Sender:
         checkpoint = CopyCheckpoint(ledger.accepted, complete)
         for step in steps:
             if step.seal is not None:
-                add_stamp(step, self._pair, checkpoint, (step.original or ABSENT).version)
+                add_stamp(step, self._pair, checkpoint)
         return checkpoint
 
     def _note_recorded(self, steps: Sequence[FilePlan], checkpoint: CopyCheckpoint) -> None:
