@@ -21,6 +21,7 @@ from fileserver.backup.standby.planning import has_space_for_stamp
 from fileserver.backup.standby.reading import Inventory
 from fileserver.backup.standby.stamps import CopyCheckpoint, CopySeal, Ledger, Stamp
 from fileserver.client.selection.kinds import kind_of
+from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
 from fileserver.model.contents import bytes_of
 from fileserver.model.digests import BLOCK_BYTES
 from fileserver.model.events import Event, EventKind
@@ -161,6 +162,9 @@ class Review:
     def _accepted(self, name: Name) -> int:
         return max(self._pair.ledger.accepted, self._checkpoints.covering(name).accepted, self._before_unsealed)
 
+    def _complete(self, name: Name) -> int:
+        return max(self._pair.ledger.complete, self._checkpoints.covering(name).complete)
+
     def _is_settled(self, name: Name, version: int) -> bool:
         """Return whether a change in the target was accepted, or has since been copied to the source."""
         return version <= max(self._accepted(name), self._copied_back.covering(name).complete)
@@ -231,13 +235,25 @@ class Review:
         if stamp.seal is None:
             return await self._was_unsealed_written(name, copy)
         seal = self._seal_of(name)
-        if seal.body != stamp.seal.body:
+        if seal.body != stamp.seal.body or self._has_lost_content(name):
             return True
         if seal.name != stamp.seal.name:
-            # The sender renames a large folder with one command, which can't update the stamps.
-            is_renamed = await self._identity_of(name) != copy.version
-            return not (is_renamed and await self._source_knows(name))
+            return not await self._was_moved_by_sender(name)
         return await self._was_reverted(name, copy, stamp)
+
+    def _has_lost_content(self, name: Name) -> bool:
+        """Return whether a copy has other content than its original, although that had arrived."""
+        original = self._originals.files.get(name)
+        if original is None or original.version in self._pair.source.lost:
+            return False
+        return original.version <= self._complete(name) and original.content != self._copies.files[name].content
+
+    async def _was_moved_by_sender(self, name: Name) -> bool:
+        """Return whether a copy may belong to a large folder. The sender renames that without updating the stamps."""
+        if await self._target_past.has_few_changes_after(self._accepted(name), TRANSACTION_COMMANDS_MAX):
+            return False
+        is_renamed = await self._identity_of(name) != self._copies.files[name].version
+        return is_renamed and await self._source_knows(name)
 
     async def _was_copied_back(self, name: Name) -> bool:
         """Return whether the source received this version. Programs there may have overwritten its stamp since."""
@@ -296,7 +312,7 @@ class Review:
         original = self._originals.files[name]
         if kind_of(name, original):
             return False
-        complete = max(self._pair.ledger.complete, self._checkpoints.covering(name).complete)
+        complete = self._complete(name)
         had_arrived = original.version <= complete
         events = await self._target_past.events_of(name)
         if not events:
@@ -309,12 +325,12 @@ class Review:
         return await self._has_outlived_its_copy(name, original)
 
     async def _has_existed_since(self, name: Name, version: int) -> bool:
-        """Return whether the source's history shows a permanent file at a version, and no removal since."""
+        """Return whether the source's history shows a file at a version, and no removal since."""
         for event in reversed(await self._source_past.events_of(name)):
             if event.kind in _REMOVALS:
                 return False
             if event.version <= version:
-                return not event.deadline_us
+                return True
         return False
 
     async def _has_outlived_its_copy(self, name: Name, original: File) -> bool:

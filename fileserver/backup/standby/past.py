@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from contextlib import suppress
 from typing import Final
 
@@ -27,10 +28,16 @@ class HistoryReader:
         self._side: Final = side
         self._version: Final = version
         self._events: dict[Name, list[Event]] | None = None
+        self._versions: Final[list[int]] = []
+        """The versions of these events, in ascending order."""
         self._misses = 0
 
     async def events_of(self, name: Name) -> list[Event]:
         """Return the known changes of a file, oldest first."""
+        events = await self._all_events()
+        return events.get(name, [])
+
+    async def _all_events(self) -> dict[Name, list[Event]]:
         if self._events is None:
             self._events = {}
             with suppress(*_UNKNOWN):
@@ -38,7 +45,8 @@ class HistoryReader:
                 for page in expect(list, pages):
                     for event in expect(EventPage, page).events:
                         self._events.setdefault(event.name, []).append(event)
-        return self._events.get(name, [])
+                        self._versions.append(event.version)
+        return self._events
 
     async def is_known_after(self, version: int) -> bool:
         """Return whether earlier calls of `events_of` included every change after a version."""
@@ -47,6 +55,12 @@ class HistoryReader:
         except _UNKNOWN:
             return False
         return True
+
+    async def has_few_changes_after(self, version: int, count_max: int) -> bool:
+        """Return whether the history proves that at most ``count_max`` changes came after a version."""
+        await self._all_events()
+        count = len(self._versions) - bisect_right(self._versions, version)
+        return count <= count_max and await self.is_known_after(version)
 
     async def contradicts(self, name: Name, version: int, copy: File) -> bool:
         """Return whether the history proves that a version of a file never existed, or differed from its copy."""
