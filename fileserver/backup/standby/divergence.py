@@ -6,7 +6,8 @@ A difference between the clusters doesn't say which of them changed. The `stamps
 * A missing file was deleted by somebody else if a checkpoint says that it had arrived. A deletion can take the latest
   checkpoint with it, so the histories of both clusters are consulted too.
 
-Expiry and locks are nobody's work. A target is accepted as it is only before its first copy, in either direction.
+Expiry and locks are nobody's work. A target is accepted as it is only before its first copy, in either direction, and
+if neither cluster was restored from the other.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from collections.abc import Collection
 from itertools import islice
 from typing import Final
 
-from fileserver.backup.standby.comparing import Pair, WrongSource, looks_alike
+from fileserver.backup.standby.comparing import ABSENT, Pair, WrongSource, looks_alike
 from fileserver.backup.standby.past import HistoryReader
 from fileserver.backup.standby.planning import has_space_for_stamp
 from fileserver.backup.standby.reading import Inventory
@@ -107,6 +108,7 @@ class Review:
         if self._is_source_behind():
             raise Diverged("the standby is ahead of the source, which may have been rolled back")
         if not await self._is_standby():
+            await self._refuse_changes_since_restore()
             return
         if lost := await self._lost_by_source(self._unequal):
             raise Diverged(f"the source has lost a version of {lost.decode()}, and may have been rolled back", lost)
@@ -204,6 +206,23 @@ class Review:
             if await self._target_past.last_copy(name):
                 return True
         return False
+
+    async def _refuse_changes_since_restore(self) -> None:
+        """Raise Diverged if the clusters have a common past, and the target has changed since. Backups omit stamps."""
+        newest_shared = 0
+        for name, copy in self._copies.files.items():
+            original = self._originals.files.get(name, ABSENT)
+            if (original.version, original.modified_us) == (copy.version, copy.modified_us):
+                newest_shared = max(newest_shared, copy.version)
+        if not newest_shared:
+            return
+        for name in sorted(self._unequal):
+            file = self._copies.files.get(name) or self._originals.files[name]
+            events = await self._target_past.events_of(name)
+            if not events or kind_of(name, file):
+                continue
+            if events[-1].version > newest_shared and not _is_automatic(events[-1]):
+                raise _changed_by_others(name, self._copies)
 
     def _seal_of(self, name: Name) -> CopySeal:
         copy = self._copies.files[name]
