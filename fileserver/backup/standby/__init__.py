@@ -8,5 +8,5 @@ commands, and `sending` commits those. `rules` copies the retention rules.
 For ``--follow``, start with `following`. It learns of the source's changes from `watching`, and of the target's from
 `drift`. `divergence` recognizes the work of others, using the `stamps` on the copies and each cluster's `past`.
 `rollbacks` checks a source that reconnects, and `journals` protects SQLite databases if nothing may be deleted.
-`heartbeat` reports the progress to the source.
+`renewals` finds TTLs that others have changed, and `heartbeat` reports the progress to the source.
 """

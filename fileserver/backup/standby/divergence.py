@@ -20,6 +20,7 @@ from fileserver.backup.standby.comparing import ABSENT, Pair, WrongSource, looks
 from fileserver.backup.standby.past import HistoryReader
 from fileserver.backup.standby.planning import has_space_for_stamp
 from fileserver.backup.standby.reading import Inventory
+from fileserver.backup.standby.renewals import foreign_renewals
 from fileserver.backup.standby.stamps import CopyCheckpoint, CopySeal, Ledger, Stamp
 from fileserver.client.selection.kinds import kind_of
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
@@ -117,12 +118,15 @@ class Review:
 
     async def foreign_changes(self, amended: Collection[Name] = (), limit: int | None = None) -> list[Name]:
         """Return the files that differ because others have changed them in the target."""
+        renewed = await foreign_renewals(
+            self._unequal, self._originals, self._copies, self._source_past, self._target_past
+        )
         changed = list[Name]()
         for name in sorted(self._unequal):
             copy = self._copies.files.get(name)
             if copy is None:
                 is_foreign = await self._was_deleted(name)
-            elif name in amended:
+            elif name in amended or name in renewed:
                 is_foreign = not kind_of(name, copy)
             else:
                 is_foreign = await self._was_written(name) and not await self._was_copied_back(name)

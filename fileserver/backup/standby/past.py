@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from contextlib import suppress
+from collections.abc import Mapping
+from contextlib import closing, suppress
 from typing import Final
 
 from fileserver.backup.standby.reading import OUTDATED, Side
 from fileserver.backup.standby.stamps import Stamp
-from fileserver.client import BadRequestError
+from fileserver.client import BadRequestError, NotAppliedError
 from fileserver.client.session import expect
+from fileserver.client.watches.watch import Watcher
 from fileserver.model.answers import EventPage, VersionPage
 from fileserver.model.events import Event
-from fileserver.model.files import VERSION_MAX, File, Name
+from fileserver.model.files import VERSION_MAX, File, Name, deadline_after
 from fileserver.model.queries import ListVersions, Log
 
 _UNKNOWN: Final = (*OUTDATED, BadRequestError)
@@ -61,6 +63,27 @@ class HistoryReader:
         await self._all_events()
         count = len(self._versions) - bisect_right(self._versions, version)
         return count <= count_max and await self.is_known_after(version)
+
+    async def initial_deadlines(self, files: Mapping[Name, File]) -> dict[Name, int]:
+        """Return the deadlines with which versions were written, if known and still ahead. Only a watch shows them."""
+        versions = {file.version for name, file in files.items() if await self.events_of(name)}
+        if not versions:
+            return {}
+        session = self._side.session
+        newest = max(versions)
+        deadlines = {}
+        with closing(Watcher(session, self._side.prefix, min(versions) - 1, with_content=False)) as watcher:
+            await watcher.start()
+            while watcher.version < newest:
+                change = await watcher.wait(session.timeout_seconds)
+                if change is None:
+                    raise NotAppliedError("a cluster doesn't send its history")
+                if change.what == "reset":
+                    break
+                is_ahead = change.expires_in_seconds > 1  # A past deadline is shown as one second.
+                if change.version in versions and is_ahead:
+                    deadlines[change.name] = deadline_after(change.expires_in_seconds, self._side.now_us())
+        return deadlines
 
     async def contradicts(self, name: Name, version: int, copy: File) -> bool:
         """Return whether the history proves that a version of a file never existed, or differed from its copy."""
