@@ -125,6 +125,6 @@ class Pass:
             if not unequal and (is_quiet or is_confirmation):
                 break
             is_confirmation = not unequal
-        if self._copies.stamps:
+        if self._copies.stamps or self.sender.deleted:
             await self.sender.record_checkpoint()
         return unequal
