@@ -280,7 +280,7 @@ class Review:
 
     async def _was_copied_back(self, name: Name) -> bool:
         """Return whether the source received this version. Programs there may have overwritten its stamp since."""
-        received = await self._source_past.last_copy(name)
+        received = await self._source_past.last_copy(name, is_thorough=self._was_amended(name))
         if received is None:
             return False
         _, stamp = received

@@ -105,10 +105,15 @@ class HistoryReader:
         versions = (version for page in expect(list, pages) for version in expect(VersionPage, page).versions)
         return [version.file for version in versions if not version.is_deletion]
 
-    async def last_copy(self, name: Name, before: int = VERSION_MAX) -> tuple[File, Stamp] | None:
-        """Return the newest readable version of a file that carries a stamp."""
+    async def last_copy(
+        self, name: Name, before: int = VERSION_MAX, *, is_thorough: bool = False
+    ) -> tuple[File, Stamp] | None:
+        """Return the newest readable version of a file that carries a stamp.
+
+        A copy has at least an mtime, unless only its expiry was sent. Finding that one needs ``is_thorough``.
+        """
         for file in await self.versions_of(name, before):
-            if not file.attributes:  # A copy has at least an mtime.
+            if not (file.attributes or is_thorough):
                 continue
             with suppress(*_UNKNOWN):
                 found = await self._side.inventory(name, file.version)
