@@ -21,9 +21,9 @@ from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.cluster.spare_server import SpareServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
-from fileserver.model.commands import Append, Proposal, Write
+from fileserver.model.commands import ANY_VERSION, Append, Proposal, SetTags, Write
 from fileserver.model.contents import bytes_of
-from fileserver.model.files import MTIME_ATTRIBUTE, SOURCE_ATTRIBUTE, Attributes, with_flags
+from fileserver.model.files import MTIME_ATTRIBUTE, SOURCE_ATTRIBUTE, TAGS_ATTRIBUTE, Attributes, File, with_flags
 
 _ADDRESS: Final = Address("127.0.0.1", 7000)
 _LIFE_SECONDS_MAX: Final = 30
@@ -31,6 +31,7 @@ _FAILOVER_CHANCE: Final = 0.03
 """The chance of a failover after each step."""
 _OUTAGE_SECONDS: Final = 3
 _WORK: Final = b"written after the failover"
+_WORK_TAGS: Final = "after=failover"
 
 
 class StandbyProgram(Program):
@@ -118,12 +119,14 @@ class StandbyProgram(Program):
         return self._rng.random() < _FAILOVER_CHANCE and len(self._lasting_copies()) > 1
 
     async def _fail_over(self, target: Session) -> None:
-        """Create, overwrite or append to a file in the target, between two steps of the copy."""
+        """Create, overwrite, tag or append to a file in the target, between two steps of the copy."""
         name = self._rng.choice([*self._lasting_copies(), self._prefix + b"order"])
-        changes: list[Write | Append] = [
+        changes: list[Write | Append | SetTags] = [
             Write(name, _WORK),
             Append(name, _WORK, self._environment.options.max_file_bytes),
         ]
+        if self._target.store.lookup(name) is not None:
+            changes.append(SetTags(name, ANY_VERSION, _WORK_TAGS.encode()))
         command = self._rng.choice(changes)
         await self._driver.sleep(self._rng.choice((0, _OUTAGE_SECONDS)))
         try:
@@ -138,7 +141,7 @@ class StandbyProgram(Program):
         if self._work is None:
             return
         file = self._target.store.lookup(self._work)
-        if file is None or not bytes_of(file.content).endswith(_WORK):
+        if file is None or not _shows_work(file):
             raise Violation(f"{self.name} has destroyed {self._work!r}, which was written after a failover")
 
     async def _discard_work(self, source: Session, target: Session) -> bool:
@@ -192,6 +195,10 @@ class StandbyProgram(Program):
         attributes += [with_flags(each.left.flags, each.left.attributes) for each in replaced if each]
         expires_alike = any(bool(each.deadline_us) == bool(copy.deadline_us) for each in alike)
         return expires_alike and _own(copy.attributes) in map(_own, attributes)
+
+
+def _shows_work(file: File) -> bool:
+    return bytes_of(file.content).endswith(_WORK) or (TAGS_ATTRIBUTE, _WORK_TAGS) in file.attributes
 
 
 def _own(attributes: Attributes) -> Attributes:
