@@ -7,7 +7,7 @@ import subprocess
 import sys
 import time
 from contextlib import closing
-from itertools import count
+from itertools import count, product
 
 import pytest
 
@@ -23,6 +23,7 @@ from fileserver.testing import cluster
 from tests.support.programs import invoke
 from tests.support.relay import Relay
 from tests.support.standbys import cover_now, files_of, following
+from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
 LARGE = os.urandom(200_000)
@@ -33,6 +34,11 @@ def _patch_and_keep_the_date(client, top):
     attributes = client.info(top + "large").attributes
     client.patch(top + "large", 100_000, "work")
     client.set_attributes(top + "large", attributes)
+
+
+def _swap(client, top):
+    for old, new in [("a", "spare"), ("b", "a"), ("spare", "b")]:
+        client.rename(top + old, top + new)
 
 
 WORK = {
@@ -48,6 +54,7 @@ WORK = {
 }
 SUBTLE_WORK = {
     "patch": _patch_and_keep_the_date,
+    "swap": _swap,
     "touch": lambda client, top: client.touch(top + "a", 1000),
     "tag": lambda client, top: run(client.session.call(Proposal((SetTags(f"{top}a".encode(), ANY_VERSION, b"a=b"),)))),
 }
@@ -140,7 +147,7 @@ def test_work_while_the_copy_is_running(source, target, top, work, deletes, is_b
     assert_refused_until_discarded(source, target, top, deletes=deletes)
 
 
-@pytest.mark.parametrize("work", ["overwrite", "append", "delete"])
+@pytest.mark.parametrize("work", ["overwrite", "append", "delete", "tag"])
 def test_work_while_a_transaction_is_in_transit(source, target, top, work, monkeypatch):
     call = target.session.call
     states = []
@@ -148,7 +155,7 @@ def test_work_while_a_transaction_is_in_transit(source, target, top, work, monke
     def work_first(request, *arguments):
         if isinstance(request, Proposal):
             monkeypatch.undo()
-            WORK[work](target, top)
+            ALL_WORK[work](target, top)
             states.append(files_of(target, top))
         return call(request, *arguments)
 
@@ -159,6 +166,22 @@ def test_work_while_a_transaction_is_in_transit(source, target, top, work, monke
         with pytest.raises(Diverged):
             cover_now(standby)
     assert states == [files_of(target, top)]
+
+
+def test_a_touch_during_an_upload(source, target, top, monkeypatch):
+    upload = target.session.upload
+
+    def work_first(*arguments):
+        target.touch(top + "a", 1000)
+        return upload(*arguments)
+
+    with following(source, target, top) as standby:
+        cover_now(standby)
+        source.write(top + "a", LARGE)
+        monkeypatch.setattr(target.session, "upload", work_first)
+        with pytest.raises(Diverged):
+            cover_now(standby)
+    assert target.stat(top + "a").expires_in_seconds
 
 
 @pytest.mark.parametrize("name", ["old/work", "new/1"])
@@ -187,6 +210,74 @@ def test_a_renewal_is_work_only_in_the_standby(source, target, top):
         target.touch(top + "a", 9000)
         assert_stops(standby, target, top)
     assert target.stat(top + "a").expires_in_seconds > 8000
+
+
+@pytest.mark.parametrize("seconds", [500, 9000])
+def test_a_renewal_while_the_copy_is_stopped(source, target, top, seconds):
+    for name in "ab":
+        source.write(top + name, "session", expires_in_seconds=1000)
+    follow(source, target, top)
+    for renewal in (5000, seconds):
+        source.touch(top + "b", renewal)
+        follow(source, target, top)
+    target.touch(top + "a", seconds)
+    assert_refused_until_discarded(source, target, top)
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_deleting_a_file_that_never_had_to_be_sent(source, target, top, is_running):
+    follow(source, target, top)
+    target.write(top + "order", "during the failover")
+    copy_once(target, source, top)
+    with following(source, target, top) as standby:
+        cover_now(standby)
+        target.delete(top + "order")
+        if is_running:
+            assert_stops(standby, target, top)
+    assert_refused_until_discarded(source, target, top)
+
+
+@pytest.mark.parametrize("work", ["touch", "tag"])
+@pytest.mark.parametrize("later_work", ["overwrite", "delete"])
+def test_an_amendment_that_was_copied_back_is_settled(source, target, top, work, later_work):
+    follow(source, target, top)
+    ALL_WORK[work](target, top)
+    copy_once(target, source, top)
+    follow(source, target, top)
+    WORK[later_work](source, top)
+    follow(source, target, top)
+    assert files_of(target, top) == files_of(source, top)
+
+
+def test_a_standby_that_was_filled_by_a_restore(tmp_path):
+    works = ["create", "overwrite", "delete"]
+    with cluster() as main, cluster() as spare, Client(main.servers) as source, Client(spare.servers) as target:
+        for folder, work, name in product(["source", "before", "after"], works, "ab"):
+            source.write(f"{folder}/{work}/{name}", "long" if name == "a" else "1")
+        for servers, command in [(main.servers, "backup"), (spare.servers, "restore")]:
+            result = invoke("fs", "--servers", servers[0], command, str(tmp_path / "backup"))
+            assert result.returncode == 0, result.stderr
+        for work in works:
+            WORK[work](source, f"source/{work}/")
+            follow(source, target, f"source/{work}/")
+            with following(source, target, f"after/{work}/") as standby:
+                cover_now(standby)
+            for top in (f"before/{work}/", f"after/{work}/"):
+                WORK[work](target, top)
+                assert_refused_until_discarded(source, target, top)
+        assert files_of(target) == files_of(source)
+
+
+def test_a_revert_that_has_left_the_history(source, top):
+    with server_without_raft(history_bytes=20_000) as server, Client(server.servers) as target:
+        follow(source, target, top)
+        version = target.stat(top + "a").version
+        for name in "ab":
+            source.write(top + name, "a mistake")
+            follow(source, target, top)
+        target.revert(top + "a", version)
+        run(target.session.call_idempotent([Write(b"elsewhere", LARGE[:100])] * 2500))
+        assert_refused_until_discarded(source, target, top)
 
 
 def test_undeleting_is_work(source, target, top):
