@@ -180,6 +180,7 @@ class StandbyProgram(Program):
                 # The model's past has only the last state of each entry, but a standby may stop between transactions.
                 changes = self._model.changes.values()
                 between = [it.left for it in changes if it.name == name and it.left.index > allowed[0].index]
+                between += [it.after for it in self._model.steps.get(name, ()) if it.index > allowed[0].index]
                 if not self._is_among(name, [*between, *allowed]):
                     return name
         return next((name for name in self._target.store.table.files if name not in self._model.past), None)
