@@ -45,14 +45,25 @@ class StandbyProgram(Program):
         self._prefix: Final = self._rng.choice((b"", b"", b"file-"))
         self._samples: Final = deque[tuple[float, dict[bytes, int]]]()
         """How many states each file had had at some times."""
+        self._is_equal = False
+        self._compared_at: tuple[object, ...] = ()
+        """`is_idle` runs after every event, so it compares the files only if either side has changed."""
         self._replace_target()
 
     @property
     def is_idle(self) -> bool:
         """Whether the target is equal to the cluster, or no standby can follow it."""
         consistency = self._environment.consistency
-        counts = {name: len(states) for name, states in consistency.model.past.items()}
-        return not consistency.past.has_history or self._difference(counts) is None
+        if not consistency.past.has_history:
+            return True
+        past = consistency.model.past
+        store = self._target.store
+        state_count = sum(map(len, past.values()))
+        progress = (consistency.model, state_count, store, store.version, store.amendments.count)
+        if progress != self._compared_at:
+            self._compared_at = progress
+            self._is_equal = self._difference({name: len(states) for name, states in past.items()}) is None
+        return self._is_equal
 
     def _replace_target(self) -> None:
         environment = self._environment
