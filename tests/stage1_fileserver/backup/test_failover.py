@@ -268,14 +268,10 @@ def test_a_standby_that_was_filled_by_a_restore(tmp_path):
         assert files_of(target) == files_of(source)
 
 
-def test_a_revert_that_has_left_the_history(source, top):
+def test_a_rename_that_has_left_the_history(source, top):
     with server_without_raft(history_bytes=20_000) as server, Client(server.servers) as target:
         follow(source, target, top)
-        version = target.stat(top + "a").version
-        for name in "ab":
-            source.write(top + name, "a mistake")
-            follow(source, target, top)
-        target.revert(top + "a", version)
+        _swap(target, top)
         run(target.session.call_idempotent([Write(b"elsewhere", LARGE[:100])] * 2500))
         assert_refused_until_discarded(source, target, top)
 
