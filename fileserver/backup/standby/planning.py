@@ -110,7 +110,7 @@ class WritePlanner:
             return step
         check, touch = step.commands
         seal = CopySeal.of(name, await self._digests(name, original), copy.attributes, original.deadline_us)
-        plan = [check, commands.SetAttributes(name), touch]
+        plan: list[Command] = [check, commands.SetAttributes(name), touch]
         return FilePlan(name, None, plan, seal=seal, original_version=original.version)
 
     async def _digests(self, name: Name, original: File) -> bytes:
