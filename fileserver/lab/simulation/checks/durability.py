@@ -115,6 +115,14 @@ def _has_saved(raft: Raft, index: int, term: int | None) -> bool:
     return raft.persisted_index >= index and (raft.log.base_index >= index or raft.log.term_at(index) == term)
 
 
+def _has_conflicting_snapshot(raft: Raft, before: Raft) -> bool:
+    """Return whether a server crashed just after saving a snapshot that contradicts, and so replaces, its log."""
+    if raft.snapshot is None:
+        return False
+    former_term = before.log.term_at(raft.snapshot.last_included_index)
+    return former_term is not None and former_term != raft.snapshot.last_included_term
+
+
 def _check_memory(before: Raft, raft: Raft) -> None:
     forgotten = None
     if before.hard_state_is_saved:
@@ -122,7 +130,8 @@ def _check_memory(before: Raft, raft: Raft) -> None:
             forgotten = f"term {before.current_term}"
         elif raft.current_term == before.current_term and before.voted_for not in (None, raft.voted_for):
             forgotten = f"its vote for {before.voted_for} in term {before.current_term}"
-    if not _has_saved(raft, before.persisted_index, before.log.term_at(before.persisted_index)):
+    has_last_entry = _has_saved(raft, before.persisted_index, before.log.term_at(before.persisted_index))
+    if not (has_last_entry or _has_conflicting_snapshot(raft, before)):
         forgotten = f"entry {before.persisted_index}, which it had saved"
     if forgotten is not None:
         raise InvariantViolation(f"server {raft.server_id} has forgotten {forgotten}")
