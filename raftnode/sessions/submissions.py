@@ -56,7 +56,7 @@ class Submission:
     sequence: int = 0
     """0 until it is first proposed."""
     proposed_bytes: int = 0
-    """Its share of the window. Withdrawing it doesn't free that, since the bytes still have to cross the network."""
+    """The batch's share of the window. A withdrawal doesn't free it, since the bytes still cross the network."""
     withdrawn: bool = False
     is_applied: bool = False
 

@@ -41,7 +41,7 @@ class DriftFinder:
         self._unreviewed: Final[set[Name]] = set()
         """The files that others may have changed since the version that the ledger has accepted."""
         self._amended: Final[set[Name]] = set()
-        """Those among them whose expiry or tags were certainly set by others."""
+        """The unreviewed files whose expiry or tags were certainly set by others."""
         self._known_disconnections: int | None = None
         """The watch's count when it last caught up. A new connection repeats amendments, including the sender's."""
         self._has_gap = False

@@ -190,7 +190,7 @@ def _save(login: Login, files: TlsContents | None, certificate: Path, path: Path
 def _source_of_authority(cluster: ClusterAccess) -> Path | None:
     tls = cluster.tls_for(cluster.servers)
     if tls is None or tls.ca is None:
-        return _login_of_caller() if cluster.login else None  # It also supplies new addresses.
+        return _login_of_caller() if cluster.login else None  # The login also supplies new addresses.
     if cluster.login and cluster.login.tls and cluster.login.tls.ca == tls.ca:
         return _login_of_caller()  # Each login stores its CA under a new name.
     return tls.ca

@@ -112,7 +112,7 @@ class Attachments:
     def _duplicate(self, file: Any, size_bytes: int) -> _Section:
         duplicate: IO[bytes]
         if isinstance(file, io.BytesIO):
-            duplicate = io.BytesIO(file.getvalue())  # They share their memory until one of them changes.
+            duplicate = io.BytesIO(file.getvalue())  # Both buffers share their memory until one changes.
         else:
             duplicate = self._open_files.enter_context(io.FileIO(os.dup(file.fileno())))
         section = _Section(duplicate, file.tell(), size_bytes, ChangeGuard(duplicate))

@@ -145,7 +145,7 @@ class _Fingerprint:
         if not _MEANINGFUL_HEADERS.isdisjoint(headers):
             head += b" %a" % [(name, headers[name]) for name in sorted(_MEANINGFUL_HEADERS.intersection(headers))]
         if "destination" in headers:
-            head += b" %a" % destination(request)  # Its host differs if the client has turned to another server.
+            head += b" %a" % destination(request)  # The header's host differs after a failover.
         self._hash: Final = sha256(head + b"\n")
         self._headers: Final = headers
         self._bytes_max: Final = body_bytes_max

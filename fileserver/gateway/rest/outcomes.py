@@ -74,7 +74,10 @@ class Outcome(NamedTuple):
     @classmethod
     def decode(cls, word: bytes) -> Outcome:
         """Reverse `encode`."""
-        letter, status, form, encoded = word[:1], word[1:4], word[4:5], word[5:]
+        letter = word[:1]
+        status = word[1:4]
+        form = word[4:5]
+        encoded = word[5:]
         detail = None
         if form == _NUMBER:
             detail = int(encoded)

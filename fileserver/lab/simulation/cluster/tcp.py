@@ -28,7 +28,7 @@ BURST_BYTES: Final = 3 * PACKET_BYTES
 BACKLOG_BYTES: Final = 8 << 10
 """With more than this in flight on the main connection, urgent messages take their own."""
 CONGESTED_US: Final = 10_000_000
-"""They keep doing so for this long."""
+"""How long urgent messages stay on their own connection."""
 RETRANSMISSION_TIMEOUT_US: Final = 200_000
 TIMEOUT_SHARE: Final = 0.25
 """This share of the lost packets waits for that timeout. Fast retransmit repairs the others in one round trip."""
