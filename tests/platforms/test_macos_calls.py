@@ -170,7 +170,7 @@ def test_the_client_avoids_the_lookups_that_crash_after_a_fork(monkeypatch: pyte
 
     monkeypatch.undo()
     with testing.cluster() as cluster, monkeypatch.context() as patch:
-        patch.setattr(portable, "sys", SimpleNamespace(platform="darwin"))
+        patch.setattr(portable, "sys", SimpleNamespace(platform="darwin", byteorder=sys.byteorder))
         patch.setattr(socket, "getaddrinfo", look_up)
         with Client([f"four.test:{cluster.address().port}"]) as client:
             assert client.list() == ()
