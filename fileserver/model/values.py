@@ -67,8 +67,10 @@ def _with_slots(
         # attrs modifies the class that it gets, and several threads can be here at once, so each uses its own copy.
         # A lock would be worse: a fork could inherit it while it is held.
         copy = type(declared.__name__, declared.__bases__, namespace)
+        # Without this reference, the garbage collector could empty a class that has no fields during the loop.
+        defined = define(copy)
         # The methods from attrs refer to fields by name and never to their class, so another class can use them.
-        for name, member in vars(define(copy)).items():
+        for name, member in vars(defined).items():
             if name in generated or name not in vars(built):
                 setattr(built, name, member)
 

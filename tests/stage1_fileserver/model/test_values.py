@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from concurrent.futures import ThreadPoolExecutor
 from types import ModuleType
 from typing import get_args
@@ -87,3 +88,20 @@ def test_threads_may_use_a_type_for_the_first_time_together():
     Point.intruder.is_armed = True
     assert Point(1).x == 1
     assert not Point.intruder.is_armed
+
+
+def test_a_type_without_fields_survives_a_collection_during_its_first_use():
+    class Collecting(type):
+        def __setattr__(cls, name, member):
+            if name == "__repr__":
+                gc.collect()
+            super().__setattr__(name, member)
+
+    class Base(metaclass=Collecting):
+        __slots__ = ()
+
+    @value
+    class Empty(Base):
+        pass
+
+    assert repr(Empty()) == "Empty()"
