@@ -223,7 +223,7 @@ _HEADER_PARAMETERS: Final = (
     _header(
         "Client-Name",
         "Who makes the change, for the history. Percent-encode what isn't ASCII.",
-        {**_TEXT, "pattern": f"^[!-$&-~]{{1,{USER_BYTES_MAX}}}$"},
+        {**_TEXT, "pattern": f"^[!-~]{{1,{USER_BYTES_MAX}}}$"},
     ),
     _header("If-Match", "Only if the file has one of these versions; `*`: any.", _TAGS),
     _header("If-None-Match", "Only if the file has none of these versions; `*`: if it doesn't exist.", _TAGS),
