@@ -136,8 +136,9 @@ def test_a_cluster_with_each_other_python(wheel: Path, tmp_path: Path, version: 
 def test_the_extra_dev_has_the_tools_of_the_dependency_group(wheel: Path) -> None:
     (metadata,) = (each for each in zipfile.Path(wheel).iterdir() if each.name.endswith(".dist-info"))
     extra = [each for each in map(Requirement, PathDistribution(metadata).requires) if "extra" in str(each.marker)]
-    assert {str(each.marker) for each in extra} == {'extra == "dev"'}
-    assert {each.name for each in extra} == {Requirement(each).name for each in SETTINGS["dependency-groups"]["dev"]}
+    group = map(Requirement, SETTINGS["dependency-groups"]["dev"])
+    expected = {(it.name, f'{it.marker} and extra == "dev"' if it.marker else 'extra == "dev"') for it in group}
+    assert {(each.name, str(each.marker)) for each in extra} == expected
 
 
 @pytest.mark.evidence
