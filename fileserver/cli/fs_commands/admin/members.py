@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Final, TypeAlias
 
 import click
@@ -147,10 +147,13 @@ def remove(cluster: ClusterAccess, words: Sequence[str]) -> None:
 
 
 def _parse_removed_id(word: str) -> int:
-    with suppress(ValueError):
-        if int(word) >= 1:
-            return int(word)
-    raise click.UsageError(f"{word!r} isn't the id of a server: give either ids, or the HOST:PORT of standbys")
+    if ":" in word:
+        raise click.UsageError(f"{word!r} isn't the id of a server: give either ids, or the HOST:PORT of standbys")
+    try:
+        return int(click.IntRange(min=1).convert(word, None, None))
+    except click.BadParameter as error:
+        error.param_hint = "'ID...'"
+        raise
 
 
 def _retire_standbys(cluster: ClusterAccess, addresses: Sequence[str]) -> None:
