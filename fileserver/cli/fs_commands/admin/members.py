@@ -150,10 +150,11 @@ def _parse_removed_id(word: str) -> int:
     if ":" in word:
         raise click.UsageError(f"{word!r} isn't the id of a server: give either ids, or the HOST:PORT of standbys")
     try:
-        return int(click.IntRange(min=1).convert(word, None, None))
+        server_id: int = click.types.convert_type(click.IntRange(min=1)).convert(word, None, None)
     except click.BadParameter as error:
         error.param_hint = "'ID...'"
         raise
+    return server_id
 
 
 def _retire_standbys(cluster: ClusterAccess, addresses: Sequence[str]) -> None:
