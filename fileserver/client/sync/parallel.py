@@ -33,8 +33,7 @@ async def for_each(
         try:
             await handle(path, meter)
         except (OSError, ClientError) as error:
-            concerns_one_file = isinstance(error, OSError | BadRequestError) or error.reason is Reason.CONTENT_DAMAGED
-            if not concerns_one_file:
+            if not _concerns_one_file(error):
                 raise
             report.failed(path, reason_for(error))
             is_complete = False
@@ -44,6 +43,14 @@ async def for_each(
     large = [path for path, size_bytes in sizes.items() if size_bytes > SMALL_BYTES]
     await _run(attempt, (small, _SMALL_TASKS), (large, _LARGE_TASKS))
     return is_complete
+
+
+def _concerns_one_file(error: OSError | ClientError) -> bool:
+    if isinstance(error, OSError):
+        return True
+    if error.reason is Reason.WRONG_TOKEN:  # Each remaining file would sign in again, and be refused.
+        return False
+    return isinstance(error, BadRequestError) or error.reason is Reason.CONTENT_DAMAGED
 
 
 async def gathered(ask: Callable[[bytes], Awaitable[Result]], paths: Collection[bytes]) -> dict[bytes, Result]:
