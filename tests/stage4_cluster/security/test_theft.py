@@ -75,8 +75,8 @@ async def test_nothing_in_a_stolen_directory_or_an_old_backup_works_afterwards(a
     loot = shutil.copytree(aged.place(STOLEN), tmp_path / "loot")
     certificates = shutil.copytree(aged.certificates, tmp_path / "certificates")
     data = b"\n".join(path.read_bytes() for path in (tmp_path / "backup", *loot.rglob("*")) if path.is_file())
-    keys = {newest_key, *(each.decode() for each in re.findall(rb"key \w+ (?:\d+ )?([0-9a-f]{40})\n", data))}
-    hashes = {each.decode() for each in re.findall(rb"[0-9a-f]{32} ([0-9a-f]{64})", data)}
+    keys = {newest_key, *(each.decode() for each in re.findall(rb"\b[0-9a-f]{40}\b", data))}
+    hashes = {each.decode() for each in re.findall(rb"(?:[0-9a-f]{32} |\")([0-9a-f]{64})\b", data)}
     tokens = [("anna", old_token), ("root", planted), ("operator", (loot / "operator-token").read_text().strip())]
     tokens += [(user, each) for user in ("anna", "root") for each in hashes]
 
