@@ -23,6 +23,7 @@ import cbor2
 LOGS, BATCHES = 12, 100
 """For the logs with all commands."""
 SECOND_US = 1_000_000
+DAY_US = 24 * 3600 * SECOND_US
 BY_PREFIX_FILES_MAX = 5000
 DATE_US = 1_800_000_000 * SECOND_US
 NAMES = b"a", b"b", b"d/", b"d/a", b"d/b", b"frozen/a"
@@ -32,7 +33,12 @@ PIECE = b"large..." * (16 << 10)
 USERS = b"root", b"anna", b"anyone", "\N{CYRILLIC SMALL LETTER A}nna".encode()
 SETTINGS = b"admin ", b"write d/\nread ", b"admin d/", b"backup", b"nonsense"
 RESTORED_USERS = b"user root admin \nuser root token salt %064d\nuser anyone write \nrows 0 dates root 5\n" % 0
-RESTORED_SETTINGS = b"", b"quota 0 3 d/\n", RESTORED_USERS
+RESTORED_SETTINGS = (
+    b"",
+    b"quota 0 3 d/\n",
+    RESTORED_USERS,
+    b'records 0\nquota {"prefix":"d/","bytes_max":0,"files_max":3}\n',
+)
 SPECIAL_CONTENTS = {
     "set user": SETTINGS,
     "set key": (b"k" * 16, b""),
@@ -45,7 +51,12 @@ SPECIAL_CONTENTS = {
         b"",
         b"nonsense",
     ),
-    "set-bucket": (b'{"documents":{"cors":"x"},"public":[["get","d/a"]]}', b"", b"nonsense"),
+    "set-bucket": (
+        b'{"documents":{"cors":"x"},"public":[["get","d/a"]]}',
+        b'{"public_files":["d/a"]}',
+        b"",
+        b"nonsense",
+    ),
     "tag": (b"k=v", b"k=w", b""),
     "lock": (b"s0-5,x7-8", b"x0-9", b"c4-5", b""),
     "upload-complete": (b"1", b"1", b"1 2"),
@@ -85,7 +96,15 @@ FIELDS = {
     "keep_seconds": (0, 5),
     "size": (0, 3, 5000, len(PIECE)),
     "twin": (b"", b"a"),
-    "details": (b"18,1,1,1,2,2,0,1,anna", b"nonsense"),
+    "details": (
+        b"18,1,1,1,2,2,0,1,anna",
+        b'{"flags":18,"id":1,"since":1,"until":2,"size":1,"ttl_seconds":9}',
+        b"nonsense",
+    ),
+    "origin": (b"", b'{"identity":1}', b'{"identity":1,"renamed_us":5}', b"nonsense"),
+    "until_us": (0, DATE_US + 30 * SECOND_US, DATE_US + 5 * DAY_US, DATE_US + 50 * DAY_US),
+    "address": (b"standby:8080", b"other:8080"),
+    "cluster_id": (b"one", b"two"),
     "ranges": (b"\1" + bytes(11) + b"\2\0\0\0",),
     "sources": (bytes(32),),
 }
@@ -105,6 +124,10 @@ class Theme:
     is_upgraded: bool = False
     """Whether the log begins in the previous cluster version."""
     has_many_files: bool = False
+    is_restored: bool = False
+    has_object_lock: bool = False
+    keyed_share: float = 0.03
+    """The share of proposals with an idempotency key."""
     fields: dict[str, tuple] = attrs.Factory(dict)
     """Replaces entries of `FIELDS`."""
 
@@ -114,6 +137,23 @@ _REVERTING_EXPIRING_FILES = Theme(
     ("write", "delete", "revert", "revert-all", "copy", "delete-version"),
     has_rule=True,
     fields={"name": (b"a", b"b"), "exptime": (0, 1, 2, 900), "attributes": (*[()] * 5, LOCKED)},
+)
+_OBJECT_LOCK = Theme(
+    ("write", "delete", "object-lock", "protect", "retain", "retain", "legal-hold", "delete-version", "purge"),
+    step_seconds=5 * 3600,
+    has_object_lock=True,
+    fields={"name": (b"d/a", b"d/b"), "exptime": (0,), "attributes": ((),)},
+)
+_LOCKED_RULES = Theme(("write", "write", "delete", "lock-rule", "keep", "purge", "remove due versions", "unlock"))
+_ATOMIC_SAVES = Theme(
+    ("write", "write", "rename", "rename", "touch", "keep", "revert-all", "remove due versions"),
+    has_rule=True,
+    fields={"name": (b"a", b"b", b"d/a"), "state": (1,), "attributes": ((),)},
+)
+_RESTORED = Theme(
+    ("write", "revert", "purge"),
+    is_restored=True,
+    fields={"content": (b"7",), "exptime": (0,), "details": FIELDS["details"][:-1], "origin": FIELDS["origin"][:-1]},
 )
 THEMES = (
     Theme(("write", "delete", "revert-all"), has_rule=True, fields={"attributes": ((), LOCKED), "exptime": (0, 900)}),
@@ -141,6 +181,13 @@ THEMES = (
         fields={"name": (b"a",), "exptime": (900,), "attributes": ((), LOCKED)},
     ),
     Theme(("write", "revert-all"), step_seconds=2, has_rule=True, fields={"exptime": (0, 1, 3), "attributes": ((),)}),
+    *[_OBJECT_LOCK, _LOCKED_RULES, _ATOMIC_SAVES] * 2,
+    attrs.evolve(_OBJECT_LOCK, titles=(*_OBJECT_LOCK.titles, "lifecycle", "remove what is due", "unlock")),
+    Theme(("write", "incr", "delete", "keep receipt"), step_seconds=600, keyed_share=0.8, fields={"content": COUNTERS}),
+    Theme(("write", "note standby", "note standby", "retire standby")),
+    Theme(("write", "rename-all", "check")),
+    Theme(("set user", "set key", "add key")),
+    *[_RESTORED] * 2,
 )
 
 
@@ -179,6 +226,8 @@ class Declared:
             proposals = [model.Proposal((each,), author=self.authors[-1]) for each in commands]
         elif step % 40 == 6 and hasattr(model, "SetRule") and (theme.has_rule or random.random() < 0.5):
             proposals = [model.Proposal((model.SetRule(b"", 1),), author=self.authors[-1])]
+        elif theme.has_object_lock and step % 10 == 0 and hasattr(model, "SetObjectLock"):
+            proposals = [model.Proposal((each,)) for each in (model.SetRule(b"d/", 1), model.SetObjectLock(b"d/"))]
         elif theme.has_many_files and step < 4:  # One file too many, and then exactly the limit.
             proposals = [model.Proposal((each,)) for each in self.many_files(step)]
         elif random.random() < 0.15:  # Runs of plain writes have a format and a shortcut of their own.
@@ -206,14 +255,24 @@ class Declared:
         is_transaction = random.random() < 0.15 and not self.theme.titles
         kinds = model.TransactionCommand.__args__ if is_transaction else self.kinds
         commands = tuple(map(self.command, random.choices(kinds, k=1 + is_transaction)))
+        title = model.DECLARATIONS[type(commands[0])].title
+        if title == "protect":
+            commands, is_transaction = (commands[0], model.Write(commands[0].name, b"protected")), True
         once = staged = None
         if random.random() < 0.15 and self.store.cluster_version > 1:  # Version 1 can't combine it with flags.
             self.number += 1
             once = model.RequestId(b"job", max(self.number - random.choice((0, 0, 0, 1, 2)), 1))
+        if self.store.cluster_version >= 8 and random.random() < self.theme.keyed_share:
+            once = model.KeyedId(b"%032d" % random.randrange(5), 0, random.choice((b"first", b"second")))
         if not is_transaction and type(commands[0]) in (model.Write, model.Append) and random.random() < 0.3:
             commands = (attrs.evolve(commands[0], content=b""),)
             staged = (getattr(model, "Staged", None) or model.Upload)(random.choice(FIELDS["staging"]), ())
-        proposal = model.Proposal(commands, once, is_transaction, random.choice(self.authors), staged)
+        author = random.choice(self.authors)
+        if title == "unlock" and random.random() < 0.3:
+            from fileserver.model.users import BY_SERVER, OPERATOR, Author
+
+            author = Author(OPERATOR, BY_SERVER)
+        proposal = model.Proposal(commands, once, is_transaction, author, staged)
         if hasattr(proposal, "keeps_access"):
             proposal.keeps_access = random.random() < 0.3
         return proposal
@@ -237,9 +296,9 @@ class Declared:
                 return b"", *USERS[1:]
             if title == "incr":  # Prefer files that are short enough to be numbers.
                 return [each for each in NAMES if (file := self.store.lookup(each)) and file.size < 3] * 4 + [*NAMES]
-            if title in ("lifecycle", "set-bucket"):
+            if title in ("lifecycle", "set-bucket", "object-lock"):
                 return (b"d/",)
-            if title.endswith("-all") or title in ("keep", "lease", "set quota"):
+            if title.endswith(("-all", " standby")) or title in ("keep", "lock-rule", "unlock", "lease", "set quota"):
                 return PREFIXES
             return self.theme.fields.get("name", NAMES)
         if title == "remove due versions":
@@ -334,9 +393,10 @@ def record(seed, theme):
     machines = first_module("fileserver.server.backend.machine", "fileserver.cluster.machine", "fileserver.machine")
     store, is_mixed = machines.Store(), not theme.titles
     maker = (Declared if hasattr(store, "upgrade") else Numbered)(store, Random(seed), is_mixed and seed % 2, theme)
+    is_import = theme.is_restored or (is_mixed and seed % 4 == 0)
     steps = []
     for step in range(BATCHES):
-        payload, clock_us = maker.batch(step, is_mixed and seed % 4 == 0), (step + 1) * theme.step_seconds * SECOND_US
+        payload, clock_us = maker.batch(step, is_import), (step + 1) * theme.step_seconds * SECOND_US
         results = machines.StoreMachine(store).pack_results(store.apply(clock_us, 1, BytesIO(payload)))
         steps.append((getattr(store, "cluster_version", 1), clock_us, payload, results, store.state_hash()))
     return {"steps": steps, "snapshot": [*store.snapshot()]}

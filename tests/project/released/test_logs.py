@@ -23,7 +23,7 @@ from tests.stage1_fileserver.store.store_commands import decoded, new_store, res
 pytestmark = pytest.mark.in_every_sample
 
 FOLDER = Path(__file__).parent
-RELEASES = sorted(path.stem for path in FOLDER.glob("*.txt"))
+RELEASES = sorted((path.stem for path in FOLDER.glob("*.txt")), key=lambda it: [*map(int, it.split("."))])
 ADVICE = "only the open cluster version may change; see docs/development/releases.md"
 
 
