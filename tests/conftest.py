@@ -114,6 +114,18 @@ def released_only(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
+def unfinished_upgrade(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Hold servers at the oldest cluster version in which they serve, as an older member would. Request this first."""
+    folder = tmp_path_factory.mktemp("site")
+    (folder / "sitecustomize.py").write_text(
+        "from fileserver.host.process import unreleased\n"
+        "from fileserver.model.versions import PREVIOUS_VERSION\n"
+        "unreleased.enabled_version = lambda: PREVIOUS_VERSION\n"
+    )
+    monkeypatch.setenv("PYTHONPATH", str(folder), prepend=os.pathsep)
+
+
+@pytest.fixture
 def new_processes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Start programs as users do, not as forks: see :mod:`tests.support.forks`."""
     for name, value in forks.NOT_FORKED.items():

@@ -24,7 +24,7 @@ from fileserver.model.schema import Schema, schema_of
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.standbys import StandbyRecord
 from fileserver.model.users import ADMIN, ANYONE, BY_SERVER, Author, OldSecret, User
-from fileserver.model.versions import FIRST_RELEASES, SUPPORTED_VERSION
+from fileserver.model.versions import FIRST_RELEASES, RELEASED_VERSION, SUPPORTED_VERSION
 from fileserver.store.formats.named_columns import columns_of, decode_columns, encode_columns
 from fileserver.store.formats.record_kinds import (
     KINDS,
@@ -264,8 +264,8 @@ def test_a_backup_with_an_unknown_field_is_refused_before_anything_is_restored(i
         assert client.status()["version"] == 0
 
 
-@pytest.mark.usefixtures("released_only")
-def test_a_cluster_without_the_opt_in_is_saved_in_the_released_format(tmp_path):
+@pytest.mark.usefixtures("unfinished_upgrade")
+def test_a_cluster_at_the_previous_version_is_saved_in_its_format(tmp_path):
     with standalone_server() as address:
         assert fs(address, "backup", tmp_path / "backup").returncode == 0
         assert fs(address, "backup", "--into", tmp_path / "backups").returncode == 0
@@ -273,7 +273,7 @@ def test_a_cluster_without_the_opt_in_is_saved_in_the_released_format(tmp_path):
     assert (tmp_path / "backups/latest" / MANIFEST).read_bytes().startswith(b"quintet manifest 1\n")
 
 
-def test_a_released_cluster_takes_a_newer_backup_only_if_nothing_is_lost(tmp_path, request):
+def test_an_older_cluster_takes_a_newer_backup_only_if_nothing_is_lost(tmp_path, request):
     with standalone_server() as address, Client([address]) as client:
         client.users.set_quota("s/", files_max=9)
         client.keep("s/")
@@ -283,11 +283,12 @@ def test_a_released_cluster_takes_a_newer_backup_only_if_nothing_is_lost(tmp_pat
         client.purge("s/a")
         expected = client.info("s/a"), client.users.quotas(), client.versions("s/a")[0]
         assert fs(address, "backup", tmp_path / "plain").returncode == 0
-    request.getfixturevalue("released_only")
+    request.getfixturevalue("unfinished_upgrade")
     with standalone_server() as address, Client([address]) as client:
         refused = fs(address, "restore", tmp_path / "later fields")
         assert (refused.returncode, client.status()["version"]) == (2, 0)
-        assert f"release {RELEASE} or later, and with QUINTET_UNRELEASED=1".encode() in refused.stderr
+        assert f"release {RELEASE} or later".encode() in refused.stderr
+        assert (b"and with QUINTET_UNRELEASED=1" in refused.stderr) == (SUPPORTED_VERSION > RELEASED_VERSION)
         backup = check(tmp_path / "plain")
         run_call(client.session.call_idempotent([BeginImport(backup.checksum.encode(), 5)]))  # It was interrupted.
         assert fs(address, "restore", tmp_path / "plain").returncode == 0

@@ -72,7 +72,7 @@ def test_a_dry_run_says_that_it_would_lengthen_a_lock(fs, client):
 
 
 @pytest.mark.full
-def test_a_dry_run_promises_no_lock_that_the_cluster_lacks(released_only):
+def test_a_dry_run_promises_no_lock_that_the_cluster_lacks(unfinished_upgrade):
     with cluster(1) as servers:
         preview = "fs", "--servers", str(servers.address()), "keep", "shop/", "--days=1", "--dry-run"
         assert invoke(*preview).returncode == 0

@@ -182,7 +182,7 @@ def test_a_revert_in_several_transactions_refuses_a_key(web: Web, keyed) -> None
     assert last_version(web) == before
 
 
-@pytest.mark.usefixtures("released_only")
+@pytest.mark.usefixtures("unfinished_upgrade")
 def test_a_cluster_that_cannot_remember_keys_refuses_them() -> None:
     transaction = b'{"steps": [{"do": "incr", "path": "a"}]}'
     with alone() as client_port, web_next_to(client_port) as web:

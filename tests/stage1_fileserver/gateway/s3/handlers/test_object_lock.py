@@ -176,7 +176,7 @@ def test_a_bucket_without_the_lock_promises_no_protection(plain):
     assert not plain.versions(Prefix="k")
 
 
-@pytest.mark.usefixtures("released_only")
+@pytest.mark.usefixtures("unfinished_upgrade")
 def test_an_older_cluster_version_refuses_and_changes_nothing():
     with server_without_raft() as server, closing(test_api.s3_client(server)) as s3:
         bucket = Locked(s3, "old")

@@ -214,7 +214,7 @@ def test_a_policy_can_be_narrowed_to_single_objects(files, bucket, status):
     assert status("/pub/a") == 200
 
 
-def test_single_objects_need_their_cluster_version(released_only):
+def test_single_objects_need_their_cluster_version(unfinished_upgrade):
     with server_without_raft() as released, closing(s3_client(released)) as client:
         bucket = Tagged(client, "old")
         bucket.create_bucket()
