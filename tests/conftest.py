@@ -123,6 +123,7 @@ def unfinished_upgrade(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest
         "unreleased.enabled_version = lambda: PREVIOUS_VERSION\n"
     )
     monkeypatch.setenv("PYTHONPATH", str(folder), prepend=os.pathsep)
+    monkeypatch.syspath_prepend(folder)  # fileserver.testing passes this on instead.
 
 
 @pytest.fixture
