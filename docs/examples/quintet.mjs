@@ -1,13 +1,14 @@
 // A small Quintet client for Node.js 20 or later, without dependencies. Copy it, or port it to your language.
 // It handles small text files. The manual's guide "Other languages" explains the rules that it follows.
 
-import { randomUUID } from "node:crypto";
+import { randomBytes, randomUUID } from "node:crypto";
 
 const RETRIED_STATUSES = [307, 408, 502, 503, 504];
 const FIRST_ATTEMPT_MS = 2_000;
 const RETRY_PAUSE_MS = 200;
 const TIMEOUT_MS_MAX = 1_800_000; // The cluster forgets a key after an hour, so retries must stop well before.
 const RENEWALS_PER_LEASE = 5;
+const QUEUED_PATH_BYTES_MAX = 999; // A waiter's path is 25 bytes longer than the lock's.
 const WATCH_SILENCE_MS = 35_000; // A working server sends something every 15 seconds.
 
 /** The cluster refused a request. `problem` is the JSON body of the response. */
@@ -159,24 +160,62 @@ export class Quintet {
   }
 
   async #acquire(path, leaseSeconds, signal) {
-    const options = { headers: { "Expires-In": leaseSeconds }, text: `Node.js process ${process.pid}`, expected: [412] };
-    while (true) {
-      signal?.throwIfAborted();
-      // Poll with reads, because the cluster has to log each change and remember its key.
-      const holder = await this.request("GET", fileUrl(path), { expected: [404] });
-      if (holder.status === 404) {
-        const sentAt = performance.now();
-        const reply = await this.change("PUT", `${fileUrl(path)}&lock`, options);
-        if (reply.status === 201) {
-          const lock = new Lock(this, path, reply.version, leaseSeconds, sentAt);
-          if (lock.isHeld) return lock;
-          await lock.release(); // The retries took longer than the lease.
-        }
-      } else if (!holder.headers.has("Expires-In")) {
-        throw new Error(`${path} isn't a lock but a permanent file; give the lock a path of its own`);
-      }
-      await sleepUpTo(RETRY_PAUSE_MS);
+    try {
+      return await this.#wait(path, leaseSeconds, signal, { queues: Buffer.byteLength(path) <= QUEUED_PATH_BYTES_MAX });
+    } catch (error) {
+      if (error.status !== 507) throw error;
+      return this.#wait(path, leaseSeconds, signal, { queues: false }); // A quota may leave room for the lock alone.
     }
+  }
+
+  /** Wait in the lock's queue. Busy clients hand a lock on so quickly that an outsider would hardly ever find it free. */
+  async #wait(path, leaseSeconds, signal, { queues }) {
+    let place = null;
+    try {
+      while (true) {
+        signal?.throwIfAborted();
+        // Poll with reads, because the cluster has to log each change and remember its key.
+        const isNext = !queues || (await this.#isNext(path, place));
+        if (isNext && (await this.#isFree(path))) {
+          const lock = await this.#take(path, leaseSeconds);
+          if (lock !== null) return lock;
+        }
+        if (queues && !place?.isHeld) {
+          await place?.release();
+          place = await this.#take(`${path}.waiting-${randomBytes(8).toString("hex")}`, leaseSeconds);
+        }
+        await sleepUpTo(RETRY_PAUSE_MS);
+      }
+    } finally {
+      await place?.release();
+    }
+  }
+
+  /** Return whether nobody is ahead of a place in the queue. Without a place, every waiter is. */
+  async #isNext(path, place) {
+    const prefix = `${path}.waiting-`;
+    const { files } = await this.list(prefix);
+    const waiters = files.filter((file) => file.expires_in && /^[0-9a-f]{16}$/.test(file.path.slice(prefix.length)));
+    return waiters.every((waiter) => place !== null && waiter.version >= place.token);
+  }
+
+  async #isFree(path) {
+    const holder = await this.request("GET", fileUrl(path), { expected: [404] });
+    if (holder.status === 404) return true;
+    if (holder.headers.has("Expires-In")) return false;
+    throw new Error(`${path} isn't a lock but a permanent file; give the lock a path of its own`);
+  }
+
+  /** Return a lock, or null if somebody else may hold it. */
+  async #take(path, leaseSeconds) {
+    const options = { headers: { "Expires-In": leaseSeconds }, text: `Node.js process ${process.pid}`, expected: [412] };
+    const sentAt = performance.now();
+    const reply = await this.change("PUT", `${fileUrl(path)}&lock`, options);
+    if (reply.status !== 201) return null;
+    const lock = new Lock(this, path, reply.version, leaseSeconds, sentAt);
+    if (lock.isHeld) return lock;
+    await lock.release(); // The retries took longer than the lease.
+    return null;
   }
 
   // Watches

@@ -5,6 +5,7 @@ import re
 import shutil
 import socket
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import PurePosixPath
 
 import pytest
@@ -133,6 +134,36 @@ def test_a_former_holder_leaves_its_successors_lock_alone(cluster, client):
     run_node(cluster, PRELUDE + code)
     assert client.read("lock").text == "successor"
     assert not client.exists("result")
+    assert not client.list("lock.waiting-")
+
+
+def test_node_and_python_get_a_lock_in_order_of_arrival(cluster, client):
+    name = PurePosixPath("a lock%20é")
+
+    def in_node():
+        work = '(lock) => lock.transaction([{ do: "append", path: "order", text: "node " }])'
+        run_node(cluster, PRELUDE + f'await client.withLock("{name}", {work}, {{ leaseSeconds: 60 }});')
+
+    def in_python():
+        with client.lock(name, lease_seconds=60):
+            client.append("order", "python ")
+
+    client.write(PurePosixPath(f"{name}.waiting-room"), "not a waiter", expires_in_seconds=600)
+    with ThreadPoolExecutor(4) as pool, client.lock(name, lease_seconds=60), client.watch("a") as arrivals:
+        for waiter in (in_python, in_node, in_python, in_node):
+            pool.submit(waiter)
+            assert arrivals.wait(30), "the waiter hasn't joined the queue"
+    assert client.read("order").text == "python node python node "
+
+
+@pytest.mark.parametrize("name", ["tight/lock", "x" * 1024], ids=["quota", "long"])
+def test_a_lock_works_without_room_for_its_queue(cluster, client, name):
+    client.users.set_quota("tight/", files_max=1)
+    code = f"""
+        await client.change("PUT", "/files/{name}?lock&expires_in=1");
+        console.log(await client.withLock("{name}", (lock) => lock.isHeld));
+    """
+    assert run_node(cluster, PRELUDE + code) == "true\n"
 
 
 def test_a_silent_server_is_skipped_and_a_watch_can_be_aborted(cluster):
