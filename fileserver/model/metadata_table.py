@@ -44,6 +44,8 @@ class Origin(NamedTuple):
     """The date of that touch."""
     deadline_undated: Annotated[bool, Since(KEPT_DEADLINES_SINCE)] = False
     """Whether a kept version may have got its deadline from a touch that came before the rule or the records."""
+    former_identity: Annotated[int, Since(KEPT_DEADLINES_SINCE)] = 0
+    """The identity under which the file was renamed, before a write gave it a new one but kept its deadline."""
 
     @property
     def packed(self) -> PackedOrigin:
@@ -109,6 +111,7 @@ TABLE: Final[tuple[OriginField | Attribute, ...]] = (
     OriginField("permanent_since",      Survives.NOTHING),
     OriginField("permanent_set_us",     Survives.NOTHING),
     OriginField("deadline_undated",     Survives.NOTHING),
+    OriginField("former_identity",      EDIT | RENAME),
     Attribute(FLAGS_ATTRIBUTE,          EDIT | RENAME | COPY, is_hidden=True, is_server_set=True),
     Attribute(SOURCE_ATTRIBUTE,         EDIT | RENAME | COPY, is_hidden=True),
     Attribute(f"{CHECKSUM_PREFIX}*",    RENAME | COPY),

@@ -229,6 +229,17 @@ class Changes:
         self._add(WRITE, name, old, new, layout)
         return new
 
+    def origin_keeping_expiry(self, old: File | None) -> PackedOrigin | None:
+        """Return the origin after a write that keeps the deadline, if the expiry may have to mark former names."""
+        if old is None or not (old.deadline_us and old.origin and self.records_deadlines):
+            return None
+        former_identity = Origin(*old.origin).former_identity
+        # A rename in this transaction has no row yet, and an edit drops the date of an earlier one.
+        if old.renamed_us or self._state.kept.former_names.renamed.before(old):
+            former_identity = old.identity
+        surviving = Origin(*origin_after(OVERWRITE, old.origin))
+        return surviving._replace(former_identity=former_identity).packed
+
     def overwriting(self, name: Name, attributes: Attributes) -> Attributes:
         """Return the attributes that came with new content, and those of the present file that survive."""
         if not self._keeps_access:

@@ -74,12 +74,15 @@ def new_deadline_us(file: File | None, exptime: Exptime, changes: Changes) -> in
 
 def write(command: commands.Write | commands.Cas, changes: Changes) -> int:
     """Create or replace a file."""
+    origin = None
     if type(command) in _KEEPING_EXPIRY:
-        deadline_us = new_deadline_us(changes.open(command.name), KEEP_EXPTIME, changes)
+        old = changes.open(command.name)
+        deadline_us = new_deadline_us(old, KEEP_EXPTIME, changes)
+        origin = changes.origin_keeping_expiry(old)
     else:
         deadline_us = changes.deadline_us(command.exptime)
     attributes = changes.overwriting(command.name, command.attributes)
-    return changes.write(command.name, command.content, deadline_us, attributes).version
+    return changes.write(command.name, command.content, deadline_us, attributes, origin).version
 
 
 def touch(command: commands.Touch, changes: Changes) -> int:

@@ -13,6 +13,7 @@ from fileserver.model.commands import (
     SetAttributes,
     SetRule,
     Touch,
+    WriteKeepingExpiry,
 )
 from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.keeping.kept import RuleState
@@ -154,6 +155,33 @@ def test_a_renamed_file_that_did_not_expire_returns(change):
     store = store_with_file(5)
     run(store, rename(NAME, b"d/b"), change)
     assert after(store, RevertAll(b"d/", 1)) == (b"old", 5)
+
+
+def update(name):
+    return propose(WriteKeepingExpiry(name, b"updated"))
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        [rename(NAME, b"d/b"), update(b"d/b")],
+        [together(rename(NAME, b"d/b"), update(b"d/b"))],
+        [rename(NAME, b"outside"), update(b"outside"), update(b"outside")],
+        [rename(NAME, b"d/b"), append(b"d/b", b"more"), update(b"d/b"), append(b"d/b", b"more"), update(b"d/b")],
+        [rename(NAME, b"d/b"), update(b"d/b"), rename(b"d/b", b"d/c"), update(b"d/c")],
+        [append(NAME, b"more"), update(NAME), append(NAME, b"more"), rename(NAME, b"d/b")],
+    ],
+)
+def test_a_write_that_keeps_the_deadline_does_not_hide_the_expiry_of_a_renamed_file(changes):
+    store = store_with_file(5)
+    run(store, *changes, date_us=SECOND_US)
+    assert after(restored(store.snapshot(), 8), RevertAll(b"d/", 1)) is None
+
+
+def test_such_a_write_records_nothing_before_the_upgrade():
+    store = store_with_file(5, cluster_version=7)
+    run(store, rename(NAME, b"d/b"), update(b"d/b"), date_us=SECOND_US)
+    assert store.table.get(b"d/b").origin == ()
 
 
 def test_a_rename_by_prefix_may_leave_no_tombstone():

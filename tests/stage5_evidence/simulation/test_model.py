@@ -1,6 +1,7 @@
 """The simulator's model and the product's store agree on results, versions, expiry, attributes and dates."""
 
 from io import BytesIO
+from itertools import count
 
 import attrs
 from hypothesis import given, settings
@@ -10,6 +11,7 @@ from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Proposal, RequestId, Staged, Write
 from fileserver.model.files import File, with_flags
+from fileserver.model.keeping.kept import RuleState
 from fileserver.model.users import Author
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.store import Store
@@ -100,6 +102,38 @@ def test_the_model_does_what_the_store_does(steps: list[Step], ends_sessions: bo
             expected = [each.version if isinstance(each, File) else each for each in results]
             assert [each.outcome for each in model.apply(index, clock_us, step.session, payload)] == expected
         assert_same(model, store)
+
+
+@given(st.lists(st.sampled_from(["rename", "update", "append", "patch", "touch"]), max_size=8), st.integers(0, 20))
+def test_no_folder_revert_brings_back_a_file_that_kept_its_deadline_until_it_expired(steps: list[str], at: int) -> None:
+    model, store = FilesModel(), Store()
+    store.upgrade(SUPPORTED_VERSION)
+    model.cluster_version = SUPPORTED_VERSION
+    indexes = count(1)
+
+    def apply(command: c.Command, clock_us: int = SECOND_US) -> None:
+        index = next(indexes)
+        payload = encode(command, cluster_version=SUPPORTED_VERSION, date_us=index)
+        (result,) = store.apply(clock_us, 1, BytesIO(payload))
+        assert isinstance(result, int)
+        model.apply(index, clock_us, 1, payload)
+        assert_same(model, store)
+
+    name = b"d/a"
+    apply(c.SetRule(b"d/", RuleState.KEEPING.value))
+    apply(Write(name, b"first", 5))
+    for step in steps:
+        commands: dict[str, c.Command] = {
+            "rename": c.Rename(name, name + b"a"),
+            "update": c.WriteKeepingExpiry(name, b"updated"),
+            "append": c.Append(name, b"more", 100, KEEP_EXPTIME),
+            "patch": c.Patch(name, 0, b"x", 100),
+            "touch": c.Touch(name, 7),
+        }
+        apply(commands[step])
+        (name,) = model.present()
+    apply(c.RevertAll(b"d/", 1 + at % store.version), 100 * SECOND_US)
+    assert store.files == 0
 
 
 def is_supported(proposal: Proposal, cluster_version: int) -> bool:

@@ -37,6 +37,8 @@ class FileState:
     """The same for the last touch under a rule that has removed the deadline of this version."""
     is_undated: bool = False
     """Whether it was kept with a deadline of which nothing says when it was set."""
+    former_identity: int = 0
+    """The identity of a renamed file whose deadline a write has taken over."""
 
     @property
     def identity(self) -> int:
@@ -50,6 +52,7 @@ class FileState:
         origin = Origin(self.made_by, self.renamed_us, deadline_since=since, deadline_set_us=date_us)
         since, date_us = self.persisted
         origin = origin._replace(permanent_since=since, permanent_set_us=date_us, deadline_undated=self.is_undated)
+        origin = origin._replace(former_identity=self.former_identity)
         return with_flags(self.flags, self.attributes), origin.packed
 
     @property

@@ -424,6 +424,17 @@ class KeptModel:
         own = [(name, it) for name, it in moved if it.file and it.file.identity == file.identity]
         return sorted(((name, it) for name, it in own if it.id < file.version), key=lambda pair: -pair[1].id)
 
+    def sharing_deadline(self, file: FileState) -> list[tuple[bytes, Entry]]:
+        """Like `former_names`, but also go back through the writes that have kept the file's deadline."""
+        found = self.former_names(file)
+        if not found and file.former_identity:
+            found = self.former_names(attrs.evolve(file, made_by=file.former_identity))
+        if not found:
+            return []
+        _, oldest = found[-1]
+        assert oldest.file is not None, "only kept versions have moved"
+        return found + self.sharing_deadline(attrs.evolve(oldest.file, version=oldest.id))
+
     def tombstone_of(self, name: bytes, entry: Entry) -> Entry | None:
         """Return the tombstone with which a version has ended."""
         following = next((it for it in self.of(name) if it.id > entry.id), None)

@@ -284,7 +284,7 @@ class FilesModel:
             self._move_date(effect.old.deadline_us)
             if effect.ttl is not None:
                 effect = effect._replace(ttl=_whole_seconds(self._date_us - effect.old.modified_us))
-            for former, entry in self.kept.former_names(effect.old)[:RENAMES_FOLLOWED]:
+            for former, entry in self.kept.sharing_deadline(effect.old)[:RENAMES_FOLLOWED]:
                 if tombstone := self.kept.tombstone_of(former, entry):
                     self._expired_elsewhere.add(tombstone.id)
             self._keep(effect, self.version, effect.old.deadline_us)
@@ -691,7 +691,10 @@ class FilesModel:
         appends = isinstance(command, (c.Append, c.Extend))
         new = FileState(0, 0, old.content + content if appends else content, deadline_us, 0, flags, kept, self._date_us)
         if not isinstance(command, c.Write | c.Cas):
-            new = attrs.evolve(new, made_by=old.identity, touched=old.touched)
+            new = attrs.evolve(new, made_by=old.identity, touched=old.touched, former_identity=old.former_identity)
+        elif deadline_us and exptime == KEEP_EXPTIME and self.cluster_version >= KEPT_DEADLINES_SINCE:
+            was_renamed = old.renamed_us or self.kept.former_names(old)
+            new = attrs.evolve(new, former_identity=old.identity if was_renamed else old.former_identity)
         return self._record(index, EventKind.APPEND if appends else EventKind.WRITE, name, new, content)
 
     def _after_edit(self, name: bytes, deadline_us: int) -> Attributes:
@@ -726,7 +729,8 @@ class FilesModel:
         deadline_us = old.deadline_us if old.version else self._deadline(command.exptime)
         attributes = self._after_edit(command.name, deadline_us)
         new = FileState(0, 0, content, deadline_us, 0, old.flags, attributes, self._date_us, made_by=old.identity)
-        return self._record(index, EventKind.WRITE, command.name, attrs.evolve(new, touched=old.touched), content)
+        new = attrs.evolve(new, touched=old.touched, former_identity=old.former_identity)
+        return self._record(index, EventKind.WRITE, command.name, new, content)
 
     def _edit(self, index: int, command: c.Patch | c.Truncate) -> int | Error:
         old = self.past[command.name][-1]
@@ -740,7 +744,7 @@ class FilesModel:
         content = old.content[:offset].ljust(offset, b"\0") + data + rest
         attributes = _merged(self._after_edit(command.name, old.deadline_us), command.attributes)
         new = FileState(0, 0, content, old.deadline_us, 0, old.flags, attributes, self._date_us, made_by=old.identity)
-        new = attrs.evolve(new, touched=old.touched)
+        new = attrs.evolve(new, touched=old.touched, former_identity=old.former_identity)
         is_large = max(len(old.content), len(content)) > PIECE_BYTES
         leaves_large_gap = offset - len(old.content) > LOOSE_ZEROS_MAX
         if content and (is_large or leaves_large_gap or old.content.startswith(tuple(self.assembled))):
@@ -1235,7 +1239,7 @@ class FilesModel:
         if past[-1].index == index:
             past.pop()  # States within an entry are invisible.
         details = like.flags, like.attributes, like.modified_us, like.renamed_us, like.made_by
-        touches = like.touched, like.persisted, like.is_undated
+        touches = like.touched, like.persisted, like.is_undated, like.former_identity
         past.append(FileState(index, version, like.content, like.deadline_us, self.clock_us, *details, *touches))
         if like.deadline_us:
             self._expiring.add(name)

@@ -36,7 +36,9 @@ def check_restored(new: Store, old: Store, model: FilesModel, clocks_us: range, 
         return (
             file
             if has_origins
-            else attrs.evolve(file, made_by=0, renamed_us=0, touched=(0, 0), persisted=(0, 0), is_undated=False)
+            else attrs.evolve(
+                file, made_by=0, renamed_us=0, touched=(0, 0), persisted=(0, 0), is_undated=False, former_identity=0
+            )
         )
 
     _check_files(new, {name: saved(file) for name, file in model.present().items()})

@@ -20,6 +20,7 @@ import attrs
 
 from fileserver.model.files import MICROSECONDS, File
 from fileserver.model.keeping.kept import PURGED_AT_ONCE, KeepRule
+from fileserver.model.metadata_table import Origin
 from fileserver.store.tables.kept.renamed import RenamedVersions
 from fileserver.store.tables.kept.row import (
     CURRENT,
@@ -54,7 +55,7 @@ class FormerNames:
     def tombstones_of(self, file: File) -> Iterator[Row]:
         """Yield the tombstones that a file's renames have left, newest first."""
         for _ in range(RENAMES_MAX):
-            former = self._before(file)
+            former = self._before(file) or self._before_rewrite(file)
             if former is None:
                 return
             tombstone = self.tombstone_after(former)
@@ -124,6 +125,13 @@ class FormerNames:
         """Return the kept version from which a rename has made this one."""
         former = self._before(row.file()._replace(version=row.id))
         return former if former is not None and former.until == row.since else None
+
+    def _before_rewrite(self, file: File) -> Row | None:
+        """Return the last renamed version of the file whose deadline a write has taken over."""
+        if not file.origin:
+            return None
+        identity = Origin(*file.origin).former_identity
+        return self._before(file._replace(origin=Origin(identity=identity).packed)) if identity else None
 
     def _before(self, file: File) -> Row | None:
         found = self.renamed.before(file)
