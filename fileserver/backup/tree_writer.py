@@ -42,6 +42,10 @@ _FEW_FILES: Final = 100
 """So many are flushed one by one, because flushing a whole file system also waits for other programs' data."""
 UNFLUSHED_BYTES_MAX: Final = 64 << 20
 """Flushing all of a large file at once could take a slow disk longer than the server waits."""
+_REMEMBERED_BYTES_MIN: Final = 64 << 10
+_REMEMBERED_FILES_MAX: Final = 50_000
+"""These two bound the memory for recognizing content that a dump repeats."""
+_NO_FINGERPRINT: Final = b"-"
 _CHANGED: Final = "the previous backup was changed or removed while this one was made"
 
 
@@ -62,6 +66,8 @@ class TreeWriter:
         self._flushes_each: Final = dump.head.files <= _FEW_FILES or not FileSystems().can_flush_whole(device)
         self._last_folder = b""
         self._others = 0
+        self._written: Final[dict[bytes, Record]] = {}
+        """Large files that are new in this backup, by fingerprint."""
 
     def write(self, number: int) -> None:
         """Write and flush everything. Raises OSError and ClientError."""
@@ -107,7 +113,7 @@ class TreeWriter:
 
     def _save(self, name: Name, file: File) -> Record | None:
         """Save a file's content at its path if possible, and otherwise under a number."""
-        fingerprint = self.dump.fingerprints.popleft() if self.dump.fingerprints else b"-"
+        fingerprint = self.dump.fingerprints.popleft() if self.dump.fingerprints else _NO_FINGERPRINT
         old = self._previous.find(fingerprint) if self._previous else None
         is_empty = not (old or file.size)
         # A lock among the plain files would lose its expiry when somebody puts them into a cluster.
@@ -134,10 +140,7 @@ class TreeWriter:
         if (folder := parent_of(path)) != self._last_folder:
             self._make_folder(folder)
         if old is None or self._previous is None:
-            pieces = chain(loaded_pieces(file.content), self.dump.pieces())
-            checksum, found = self._write(self._create(path), pieces, file.modified_us * 1000)
-            self.fetched_bytes += found.st_size
-            return Record(checksum, found.st_size, found.st_mtime_ns, fingerprint, path)
+            return self._save_new(path, file, fingerprint)
         source = self._previous.source
         if not self._previous.is_intact(old):
             raise Interrupted(_CHANGED)
@@ -148,6 +151,24 @@ class TreeWriter:
             self.copied += 1
             return old._replace(path=path, mtime_ns=found.st_mtime_ns)
         return old if path == old.path else old._replace(path=path)
+
+    def _save_new(self, path: bytes, file: File, fingerprint: bytes) -> Record:
+        """Save content that the previous backup lacks.
+
+        A file that was edited under a retention rule arrives a second time, as the base of its kept versions.
+        """
+        if first := self._written.get(fingerprint):
+            with suppress(OSError):
+                os.link(first.path, path, src_dir_fd=self._top, dst_dir_fd=self._top, follow_symlinks=False)
+                return first._replace(path=path)
+        pieces = chain(loaded_pieces(file.content), self.dump.pieces())
+        checksum, found = self._write(self._create(path), pieces, file.modified_us * 1000)
+        self.fetched_bytes += found.st_size
+        record = Record(checksum, found.st_size, found.st_mtime_ns, fingerprint, path)
+        is_worth_linking = fingerprint != _NO_FINGERPRINT and record.size >= _REMEMBERED_BYTES_MIN
+        if is_worth_linking and len(self._written) < _REMEMBERED_FILES_MAX:
+            self._written[fingerprint] = record
+        return record
 
     def _copy_unlinked(self, previous: Previous) -> None:
         """Fill the files that are still empty."""

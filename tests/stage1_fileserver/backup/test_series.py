@@ -151,6 +151,19 @@ def test_content_is_not_fetched_again_after_a_rename_new_attributes_or_being_kep
         assert back_up(client, tmp_path).fetched_bytes == 3
 
 
+@pytest.mark.parametrize("size", [200_000, 5 << 20])
+def test_a_file_that_was_edited_under_a_rule_is_stored_once(tmp_path: Path, size: int) -> None:
+    with new_cluster() as client:
+        client.keep("k/")
+        client.write("k/database", os.urandom(size))
+        client.patch("k/database", 100, b"new")
+        expected = everything(client)
+        saved = back_up(client, tmp_path)
+    sizes = {path.stat().st_ino: path.stat().st_size for path in saved.path.rglob("*") if path.is_file()}
+    assert sum(sizes.values()) < 1.1 * size
+    assert restored(saved.path) == expected
+
+
 def test_any_path_and_mode_becomes_a_private_regular_file_inside_the_backup(client: Client, tmp_path: Path) -> None:
     for path in (b"../../../../out", b"a/b", b"/x", b".", b"n\0", b"x" * 300, b"d/", b"l\r\n%20", b"e/" * 50 + b"f"):
         client.write(name_of(b"t/" + path), b"../elsewhere", attributes={"mode": "0124777"})
