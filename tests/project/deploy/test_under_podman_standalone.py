@@ -37,7 +37,7 @@ buckets = [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
 cat = {"Bucket": "photos", "Key": "cat"}
 """
 FIRST_USE: Final = """
-assert buckets == ["photos", "uploads"]
+assert buckets == ["assets", "photos", "uploads"]
 version_4 = boto3.client("s3", config=botocore.config.Config(signature_version="s3v4"))
 for signer in (s3, version_4):
     assert urllib3.request("PUT", signer.generate_presigned_url("put_object", cat), body=b"meow").status == 200
@@ -45,10 +45,12 @@ for signer in (s3, version_4):
     assert url.startswith("http://s3:8380/")
     assert urllib3.request("GET", url).data == b"meow"
 assert urllib3.request("GET", "http://s3:8380/photos/cat").status == 403
+s3.put_object(Bucket="assets", Key="logo", Body=b"logo")
+assert urllib3.request("GET", "http://s3:8380/assets/logo").data == b"logo"
 print(boto3.client("s3", endpoint_url="http://localhost:9000").generate_presigned_url("get_object", cat))
 """
 SECOND_USE: Final = """
-assert buckets == ["photos", "uploads", "videos"]
+assert buckets == ["assets", "photos", "uploads", "videos"]
 assert s3.get_object(**cat)["Body"].read() == b"meow"
 """
 
