@@ -760,9 +760,12 @@ class NoteBackup:
     """Note that a backup is complete and flushed, at the date of this command's batch."""
 
 
-@command(141, "note standby", since=8, needs_memory=False, needs_disk=False)
+@command(141, "note standby", since=8, needs_memory=False)
 class NoteStandby:
-    """Note how far a standby has followed the prefix ``name``."""
+    """Note how far a standby has followed the prefix ``name``.
+
+    Full disks refuse it, because a report every few seconds would use up the space for deletes within hours.
+    """
 
     name: Name
     address: bytes

@@ -374,4 +374,6 @@ def _standbys(status: ServerStatus, _server: str) -> _Found:
             f"If you have stopped it for good, or changed its user, "
             f"run `bin/fs members remove {shlex.quote(address)}`."
         )
+        if status.read_only:
+            advice = "Its progress can't be recorded while the disks are full, so see the log of `copy --follow`."
         yield "standby_behind", message, advice

@@ -160,3 +160,9 @@ def test_a_disk_full_of_protected_versions_names_the_way_out() -> None:
     (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(8, 300) | {"disk_full": True, "space": space}))
     assert "locked retention holds 150 MiB" in problem.message
     assert "--user operator keep PREFIX --unlock" in problem.advice
+
+
+def test_full_disks_explain_a_silent_standby() -> None:
+    facts = {"read_only": True, "standbys": [{"address": "b:1", "behind_seconds": 301}]}
+    advice = {each.kind: each.advice for each in problems_of(ServerStatus.parse(HEALTHY | facts))}
+    assert "disks are full" in advice["standby_behind"]

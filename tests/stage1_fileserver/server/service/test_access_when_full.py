@@ -31,3 +31,12 @@ def test_a_full_server_lets_an_admin_restrict_a_user(ending, reason):
     admin.backend.refused = NotApplied(reason)
     assert admin.asks(with_content(b"write a/more", b"x")).startswith(b"ERR_")
     assert admin.asks(ending) == b"OK\r\n"
+
+
+def test_the_reports_of_a_standby_leave_the_last_space_to_the_admin():
+    report = b"note-standby far:8080 id 0 0 0\r\n"
+    admin = Client()
+    assert admin.asks(b"auth operator %b\r\n" % OPERATOR_TOKEN) == b"OK\r\n"
+    assert admin.asks(report) == b"OK\r\n"
+    admin.backend.refused = NotApplied(Reason.DISK_FULL)
+    assert admin.asks(report).startswith(b"ERR_INTERNAL not applied: no room")
