@@ -64,4 +64,7 @@ def test_signatures_and_content_survive_the_proxy(site, endpoint, monkeypatch):
             assert stored["Body"].read() == content
             assert [name.lower() for name in stored["Metadata"]] == ["snake_case"]
             assert fetch(root.share(name_of(f"b/{key}"), endpoint=endpoint)) == (200, content)
+        disposition = f"attachment; filename*=UTF-8''{'%E6%96%87' * 250}"
+        s3.put_object(Bucket="b", Key="long", ContentDisposition=disposition, Metadata={"note": "x" * 2000})
+        assert s3.head_object(Bucket="b", Key="long")["ContentDisposition"] == disposition
     assert fetch(f"{endpoint}/minio/health/ready")[0] == 200
