@@ -9,7 +9,7 @@ import signal
 import subprocess
 import time
 from contextlib import ExitStack, closing
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import attrs
 import boto3
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.slow
 SECRET = "7c1e94b0d3a85f26e07b49c2"
 FUTURE = datetime(2100, 1, 1, tzinfo=UTC)
 BLOCKS = re.findall(r"(?s)```sh\n(.*?)```", (ROOT / "docs/minio.md").read_text())
-PASSES = {"mc": ("mc alias set", "mc diff"), "rclone": ("rclone config", "rclone check")}
+PASSES = {"mc": ("mc alias set old", "mc diff"), "rclone": ("rclone config", "rclone check")}
 OFFLINE = {"AWS_EC2_METADATA_DISABLED": "true", "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MC_UPDATE": "off"}
 
 
@@ -47,7 +47,16 @@ class Migration:
 
     def follow(self, words):
         """Run the block that contains these words, and return its output."""
-        return subprocess.check_output(self.command(words), env=self.environment, text=True, timeout=120)
+        return self._run(self.command(words), check=True)
+
+    def paste(self, *blocks):
+        """Run these blocks in one shell that carries on after errors, and return its output."""
+        script = "".join(self.command(words)[-1] for words in blocks)
+        return self._run(["sh", "-c", script], check=False)
+
+    def _run(self, command, *, check):
+        options = {"env": self.environment, "cwd": self.environment["HOME"], "text": True, "timeout": 120}
+        return subprocess.run(command, stdout=subprocess.PIPE, check=check, **options).stdout
 
     def put(self, key, body=b"old", **more):
         self.old.put_object(Bucket="photos", Key=key, Body=body, **more)
@@ -90,7 +99,10 @@ def migration(tmp_path, monkeypatch):
         stack.callback(minio.kill)
         old = stack.enter_context(connect(address))
         new = stack.enter_context(connect(servers.address(1, "s3")))
-        yield Migration(old, new, environment)
+        prepared = Migration(old, new, environment)
+        prepared.follow("COPY_KEY=")
+        environment["COPY_KEY"] = operator.users.new_key("copy-photos")
+        yield prepared
 
 
 def contents(s3, *, with_tags):
@@ -108,7 +120,7 @@ def test_changes_between_the_passes_arrive(migration, tool):
     old = migration.old
     first_pass, final_pass = PASSES[tool]
     old.create_bucket(Bucket="photos")
-    for key in ("retagged", "untagged", "edited", "overwritten", "deleted", "ä +%/b"):
+    for key in ("retagged", "untagged", "edited", "overwritten", "deleted", "ä +%/b", "\u00e9", "e\u0301"):
         migration.put(key, Tagging="state=new", Metadata={"state": "new"})
     migration.put("reduced", StorageClass="REDUCED_REDUNDANCY")
     migration.put("cached", Expires=FUTURE)
@@ -129,11 +141,53 @@ def test_changes_between_the_passes_arrive(migration, tool):
     assert re.findall(r"(?m)^[!<>] .*", output) == []
 
 
+@pytest.mark.parametrize("tool", PASSES)
+def test_passes_change_nothing_after_the_switch(migration, tool):
+    migration.old.create_bucket(Bucket="photos")
+    for key in ("overwritten", "deleted"):
+        migration.put(key)
+    migration.follow(PASSES[tool][0])
+    migration.follow("users change")
+    for key in ("overwritten", "added"):
+        migration.new.put_object(Bucket="photos", Key=key, Body=b"newer")
+    migration.new.delete_object(Bucket="photos", Key="deleted")
+    before = contents(migration.new, with_tags=True)
+    migration.paste("COPY_KEY=", *PASSES[tool])
+    assert contents(migration.new, with_tags=True) == before
+
+
+def test_settings_are_copied_and_a_private_bucket_stays_private(migration):
+    old, new = migration.old, migration.new
+    old.create_bucket(Bucket="photos")
+    migration.paste("mc alias set old", "mc version enable", "mc anonymous")
+    with pytest.raises(new.exceptions.ClientError, match="NoSuchBucketPolicy"):
+        new.get_bucket_policy(Bucket="photos")
+
+    for command in ("mc anonymous set download old/photos/public/", "mc ilm rule add --expire-days 3 old/photos"):
+        subprocess.run(command.split(), env=migration.environment, check=True)
+    migration.follow("mc anonymous")
+    assert "photos/public/*" in new.get_bucket_policy(Bucket="photos")["Policy"]
+    assert new.get_bucket_lifecycle_configuration(Bucket="photos")["Rules"][0]["Expiration"] == {"Days": 3}
+
+
+def test_objects_whose_retention_has_ended_arrive(migration):
+    for s3 in (migration.old, migration.new):
+        s3.create_bucket(Bucket="photos", ObjectLockEnabledForBucket=True)
+    migration.follow("rclone config")
+    soon = datetime.now(UTC) + timedelta(seconds=4)
+    migration.put("ended", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=soon)
+    migration.put("held", ObjectLockLegalHoldStatus="ON")
+    time.sleep(4)
+    migration.paste(*PASSES["mc"], "rclone copy")
+    assert contents(migration.new, with_tags=False) == contents(migration.old, with_tags=False)
+    assert migration.new.head_object(Bucket="photos", Key="held")["ObjectLockLegalHoldStatus"] == "ON"
+
+
 def test_mc_copies_retentions_into_a_bucket_with_object_lock(migration):
     for s3 in (migration.old, migration.new):
         s3.create_bucket(Bucket="photos", ObjectLockEnabledForBucket=True)
     migration.put("locked", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=FUTURE)
-    migration.follow("mc alias set")
+    migration.follow("mc alias set old")
     old, new = (s3.get_object_retention(Bucket="photos", Key="locked") for s3 in (migration.old, migration.new))
     assert new["Retention"] == old["Retention"]
 
@@ -142,7 +196,7 @@ def test_only_rclone_copies_objects_under_retention_into_other_buckets(migration
     migration.old.create_bucket(Bucket="photos", ObjectLockEnabledForBucket=True)
     migration.put("locked", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=FUTURE)
     with pytest.raises(subprocess.CalledProcessError):
-        migration.follow("mc alias set")
+        migration.follow("mc alias set old")
     migration.follow("rclone config")
     assert list(contents(migration.new, with_tags=False)) == ["locked"]
 
@@ -150,7 +204,7 @@ def test_only_rclone_copies_objects_under_retention_into_other_buckets(migration
 def test_keys_with_a_leading_slash_are_found_and_repaired(migration):
     migration.old.create_bucket(Bucket="photos")
     migration.put("/avatars/1.png", Tagging="state=new", Metadata={"state": "new"})
-    migration.follow("mc alias set")
+    migration.follow("mc alias set old")
     copied = contents(migration.new, with_tags=True)["avatars/1.png"]
 
     command = migration.command("mc admin trace")
