@@ -285,10 +285,10 @@ class Changes:
         new = file._replace(version=self._version + 1, attributes=attributes, origin=origin)
         return self._link(name, file, name, new, is_moved=True)
 
-    def copy(self, name: Name, file: File, target: Name, attributes: Attributes) -> File:
-        """Create or replace a file with the content of another, and return it. It never expires."""
+    def copy(self, name: Name, file: File, target: Name, attributes: Attributes, deadline_us: int = 0) -> File:
+        """Create or replace a file with the content of another, and return it."""
         origin = origin_after(COPY, file.origin)
-        copy = File(self._version + 1, 0, file.size, file.content, attributes, self._state.date_us, origin)
+        copy = File(self._version + 1, deadline_us, file.size, file.content, attributes, self._state.date_us, origin)
         old = self.open(target)
         if old is not None and old.size == file.size:
             self.spend(0 if target == name else len(pieces_of(file.content)))

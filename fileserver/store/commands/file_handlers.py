@@ -24,6 +24,7 @@ from fileserver.model.files import (
     tags_checksum,
     with_tags,
 )
+from fileserver.model.lock_marks import as_data
 from fileserver.model.metadata_table import COPY, attributes_after
 from fileserver.model.names import is_too_long
 from fileserver.store.commands.changes import Changes
@@ -162,7 +163,7 @@ def copy(command: commands.Copy | commands.CopyVersion, changes: Changes) -> int
     """Copy a file, or one of its versions."""
     name = command.name
     target = command.target
-    changes.open(target)  # A missing permission takes precedence over a missing source.
+    replaced = changes.open(target)  # A missing permission takes precedence over a missing source.
     if isinstance(command, commands.Copy):
         found = changes.read(name)
     else:
@@ -177,6 +178,9 @@ def copy(command: commands.Copy | commands.CopyVersion, changes: Changes) -> int
         if changes.all_reverts_spare_locks:
             changes.refuse_lock(name, file)
         deadline_us = changes.deadline_after_revert(name, file)
+        is_current = replaced is not None and replaced.version == file.version
+        if is_current and changes.records_deadlines:  # An edit of metadata mustn't charge the history for the content.
+            return changes.copy(name, file, name, as_data(attributes, deadline_us), deadline_us).version
     return changes.copy_version(name, file, target, attributes, deadline_us).version
 
 

@@ -89,6 +89,17 @@ def test_an_expired_file_does_not_replace_its_successor(cluster_version, content
     assert store.table.get(NAME).content == content
 
 
+@pytest.mark.parametrize("cluster_version", [7, 8])
+def test_copying_the_current_version_onto_itself_edits_only_its_attributes(cluster_version):
+    store = store_with_token(cluster_version)
+    attributes = (("colour", "red"),)
+    run(store, propose(CopyVersion(NAME, 1, NAME, attributes, keeps_attributes=False)), clock_us=3 * SECOND_US)
+    file = restored(store.snapshot(), cluster_version).table.get(NAME)
+    assert file.content == b"old"
+    assert file.attributes == attributes
+    assert file.deadline_us == 11 * SECOND_US
+
+
 def test_data_that_took_the_name_of_an_expired_lock_is_deleted():
     store = store_with_token()
     run(store, propose(Write(NAME, b"holder", 10, (LOCK_MARK,))), clock_us=SECOND_US)

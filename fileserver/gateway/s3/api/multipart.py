@@ -358,7 +358,7 @@ async def _commit_parts(call: S3Call, command: CompleteUpload, parts: Sequence[U
     name = command.name
     if _OWN_RANGE_ATTRIBUTE in dict(parts[0].attributes):
         file = await call.lookup(name)
-        if file is not None and file.deadline_us and _add_up_to(file, parts):
+        if file is not None and _add_up_to(file, parts):
             edit = metadata_edit(name, file, command.attributes, keeps_attributes=False)
             reply = await call.commit(*checks, *edit)
             with suppress(ClientError):  # A transaction can't contain this. If it fails, the upload expires.

@@ -114,7 +114,7 @@ async def copy_object(call: S3Call) -> Response:
             commands = (Revert(target.name, file.version),)
         elif is_kept:
             commands = (CopyVersion(source.name, file.version, target.name, given, keeps_all),)
-        elif source == target and file.deadline_us:  # This only edits metadata, but `Copy` would drop the deadline.
+        elif source == target:  # `Copy` would drop the deadline, which a touch may have set since the lookup.
             commands = metadata_edit(target.name, file, given, keeps_attributes=keeps_all)
         else:
             commands = (Check(source.name, file.version), Copy(source.name, target.name, given, keeps_all))

@@ -1000,7 +1000,8 @@ class FilesModel:
         copy = self._rewritten(file, deadline_us=0)
         if command.target == name:
             copy = self._rewritten(file, self._reverted_deadline(name, file))
-        return self._link(index, command.target, copy, is_moved=False)
+        is_edit = is_revert and file.version == now.version and self.cluster_version >= KEPT_DEADLINES_SINCE
+        return self._link(index, command.target, copy, is_moved=is_edit)
 
     def _rewritten(self, file: FileState, deadline_us: int) -> FileState:
         """Return a new file with the content and attributes of another."""

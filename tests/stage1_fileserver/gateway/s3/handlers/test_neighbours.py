@@ -1,7 +1,9 @@
 """What S3 says about buckets and objects that other protocols have changed."""
 
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 
 import pytest
 
@@ -80,6 +82,28 @@ def test_a_bucket_of_versions_keeps_its_creation_date(files, s3, bucket):
     wait_for_next_second()
     files.delete_all(f"{bucket.name}/")
     assert s3.list_buckets(Prefix=bucket.name)["Buckets"] == before
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("in_parts", [False, True])
+def test_a_copy_onto_itself_does_not_undo_a_racing_touch(files, bucket, in_parts):
+    name = f"{bucket.name}/k"
+    with ThreadPoolExecutor(1) as pool:
+        for _ in range(20):
+            files.write(name, b"data")
+            copy = partial(bucket.copy_object, Key="k", CopySource=name, MetadataDirective="REPLACE")
+            if in_parts:
+                upload = {"Key": "k", "UploadId": bucket.create_multipart_upload(Key="k")["UploadId"]}
+                etag = bucket.upload_part_copy(**upload, PartNumber=1, CopySource=name)["CopyPartResult"]["ETag"]
+                parts = {"Parts": [{"PartNumber": 1, "ETag": etag}]}
+                copy = partial(bucket.complete_multipart_upload, **upload, MultipartUpload=parts)
+            copying = pool.submit(copy)
+            while not copying.done():
+                files.touch(name, 0)
+                files.touch(name, 600)
+                assert files.stat(name).expires_in_seconds
+            copying.result()
+    copy()  # As after a lost response.
 
 
 @pytest.mark.parametrize("days", [1, 40])
