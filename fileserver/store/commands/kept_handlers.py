@@ -28,6 +28,7 @@ from fileserver.model.versions import (
     ERASURE_CHARGED_SINCE,
     FOLDER_REVERTS_CHECK_LOCKS_SINCE,
     KEPT_RENAMES_SINCE,
+    PROTECTION_SINCE,
     PURGES_ERASE_SINCE,
     RULE_SHARES_SINCE,
     UNBROKEN_IMPORTS_SINCE,
@@ -293,7 +294,9 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
         start = (row or kept.index.row_of(name, file)).began
     previous = kept.index.last_of(name)
     if previous is not None and previous.flags & KEPT:
-        start = Instant(previous.until, previous.until_us) if previous.id == previous.version else previous.began
+        start = Instant(previous.until, previous.until_us)
+        if previous.id != previous.version and state.cluster_version < PROTECTION_SINCE:
+            start = previous.began
         deadline_us = _uncovered_deadline_us(previous, file, row, changes)
         uncovered = kept.file_of(previous)._replace(deadline_us=deadline_us)
         if changes.all_reverts_spare_locks:

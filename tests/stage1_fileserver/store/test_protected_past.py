@@ -51,6 +51,24 @@ def test_removing_a_delete_marker_leaves_the_past_intact() -> None:
     assert [file and file.content for file in files] == [b"data", None, b"data", None, b"data"]
 
 
+@pytest.mark.parametrize("seed", range(5))
+def test_under_object_lock_undeleting_forgets_only_the_deletions(seed: int) -> None:
+    rng = Random(seed)
+    vault = Vault(*OBJECT_LOCK, WRITE)
+    contents = {}
+    for number in range(rule_table.GAPS_MAX):
+        if rng.random() < 0.3:
+            vault.do(c.Write(NAME, b"%d" % number))
+        contents[vault.store.version] = vault.store.lookup(NAME).content
+        vault.do(c.Delete(NAME))
+        vault.do(c.DeleteVersion(NAME, vault.store.version))
+    past = Past(restored(vault.store.snapshot()))
+    for at, content in contents.items():
+        assert past.unknown([b"b/"], at) is None
+        assert past.file(NAME, at).content == content
+        assert isinstance(past.file(NAME, at + 1), Gone)
+
+
 @pytest.mark.parametrize("earlier", [(), (WRITE,)])
 def test_removing_a_lock_file_by_its_id_leaves_the_past_intact(earlier) -> None:
     vault = Vault(LOCK_RULE, *earlier, LOCK_FILE)

@@ -18,6 +18,7 @@ from fileserver.lab.simulation.checks.requests import Violation, unescaped
 from fileserver.model.commands import SAME_LIMIT, SetRule
 from fileserver.model.keeping.kept import NO_LOCK, PURGED_AT_ONCE, RuleState, VersionKind, VersionLock
 from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.versions import PROTECTION_SINCE
 
 SOON_US = 10_000_000
 """Longer than any period for which simulated clients protect a version, apart from defaults."""
@@ -545,13 +546,14 @@ class KeptModel:
         self.remove(name, entry)
         self.purged |= {entry.id, entry.version}
 
-    def uncover(self, name: bytes, version: int) -> None:
+    def uncover(self, name: bytes, version: int, cluster_version: int) -> None:
         """Make the last entry of a file the latest again. A kept version becomes current as ``version``."""
         *earlier, last = self.of(name)
         if file := last.file:
             if self.locks.locked_rules(name):
                 raise Violation(f"the past of {name!r} gets a gap, although its rule is locked")
-            self.add_gap(name, last.until if last.id == last.version else last.since, version)
+            stays_known = last.id == last.version or cluster_version >= PROTECTION_SINCE
+            self.add_gap(name, last.until if stays_known else last.since, version)
             last = Entry(VersionKind.CURRENT, last.id, version, last.since, last.is_null, last.client, lock=last.lock)
         self.entries[name] = *earlier, last._replace(until=0, until_clock_us=0)
         if file:

@@ -1192,7 +1192,7 @@ class FilesModel:
                 return 0
         self._exempt, self._effects = self._effects, []  # The point of this change is that nothing is kept of it.
         if kept.of(name):
-            kept.uncover(name, self.version)
+            kept.uncover(name, self.version, self.cluster_version)
         kept.purged |= {file.version}
         if file.version and kept.unknown(name, is_prefix=False) is not None:
             kept.add_gap(name, entry.since if entry else file.version, self.version)
