@@ -222,14 +222,15 @@ export class Quintet {
 
   /**
    * Yield each change after a version, once and in order, until `signal` aborts.
-   * A RefusedError with 410 means that the history no longer reaches back that far: list the files again.
+   * A RefusedError with 410 means that the history lacks that version, as in a new cluster: list the files again.
    */
   async *watch(prefix, after, { signal } = {}) {
     while (!signal?.aborted) {
       const server = this.#servers[0];
-      const url = `${server}/watch?prefix=${encodeURIComponent(prefix)}&after=${after}`;
+      const url = `${server}/watch?prefix=${encodeURIComponent(prefix)}`;
+      const headers = { ...this.#credentials, "Last-Event-ID": String(after) };
       try {
-        for await (const event of serverSentEvents(url, this.#credentials, signal)) {
+        for await (const event of serverSentEvents(url, headers, signal)) {
           after = event.id ?? after; // The id advances even while the prefix is quiet.
           if (event.data !== undefined) yield JSON.parse(event.data);
         }

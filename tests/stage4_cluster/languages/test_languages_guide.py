@@ -177,6 +177,10 @@ def test_a_silent_server_is_skipped_and_a_watch_can_be_aborted(cluster):
         assert run_node(cluster, PRELUDE + code) == "null\n"
 
 
+def test_a_watch_does_not_wait_for_a_version_of_another_cluster(cluster):
+    run_node(cluster, PRELUDE + 'await assert.rejects(client.watch("", 1).next(), { status: 410 });')
+
+
 def test_first_guesses_either_work_or_throw(cluster, client):
     client.write("file", "old")
     code = """

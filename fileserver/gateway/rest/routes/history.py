@@ -19,6 +19,7 @@ from fileserver.gateway.rest.problems import nothing_at
 from fileserver.gateway.rest.responses import content_response, headers_of, json_response
 from fileserver.gateway.rest.routes.lists import Item, change_of
 from fileserver.gateway.upstreams import Upstream
+from fileserver.host.http.errors import Problem
 from fileserver.host.http.event_streams import CONTENT_TYPE
 from fileserver.model.answers import Done, EventContent, EventPage, Watching, WatchProgress
 from fileserver.model.files import remaining_seconds
@@ -59,6 +60,10 @@ async def watch(request: Request, upstream: Upstream) -> Response:
     prefix = Prefix.parse(given)
     pause_seconds = number(given, "pause") or 0
     latest = number(given, "latest") or 0
+    if last_id is not None and last_id > await _newest_version(upstream, prefix.stem):
+        # Waiting for that version would silently skip all changes up to it.
+        why = f"the cluster hasn't reached version {last_id}, so it may have been replaced; list the files again"
+        raise Problem(HTTPStatus.GONE, why)
     download = await upstream.download(Watch(after, prefix.stem, with_content=False))
     # Proxies would hold events back while they compress or buffer the stream.
     headers = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no", "Content-Type": CONTENT_TYPE}
@@ -137,8 +142,8 @@ async def _unwatch(watch: Download) -> list[Item]:
     return changes
 
 
-async def _newest_version(upstream: Upstream) -> int:
-    watch = await upstream.download(Watch(with_content=False))
+async def _newest_version(upstream: Upstream, prefix: bytes = b"") -> int:
+    watch = await upstream.download(Watch(None, prefix, with_content=False))
     version = expect(Watching, watch.item).after
     await _unwatch(watch)
     return version

@@ -157,3 +157,9 @@ def test_a_prefix_that_ends_like_an_escape(web: Web) -> None:
         web.write("percent/1 x", "percent/1%20x")
         data = json.loads(next(event for event in events if "data" in event)["data"])
     assert (data["name"], data["path"]) == ("percent/1%2520x", "percent/1%20x")
+
+
+def test_resuming_from_a_version_of_another_cluster(web: Web) -> None:
+    response = web("GET", "/watch", Last_Event_ID=str(10**15))
+    assert response.status == 410
+    assert "list the files again" in response.json["detail"]
