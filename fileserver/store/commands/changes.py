@@ -261,12 +261,14 @@ class Changes:
     def edited_attributes(self, name: Name, attributes: Attributes, deadline_us: int) -> Attributes:
         """Return the attributes that survive an edit.
 
-        Where versions are protected, an edit turns a lock file into data. Otherwise an attacker could mark a log or a
+        Where versions are kept, an edit turns a lock file into data. Otherwise an attacker could mark a log or a
         database as a lock, and nothing that its owner added from then on would be kept.
         """
-        rules = self._state.kept.rules
-        if deadline_us and rules.locked and rules.protecting(name):
-            attributes = as_data(attributes, deadline_us)
+        kept = self._state.kept
+        if deadline_us and kept.skips_locks:
+            rule = kept.rules.in_force(name)
+            if rule is not None and rule.state is RuleState.KEEPING:
+                attributes = as_data(attributes, deadline_us)
         return after_edit(attributes)
 
     def _origin_after(self, change: Survives, old: File | None) -> PackedOrigin:

@@ -95,6 +95,16 @@ def test_a_name_has_one_latest_version_while_a_lock_follows_a_deletion():
     assert [each.id for each in listed if each.is_latest] == [3]
 
 
+@pytest.mark.parametrize(
+    ("cluster_version", "state", "stays_lock"),
+    [(8, RuleState.KEEPING, False), (8, RuleState.SUSPENDED, True), (7, RuleState.KEEPING, True)],
+)
+def test_an_edit_turns_a_lock_into_data_only_if_that_makes_a_rule_keep_it(cluster_version, state, stays_lock):
+    store = keeping(cluster_version=cluster_version, state=state)
+    run(store, lock(), propose(Patch(NAME, 0, b"f", 100)))
+    assert (LOCK_MARK in store.table.get(NAME).attributes) == stays_lock
+
+
 def changes_of(name, other):
     return [
         write(name, b"permanent"),
@@ -132,6 +142,15 @@ def test_every_version_without_the_mark_stays_readable(transactions):
     past = Past(restored(store.snapshot()))
     for name, at, content in data:
         assert past.file(name, at).content == content
+
+
+@given(st.lists(CHANGES, max_size=6), st.lists(CHANGES, max_size=6))
+def test_no_writer_can_destroy_what_another_appends(before, after):
+    store = keeping()
+    run(store, lock(), *before)
+    (version,) = run(store, propose(Append(NAME, b"entry", 100)))
+    run(store, *after, delete(NAME))
+    assert Past(store).file(NAME, version).content.endswith(b"entry")
 
 
 @pytest.mark.parametrize(

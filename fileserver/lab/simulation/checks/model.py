@@ -699,7 +699,8 @@ class FilesModel:
 
     def _after_edit(self, name: bytes, deadline_us: int) -> Attributes:
         attributes = self.past[name][-1].attributes
-        if deadline_us and self.kept.locks.applying_to(name):
+        is_kept = self.kept.state_for(name) is RuleState.KEEPING
+        if deadline_us and is_kept and self.cluster_version >= LOCKS_NOT_KEPT_SINCE:
             attributes = tuple(pair for pair in attributes if pair != LOCK_MARK)
         return tuple((key, text) for key, text in attributes if key != "mtime" and not key.startswith("checksum-"))
 
