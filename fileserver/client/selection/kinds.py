@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from fileserver.model.files import File, Name
-from fileserver.model.lock_marks import ANNOUNCER_KEY, is_live_lock, was_lock
+from fileserver.model.files import Attributes, File, Name
+from fileserver.model.lock_marks import ANNOUNCER_KEY, LOCK_MARK, is_live_lock, was_lock
 
 
 class Kind(NamedTuple):
@@ -32,6 +32,11 @@ def kind_of(name: Name, file: File, *, is_past: bool = False) -> Kind | None:
         if kind.matches(name, file, is_past):
             return kind
     return None
+
+
+def without_lock_mark(attributes: Attributes) -> Attributes:
+    """Return the attributes that new data may inherit. With a lock's mark, no retention rule would keep it."""
+    return tuple(pair for pair in attributes if pair != LOCK_MARK)
 
 
 def is_announcement(file: File) -> bool:

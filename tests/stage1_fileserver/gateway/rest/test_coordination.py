@@ -160,3 +160,12 @@ def test_a_listing_has_the_version_from_which_to_watch(web: Web) -> None:
 def test_operations_have_distinct_ids() -> None:
     operations = [each for item in DESCRIPTION["paths"].values() for each in item.values() if "responses" in each]
     assert len({each["operationId"] for each in operations}) == len(operations)
+
+
+def test_a_rule_keeps_what_is_saved_over_a_lock(web: Web) -> None:
+    web("PUT", "/rules?prefix=disguised/&days=1")
+    web("PUT", "/files/disguised/notes?lock&expires_in=900", b"old")
+    saved = web("PUT", "/files/disguised/notes?expires_in=keep", b"new", **{"Keep-Attributes": "true"})
+    web("DELETE", "/files/disguised/notes")
+    web("POST", f"/revert?prefix=disguised/&at={version_of(saved)}")
+    assert web("GET", "/files/disguised/notes").body == b"new"
