@@ -64,7 +64,8 @@ def _check_space(listed: list[StandbyRecord], user: bytes, rights: Rights) -> No
 
 def retire_standby(command: RetireStandby, changes: Changes) -> None:
     """Forget a standby, so that it no longer counts as a problem."""
-    if not changes.rights.admin:
+    # Otherwise the error would let the admin of a folder guess the prefixes of other standbys.
+    if not any(command.name.startswith(own) or own.startswith(command.name) for own in changes.rights.admin):
         raise Refused(DENIED)
     state = changes.state_as(Role.USER)
     changes.meter.charge(len(state.standbys))

@@ -109,6 +109,13 @@ def test_the_readers_of_a_folder_report_only_on_that_and_leave_space():
     assert run(store, note()) == 0
 
 
+@pytest.mark.parametrize("guess", [b"sec", b"wrong"])
+def test_retiring_does_not_reveal_the_prefixes_of_other_standbys(guess):
+    store, (admin,) = with_users(b"admin a/")
+    run(store, note(prefix=b"secret/"))
+    assert run(store, RetireStandby(guess, b"host:1"), author=admin) == DENIED
+
+
 def test_the_admin_of_a_folder_retires_only_its_standbys():
     store, (admin,) = with_users(b"admin a/")
     run(store, note())
