@@ -32,7 +32,7 @@ from fileserver.server.frontends.limits import Limits, raise_open_files_limit
 from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.server.resources.compactor import Compactor
 from fileserver.server.resources.indexer import index_history
-from fileserver.server.resources.memory_watch import MemoryWatch, keys_max
+from fileserver.server.resources.memory_watch import MemoryWatch, keys_bytes_max
 from fileserver.server.resources.pruner import Pruner
 from fileserver.server.service.accounting.answer_times import AnswerTimes
 from fileserver.server.service.backend import ClockCallback
@@ -273,7 +273,7 @@ async def serve_alone(
         staging_memory_bytes=limits.staging_memory_bytes,
         work_us=processor_us,
         free_bytes=lambda: backend.memory.free_bytes,
-        keys_max=keys_max(),
+        keys_bytes_max=keys_bytes_max(),
     )
     clients = ClientLoop(service, listeners, loop, limits)
     host, port = listeners[0].getsockname()[:2]

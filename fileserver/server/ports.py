@@ -24,7 +24,7 @@ from fileserver.server.member import Member
 from fileserver.server.monitoring.metrics import Metrics
 from fileserver.server.resources.compactor import Compactor
 from fileserver.server.resources.indexer import index_history
-from fileserver.server.resources.memory_watch import keys_max
+from fileserver.server.resources.memory_watch import keys_bytes_max
 from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.scheduler import processor_us
@@ -60,7 +60,7 @@ class Ports:
             config=config,
             work_us=processor_us,
             free_bytes=lambda: backend.memory.free_bytes,
-            keys_max=keys_max(),
+            keys_bytes_max=keys_bytes_max(),
             admit=member.admit,
             log=stack.enter_context(request_log(directory, config)),
         )

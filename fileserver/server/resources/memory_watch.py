@@ -43,8 +43,6 @@ FILE_BYTES: Final = 500
 """The approximate overhead of an unpacked file."""
 ROW_BYTES: Final = 130
 """The approximate overhead of a kept version or a tombstone."""
-CLIENT_BYTES: Final = 250
-"""What it takes to remember a client that numbers its changes. The memory of forgotten ones is used again."""
 KEYS_FRACTION: Final = 4
 """Idempotency keys may take a quarter of the memory. Nobody can delete them, so they must not crowd out the files."""
 BLOB_BYTES: Final = 700
@@ -187,9 +185,9 @@ def cache_bytes_max(memory: Memory, cached_bytes: int) -> int:
     return max(cached_bytes - min(-spare_bytes, CACHE_SHRINK_BYTES_MAX), 0)
 
 
-def keys_max() -> int:
-    """Return how many idempotency keys this server has memory for."""
-    return usable_bytes() // KEYS_FRACTION // CLIENT_BYTES
+def keys_bytes_max() -> int:
+    """Return how much of this server's memory idempotency keys may take."""
+    return usable_bytes() // KEYS_FRACTION
 
 
 def resident_bytes(store: Store, *, has_disk: bool) -> int:
@@ -198,7 +196,7 @@ def resident_bytes(store: Store, *, has_disk: bool) -> int:
     files = store.table.files
     overhead_bytes = (len(files.unpacked.names) + multipart.entries) * FILE_BYTES + files.packed.memory_bytes
     overhead_bytes += store.kept.rows * ROW_BYTES
-    overhead_bytes += store.clients.estimate_remembered(store.clock_us) * CLIENT_BYTES
+    overhead_bytes += store.clients.estimate_bytes(store.clock_us)
     if not has_disk:
         return overhead_bytes + store.bytes + multipart.content_bytes + store.kept.charged_bytes
     overhead_bytes += store.sealer.table.objects * BLOB_BYTES

@@ -119,7 +119,7 @@ class Service:
         blob_bytes: int = BLOB_BYTES_MAX,
         work_us: Callable[[], int] | None = None,
         free_bytes: Callable[[], int | None] = lambda: None,
-        keys_max: int = sys.maxsize,
+        keys_bytes_max: int = sys.maxsize,
         admit: Admit | None = None,
         log: RequestLog | None = None,
     ) -> None:
@@ -128,7 +128,7 @@ class Service:
         Stagings are sealed in blobs of ``blob_bytes``, rounded up to whole pieces. ``config`` has the hosts for links.
         ``work_us`` is the scheduler's work clock, and ``free_bytes`` returns the free memory if that is known.
         ``admit`` issues and accepts join tokens.
-        Beyond ``keys_max`` remembered keys and clients, new keys are rationed.
+        Once remembered keys and clients take ``keys_bytes_max``, new keys are rationed.
         """
         self.store: Final = backend.store
         """For reading only."""
@@ -169,7 +169,7 @@ class Service:
         self._other_queries: dict[Barrier, QueryBatch] = {}
         self._refusal: Error | None = None
         self._new_clients: Final = NewClients()
-        self._keys_max: Final = keys_max
+        self._keys_bytes_max: Final = keys_bytes_max
         self._rations_keys = False
         self._seen_version = self.store.version
         self._own_commands = 0  # Applied since `_seen_version`.
@@ -230,7 +230,7 @@ class Service:
         self.access.answer_failed_sign_ins()
         self.activity.tick()
         self._new_clients.tick()
-        self._rations_keys = self.store.clients.estimate_remembered(self.clock_us()) >= self._keys_max
+        self._rations_keys = self.store.clients.estimate_bytes(self.clock_us()) >= self._keys_bytes_max
         self.access.counts.forget_others(self.store.users.by_name)
 
     # For connections

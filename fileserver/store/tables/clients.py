@@ -29,6 +29,8 @@ from fileserver.model.errors import Invalid, OutcomeUnknown, Reason
 from fileserver.store.tables.sharded_dict import SHARDS, ShardedDict
 
 REMEMBERED_US: Final = 3600 * 1_000_000
+CLIENT_BYTES: Final = 250
+"""What it takes to remember a client that numbers its changes. The memory of forgotten ones is used again."""
 
 LastChange: TypeAlias = tuple[int, Result, int]
 """Its number, its result, and when it was made, in microseconds of the cluster clock."""
@@ -168,11 +170,16 @@ class ClientTable:
             else:
                 queue.append(client)
 
-    def estimate_remembered(self, clock_us: int) -> int:
-        """Estimate how many clients aren't forgotten, from one client of each block."""
+    def estimate_bytes(self, clock_us: int) -> int:
+        """Estimate the memory of the clients that aren't forgotten, from one client of each block."""
         oldest_us = clock_us - REMEMBERED_US
-        samples = ((len(block), self._last[block[-1]]) for block in self._queue.blocks())
-        return sum(count for count, (_, _, made_at_us) in samples if made_at_us > oldest_us)
+        total_bytes = 0
+        for block in self._queue.blocks():
+            _, result, made_at_us = self._last[block[-1]]
+            if made_at_us > oldest_us:
+                receipt_bytes = len(result) if isinstance(result, bytes) else 0
+                total_bytes += len(block) * (CLIENT_BYTES + receipt_bytes)
+        return total_bytes
 
     # Snapshots
 

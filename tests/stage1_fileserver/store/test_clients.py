@@ -13,6 +13,7 @@ from fileserver.model.errors import (
     WrongVersion,
 )
 from fileserver.store.formats.snapshot_chunks import CLIENTS
+from fileserver.store.tables.clients import CLIENT_BYTES
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,
@@ -155,9 +156,9 @@ def test_the_estimate_leaves_out_forgotten_clients() -> None:
     clients = new_store().clients
     for number in range(10_000):
         clients.record(b"%d" % number, 1, 0, number * SECOND_US // 10)
-    assert clients.estimate_remembered(1000 * SECOND_US) == 10_000
-    assert 5000 <= clients.estimate_remembered(4100 * SECOND_US) < 6100
-    assert clients.estimate_remembered(4600 * SECOND_US) == 0
+    assert clients.estimate_bytes(1000 * SECOND_US) == 10_000 * CLIENT_BYTES
+    assert 5000 <= clients.estimate_bytes(4100 * SECOND_US) / CLIENT_BYTES < 6100
+    assert clients.estimate_bytes(4600 * SECOND_US) == 0
 
 
 def test_a_snapshot_does_not_copy_the_clients() -> None:

@@ -24,6 +24,7 @@ from fileserver.server.resources.memory_watch import MemoryWatch, cache_bytes_ma
 from fileserver.store.commands.executor import execute
 from fileserver.store.meter import finish
 from fileserver.store.store import Store
+from fileserver.store.tables.clients import CLIENT_BYTES
 from fileserver.store.tables.files.packing_limits import PackingLimits
 from tests.stage1_fileserver.store import store_commands as do
 from tests.support.protocol_client import close_clients, connect
@@ -245,7 +246,7 @@ def test_clients_count_until_they_are_forgotten() -> None:
     store = Store()
     for number in range(3000):
         store.clients.record(b"%d" % number, 1, 0, 0)
-    assert resident_bytes(store, has_disk=True) == 3000 * memory_watch.CLIENT_BYTES
+    assert resident_bytes(store, has_disk=True) == 3000 * CLIENT_BYTES
     store.advance(3600 * 1_000_000)
     assert resident_bytes(store, has_disk=True) == 0, "only new clients remove them, and those would be refused"
 

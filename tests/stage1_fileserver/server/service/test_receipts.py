@@ -162,8 +162,19 @@ def test_with_little_memory_a_new_key_is_refused_and_an_old_one_answered() -> No
     assert gateway.asks(keyed_write(2)) == b"OK 2\r\n"
 
 
+@pytest.mark.parametrize(("note_bytes", "is_rationed"), [(20, False), (1000, True)])
+def test_long_receipts_fill_the_share_of_keys_sooner(note_bytes: int, is_rationed: bool) -> None:
+    server = Server(keys_bytes_max=10_000)
+    gateway = gateway_of(server)
+    for key in range(10):
+        gateway.asks(b"keyed %d %b keep-receipt\r\n" % (key, b"n" * note_bytes))
+    server.service.tick()
+    replies = gateway.asks(b"".join(map(keyed_write, range(10, BURST + 11))))
+    assert replies.endswith(encode_error(Busy(Reason.TOO_MANY_KEYS))) == is_rationed
+
+
 def test_a_flood_of_keys_holds_up_only_the_new_keys_of_its_user() -> None:
-    server = Server(keys_max=1)
+    server = Server(keys_bytes_max=1)
     run(server.backend.store, SetUser(b"root", b"admin\ntoken a b", exists=False), once=None)
     flooder = gateway_of(server)
     flooder.asks(keyed_write(0))
