@@ -31,7 +31,7 @@ _EVERY_ORIGIN: Final = cors_rules.CorsRule(
     id=None, headers=("*",), methods=cors_rules.METHODS, origins=("*",), exposed=_EXPOSED_HEADERS, max_age_seconds=None
 )
 _STANDALONE_CORS: Final = xml.document(cors_rules.ROOT, _EVERY_ORIGIN.element()).decode()
-"""Allowing every origin is safe because ``standalone`` has users, so requests still need a signature."""
+"""Requests still need a signature or a public object, unless an admin has added ``anyone`` since the start."""
 WITHOUT_CORS: Final = BucketSettings({cors_rules.NAME: ""})
 
 

@@ -186,7 +186,8 @@ def _refuse_public_writes(statement: dict[str, Any], bucket: str) -> None:
     why = (
         "This policy would let everybody write, but a policy can only allow reading, as `mc anonymous set download` "
         f"does. If you do want everybody to read and write, run `{command}`. A standalone server removes that "
-        "user at each start, so give its clients presigned URLs or forms instead."
+        "user at each start, and until then lets every website act as it, so give its clients presigned URLs or "
+        "forms instead."
     )
     raise S3Error("NotImplemented", why)
 
