@@ -165,12 +165,6 @@ class Protection:
     def is_used(self) -> bool:
         return bool(self.folders) or self.has_object_lock
 
-    def edited(self, name: str, old: File, content: bytes) -> File:
-        """Return a file after an edit, which turns a lock into data wherever versions can be protected."""
-        if old.is_lock and (self.has_object_lock or name.startswith(tuple(self.folders))):
-            old = old._replace(has_lock_mark=False)
-        return old._replace(content=content)
-
     def covers(self, name: str, number: int) -> bool:
         has_default = self.default_since is not None and number > self.default_since
         return has_default or name.startswith(tuple(self.folders)) or (name, number) in self.chosen

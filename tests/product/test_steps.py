@@ -24,6 +24,13 @@ RARE_EXAMPLES = {
         call("delete", way="client", name="a/b"),
         call("delete_version", name="a/b", place=0),
     ],
+    "a lock file is edited under a plain rule": [
+        call("keep_everything"),
+        call("create_lock_file", name="a/b"),
+        call("append", way="client", name="a/b"),
+        call("delete", way="client", name="a/b"),
+        call("revert_folder", folder="a/", age=1, pattern=""),
+    ],
     "a folder is reverted to before an expiry": [
         call("keep_everything"),
         call("write", way="fs", name="a/b"),

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 from unittest.mock import patch
 
 from fileserver.client import Client, ClientError
+from fileserver.model.versions import LOCKS_NOT_KEPT_SINCE
 from tests.product import audit, clusters
 from tests.product.clusters import PATIENCE_SECONDS, Cluster, Login, eventually
 from tests.product.limits import PROGRAM, small_limits
@@ -412,6 +413,16 @@ class World(ExitStack):
                 raise Broken(repr(error)) from None
 
         return eventually(dump, f"{cluster.name} can't be read")
+
+    def edited(self, name: str, old: File, content: bytes) -> File:
+        """Return a file after an edit, which turns a lock into data wherever a rule keeps versions."""
+        admin = self.admin(self.here)
+        if old.is_lock and admin.status()["cluster_version"] >= LOCKS_NOT_KEPT_SINCE:
+            path = (self.top + name).encode()
+            rules = [rule for rule in admin.rules(self.top) if rule.state != "ended" and path.startswith(rule.prefix)]
+            if rules and max(rules, key=lambda rule: len(rule.prefix)).state == "keeping":
+                old = old._replace(has_lock_mark=False)
+        return old._replace(content=content)
 
     def expect(self, result: Result, intent: Intent) -> None:
         """Check what a command has done to the present cluster, and bring the model up to date."""
