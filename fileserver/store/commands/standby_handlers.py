@@ -15,7 +15,7 @@ def note_standby(command: NoteStandby, changes: Changes) -> None:
     """Record a standby's progress. Any user who may copy a prefix may report on it."""
     rights = changes.rights
     user = changes.client if changes.credential else b""
-    reportable = rights.read if user else rights.write  # Publishing a folder mustn't let strangers raise alerts.
+    reportable = rights.read if user else rights.write  # Anonymous readers mustn't be able to raise alerts.
     if not is_within(command.name, reportable):
         raise Refused(DENIED)
     state = changes.state_as(Role.USER)
