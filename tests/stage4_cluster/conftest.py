@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import zlib
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -47,11 +47,12 @@ def pytest_itemcollected(item: pytest.Function) -> None:
 
 
 @pytest.fixture
-def figure(record_property: Callable[[str, object], None]) -> Figure:
+def figure(request: pytest.FixtureRequest) -> Figure:
     """Record a measurement to show at the end of the run."""
 
     def note(text: str) -> None:
-        record_property(_FIGURE, text)
+        # The fixture `record_property` would warn about the format of the JUnit report that bin/test asks for.
+        request.node.user_properties.append((_FIGURE, text))
 
     return note
 
