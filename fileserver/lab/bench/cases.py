@@ -54,6 +54,7 @@ CASES = (
     _case("write-256-text", clients=256, folder="bench-text", sample=_PROGRAMS),
 )
 """Files have 256 random bytes, and there are 10,000 of them, unless a case says otherwise."""
+WRITE_1 = CASES[0]
 WRITE_64 = CASES[2]
 WRITE_64_ANY_SERVER = CASES[4]
 READ_64 = CASES[6]

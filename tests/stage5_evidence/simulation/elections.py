@@ -1,7 +1,7 @@
 """Measures how long simulated servers at distant sites take to replace a leader that falls silent.
 
-``python -m tests.stage5_evidence.simulation.elections`` prints the times in docs/reference/performance.md. Time is
-simulated, so the results are the same on every machine.
+``python -m tests.stage5_evidence.simulation.elections`` prints the times. Time is simulated, so the results are the
+same on every machine.
 """
 
 import statistics

@@ -70,7 +70,7 @@ def many_files(options: MeasureOptions) -> list[GrowthResult]:
         comparison = compare(options, "many files", partial(measure, small, few), partial(measure, large, many))
         small.terminate(*small.running)
         options.tell(f"starting a server with {MANY_FILES:,} files")
-        start_seconds = _start_from_snapshot(large)
+        start_seconds = start_from_snapshot(large)
     return [
         comparison.result("many-files", f"with {MANY_FILES:,} files against {FEW_FILES:,}", MANY_FILES_LOSS_MAX),
         GrowthResult(
@@ -83,7 +83,7 @@ def many_files(options: MeasureOptions) -> list[GrowthResult]:
     ]
 
 
-def _start_from_snapshot(cluster: LocalCluster) -> float:
+def start_from_snapshot(cluster: LocalCluster) -> float:
     """Return how many seconds a follower takes to start from a snapshot that has every file."""
     leader = cluster.leader()
     follower = next(server_id for server_id in cluster.ids if server_id != leader)
@@ -218,13 +218,7 @@ def idle_cpu(options: MeasureOptions) -> list[GrowthResult]:
 
 def memory(options: MeasureOptions) -> list[GrowthResult]:
     """Measure the memory that a file takes, with its share of the log."""
-    load = attrs.evolve(WRITE_64.load, size_bytes=MEMORY_FILE_BYTES, files=MEMORY_FILES)
-    with fresh_cluster(options.servers) as cluster:
-        before = {server_id: cluster.memory_bytes(server_id) for server_id in cluster.ids}
-        options.tell(f"writing {MEMORY_FILES:,} files")
-        fill(cluster, load)
-        time.sleep(SETTLE_SECONDS)
-        each = max((cluster.memory_bytes(server_id) - before[server_id]) / MEMORY_FILES for server_id in cluster.ids)
+    each = memory_per_file(options, MEMORY_FILES)
     return [
         GrowthResult(
             name="memory",
@@ -236,6 +230,17 @@ def memory(options: MeasureOptions) -> list[GrowthResult]:
     ]
 
 
+def memory_per_file(options: MeasureOptions, files: int) -> float:
+    """Return the bytes of memory that each file adds, on the server that grows most."""
+    load = attrs.evolve(WRITE_64.load, size_bytes=MEMORY_FILE_BYTES, files=files)
+    with fresh_cluster(options.servers) as cluster:
+        before = {server_id: cluster.memory_bytes(server_id) for server_id in cluster.ids}
+        options.tell(f"writing {files:,} files")
+        fill(cluster, load)
+        time.sleep(SETTLE_SECONDS)
+        return max((cluster.memory_bytes(server_id) - before[server_id]) / files for server_id in cluster.ids)
+
+
 def failover(options: MeasureOptions) -> list[GrowthResult]:
     """Measure how long clients of the other servers wait when the leader is killed."""
     results = []
@@ -243,14 +248,8 @@ def failover(options: MeasureOptions) -> list[GrowthResult]:
         ({}, "default timeouts", GAP_US_MAX),
         (QUICK_TIMEOUTS, "timeouts of 100 to 200 ms", QUICK_GAP_US_MAX),
     ):
-        gaps_us = []
-        errors = 0
         with fresh_cluster(options.servers, **settings) as cluster:
-            for number in range(1, options.rounds + 1):
-                options.tell(f"round {number} of {options.rounds}: killing the leader, {timeouts}")
-                gap_us, failed = _kill_leader(cluster)
-                gaps_us.append(gap_us)
-                errors += failed
+            gaps_us, errors = kill_leaders(cluster, options, timeouts)
         longest = max(gaps_us) / 1e6
         median = statistics.median(gaps_us) / 1e6
         results.append(
@@ -264,6 +263,18 @@ def failover(options: MeasureOptions) -> list[GrowthResult]:
             )
         )
     return results
+
+
+def kill_leaders(cluster: LocalCluster, options: MeasureOptions, timeouts: str) -> tuple[list[int], int]:
+    """Kill the leader once per round; return each round's longest gap, in microseconds, and the number of errors."""
+    gaps_us = []
+    errors = 0
+    for number in range(1, options.rounds + 1):
+        options.tell(f"round {number} of {options.rounds}: killing the leader, {timeouts}")
+        gap_us, failed = _kill_leader(cluster)
+        gaps_us.append(gap_us)
+        errors += failed
+    return gaps_us, errors
 
 
 def _kill_leader(cluster: LocalCluster) -> tuple[int, int]:

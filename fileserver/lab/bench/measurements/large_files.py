@@ -59,7 +59,7 @@ def measure_large_files(
     settings = {"content_memory_bytes": memory_bytes, "max_file_bytes": max(large_bytes, FILE_BYTES)}
     rows = [("the disk's limit, with one flushed copy for each server", f"{limit / MIB:,.0f} MiB/s")]
     with local_servers(servers, directory / "data", **settings) as cluster:
-        run = _Run(cluster, READY_SECONDS + total_bytes / _SLOWEST_BYTES_PER_SECOND)
+        run = _Run(cluster, total_bytes)
         run.kill(*cluster.ids)
         empty_seconds = run.start(*cluster.ids)
 
@@ -98,6 +98,14 @@ def measure_large_files(
     return TextTable(title, ("what", "value"), tuple(rows), left=2)
 
 
+def measure_transfers(cluster: LocalCluster, files: int, size_bytes: int) -> tuple[float, float]:
+    """Write files and read them back, without faults; return both speeds in bytes per second."""
+    total_bytes = files * size_bytes
+    run = _Run(cluster, total_bytes)
+    write_seconds = run.write({f"large/{number}": size_bytes for number in range(files)})
+    return total_bytes / write_seconds, run.check(cluster.leader())
+
+
 def _peak_bytes(pid: int) -> int:
     """Return the sum of the peak resident memory of a server and of its gateway."""
     return sum(process_figure(each, "status", "VmHWM") for each in (pid, *children_of(pid))) * 1024
@@ -106,13 +114,13 @@ def _peak_bytes(pid: int) -> int:
 class _Run:
     """A cluster, and what it must hold."""
 
-    def __init__(self, cluster: LocalCluster, timeout_seconds: float) -> None:
+    def __init__(self, cluster: LocalCluster, total_bytes: int) -> None:
         self.files: Final[dict[str, int]] = {}
         """The size of each file whose write was acknowledged."""
         self.peaks: Final = dict.fromkeys(cluster.ids, 0)
         """The most memory that each server had used when it was killed."""
         self._cluster: Final = cluster
-        self._timeout_seconds: Final = timeout_seconds
+        self._timeout_seconds: Final = READY_SECONDS + total_bytes / _SLOWEST_BYTES_PER_SECOND
 
     def kill(self, *server_ids: int) -> None:
         """Note the peak memory of servers, and kill them."""

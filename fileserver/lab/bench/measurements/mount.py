@@ -163,6 +163,13 @@ def measure_mounts(
     return TextTable("A mount with one server", header, tuple(rows))
 
 
+def measure_rate(case: str, count: int, rounds: int) -> float:
+    """Return the median operations per second of one case on Quintet's mount. Raises like `measure_mounts`."""
+    with temporary_directory() as directory, ExitStack() as stack:
+        mount = _start_ours(stack, directory, [])
+        return statistics.median(_measure(mount, case, count, turn).per_second for turn in range(rounds))
+
+
 def _measure(mount: _Mount, case: str, count: int, number: int) -> _Round:
     (directory := mount.path / f"{case}-{number}").mkdir()
     with CASES[case][1](directory, count) as work:

@@ -54,8 +54,9 @@ class _Rule(NamedTuple):
     """How many versions are left when all that fall due have been removed."""
 
 
+_MONTH: Final = _Rule("month", "a write under --days 30", days=timedelta(days=30))
 _RULES: Final = (
-    _Rule("month", "a write under --days 30", days=timedelta(days=30)),
+    _MONTH,
     _Rule("few", f"a write under --versions {_VERSIONS}", versions=_VERSIONS, kept_max=_VERSIONS * FILES),
     _Rule("second", "a write and the removal of its due version", days=timedelta(seconds=1), kept_max=0),
 )
@@ -111,11 +112,31 @@ def _write_all(load: Load) -> list[bytes]:
     return [request for _, request in filling(load)]
 
 
+def _fill_history(cluster: SecureCluster) -> None:
+    filler = _write_all(Load(servers=(), files=FILES, folder="filler"))
+    cluster.fill_history(lambda _: filler)
+
+
+def measure_retained_writes(directory: Path, options: MeasureOptions, history_bytes: int) -> float:
+    """Return the median writes per second with 30 days of retention. Raises NotReady, ClientError and OSError."""
+    rates = []
+    with secure_cluster(options.servers, directory, history_bytes=history_bytes) as cluster:
+        options.tell("filling the history with writes")
+        _fill_history(cluster)
+        with cluster.client() as client:
+            client.keep(f"{_MONTH.folder}/", days=_MONTH.days)
+        writer = _Writer(cluster, _MONTH.folder)
+        writer.fill(1)
+        for number in range(1, options.rounds + 1):
+            options.tell(f"round {number} of {options.rounds}: writes")
+            rates.append(writer.write(options.seconds).figures().per_second)
+    return median(rates)
+
+
 def _writes(ruled: SecureCluster, plain: SecureCluster, options: MeasureOptions) -> Iterator[Row]:
     options.tell("filling the histories with writes")
-    filler = _write_all(Load(servers=(), files=FILES, folder="filler"))
     for cluster in (ruled, plain):
-        cluster.fill_history(lambda _: filler)
+        _fill_history(cluster)
     free = _Writer(plain, "free")
     writers = {rule: _Writer(ruled, rule.folder) for rule in _RULES}
     costs: dict[_Rule, list[float]] = {rule: [] for rule in _RULES}
@@ -148,7 +169,7 @@ def _writes(ruled: SecureCluster, plain: SecureCluster, options: MeasureOptions)
                 outcome = writer.write(options.seconds)
                 costs[rule].append(((outcome.server_cpu_us or 0) + removal_us(rule)) / outcome.operations)
                 rates[rule].append(outcome.operations / outcome.seconds)
-    yield _row("writes per second under --days 30", "no rule", "op/s", rates[_RULES[0]], free_rates)
+    yield _row("writes per second under --days 30", "no rule", "op/s", rates[_MONTH], free_rates)
     for rule in _RULES:
         yield _row(f"processor time of {rule.what}", "no rule", "us", costs[rule], free_costs)
 

@@ -14,6 +14,7 @@ from random import Random
 from typing import Final
 from zlib import crc32
 
+from fileserver.config import Address
 from fileserver.lab.bench.cpu import cpu_us
 from fileserver.lab.bench.local import local_servers, peak_bytes_of, restart_capped
 from fileserver.lab.bench.scale_cases import Row, Run
@@ -24,6 +25,8 @@ SAMPLED: Final = 100_000
 CAP_BYTES: Final = 2 << 30
 _PIPELINED: Final = 200
 _PATIENCE_SECONDS: Final = 900.0
+
+_Send = Callable[[BufferedRWPair, Sequence[int]], None]
 
 
 def measure(run: Run) -> Iterator[Row]:
@@ -62,6 +65,21 @@ def measure(run: Run) -> Iterator[Row]:
         yield _slow_turns(run, cluster)
 
 
+def memory_per_object(cluster: LocalCluster, first: int, total: int, tell: Callable[[str], None]) -> float:
+    """Return the bytes of memory that each object adds to the leader, once the first ones have filled its buffers."""
+    leader = cluster.leader()
+    _fs(cluster, "write", "photos/", "")
+
+    def memory_after(numbers: range) -> int:
+        tell(f"storing objects {numbers.start + 1:,} to {numbers.stop:,}")
+        _send_all(cluster.leader_address(), _put, numbers)
+        return cluster.memory_bytes(leader)
+
+    before_bytes = memory_after(range(first))
+    after_bytes = memory_after(range(first, total))
+    return (after_bytes - before_bytes) / (total - first)
+
+
 def _fs(cluster: LocalCluster, *arguments: str) -> None:
     command = [sys.executable, "-m", "fileserver.cli", "fs", "--servers", str(cluster.leader_address()), *arguments]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -83,21 +101,25 @@ def _cost(
     what: str,
     cluster: LocalCluster,
     server_id: int,
-    send: Callable[[BufferedRWPair, Sequence[int]], None],
+    send: _Send,
     numbers: Sequence[int],
 ) -> Row:
     """Send one server a request for each object, and report its CPU time per request."""
     address = cluster.addresses[cluster.ids.index(server_id)]
     pids = [cluster.pid(server_id)]
     before_us = cpu_us(pids)
+    _send_all(address, send, numbers)
+    each_us = (cpu_us(pids) - before_us) / len(numbers)
+    return Row(f"CPU time for {what}", f"{each_us:.0f} µs", "", is_met=True)
+
+
+def _send_all(address: Address, send: _Send, numbers: Sequence[int]) -> None:
     with (
         socket.create_connection((address.host, address.port), _PATIENCE_SECONDS) as link,
         link.makefile("rwb") as stream,
     ):
         for start in range(0, len(numbers), _PIPELINED):
             send(stream, numbers[start : start + _PIPELINED])
-    each_us = (cpu_us(pids) - before_us) / len(numbers)
-    return Row(f"CPU time for {what}", f"{each_us:.0f} µs", "", is_met=True)
 
 
 def _object(number: int) -> tuple[bytes, bytes]:

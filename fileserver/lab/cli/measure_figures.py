@@ -1,0 +1,111 @@
+"""``tools/measure_figures``: measures the manual's figures, and writes them into the checkout's pages."""
+
+from __future__ import annotations
+
+import platform
+import re
+import sqlite3
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+import click
+
+from fileserver import __version__
+from fileserver.cli.common import (
+    CONTEXT_SETTINGS,
+    FiniteRange,
+    Program,
+    check_writable,
+    ended_as_by_interrupt,
+    fail,
+    warn,
+)
+from fileserver.client import ClientError
+from fileserver.host.process.exit_status import Exit
+from fileserver.lab.bench.cases import WRITE_64
+from fileserver.lab.bench.cpu import CpuMeter, ProcessGone
+from fileserver.lab.bench.load.noise import WrongContent
+from fileserver.lab.bench.local import temporary_directory
+from fileserver.lab.bench.published import BENCHMARKS, SERVERS, Figure
+from fileserver.lab.bench.results import TextTable
+from fileserver.lab.bench.scale_cases import Run
+from fileserver.lab.cli.bench_output import tell
+from fileserver.lab.pages import write_part
+from fileserver.local_cluster.launcher import NotReady
+from fileserver.platforms.machine import usable_cores
+
+PAGE: Final = Path("docs/reference/performance.md")
+README: Final = Path("README.md")
+_PART: Final = "figures"
+
+
+@click.command(cls=Program, context_settings=CONTEXT_SETTINGS)
+@click.option(
+    "--fraction", type=FiniteRange(min=0.001, max=1), default=1.0, help="Rehearse at this fraction of the full sizes."
+)
+def measure_figures(fraction: float) -> None:
+    """Measure the manual's figures, and rewrite them in docs/reference/performance.md and README.md.
+
+    This takes up to eight minutes on two idle cores. If a benchmark fails, the pages stay unchanged and the exit status
+    is 1.
+    """
+    check_writable(PAGE, README)
+    figures: list[Figure] = []
+    failed = []
+    for number, name in enumerate(BENCHMARKS, start=1):
+        click.echo(f"{number} of {len(BENCHMARKS)}: {name}")
+        try:
+            figures += _measure(name, fraction)
+        except (NotReady, ProcessGone, WrongContent, ClientError, OSError, sqlite3.Error) as error:
+            warn(f"FAILED: {name}: {error}")
+            failed.append(name)
+    if failed:
+        fail(f"the pages are unchanged, because these benchmarks failed: {', '.join(failed)}", Exit.FAILED)
+    write_part(PAGE, _PART, _full_table(figures))
+    write_part(README, _PART, _headlines(figures))
+    click.echo(f"updated {PAGE} and {README}")
+
+
+def _measure(name: str, fraction: float) -> list[Figure]:
+    """Run one benchmark, and print its figures at once, so that a later failure doesn't lose them."""
+    started_at = time.monotonic()
+    meter = CpuMeter()
+    with temporary_directory() as directory:
+        figures = list(BENCHMARKS[name](Run(directory, SERVERS, fraction, tell)))
+    for figure in figures:
+        click.echo(f"  {figure.what}: {figure.result} ({figure.setup})")
+    click.echo(f"  took {time.monotonic() - started_at:.0f} s, with {meter.stolen_share():.0%} of the CPU time stolen")
+    return figures
+
+
+def _full_table(figures: Sequence[Figure]) -> str:
+    rows = tuple((each.what, each.result, each.setup) for each in figures)
+    table = TextTable("", ("what", "result", "setup"), rows, left=3)
+    return (
+        f"The figures are for Quintet {__version__} under Python {platform.python_version()}.\n"
+        f"All servers and clients share one machine with {usable_cores()} cores ({_cpu_model()}) and one disk.\n\n"
+        f"{table.markdown()}"
+    )
+
+
+def _headlines(figures: Sequence[Figure]) -> str:
+    rows = tuple((each.what, each.result) for each in figures if each.is_headline)
+    table = TextTable("", ("what", "result"), rows, left=2)
+    load = WRITE_64.load
+    return (
+        f"One machine with {usable_cores()} cores runs {SERVERS} servers and {load.clients} clients, "
+        f"and each file is {load.size_bytes} bytes.\n\n{table.markdown()}"
+    )
+
+
+def _cpu_model() -> str:
+    """Return the CPU's name, or its architecture where the kernel reports no name, as on ARM."""
+    found = re.search(r"^model name\s*: (.+)", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    return found[1] if found else platform.machine()
+
+
+if __name__ == "__main__":
+    with ended_as_by_interrupt():  # Signals raise an exception, so the running cluster is stopped.
+        measure_figures(prog_name="tools/measure_figures")
