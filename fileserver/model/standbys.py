@@ -29,7 +29,7 @@ class StandbyRecord(NamedTuple):
     date_us: Annotated[int, Since(STANDBYS_SINCE)] = 0
     """The standby has all changes up to this instant, which is recorded on the cluster clock and as a date."""
     user: Annotated[bytes, Since(STANDBYS_SINCE)] = b""
-    """Who has reported it; empty without a sign-in."""
+    """The user who reported it; empty if unauthenticated."""
 
     def status(self, clock_us: int, date_us: int) -> StandbyStatus:
         """Return the entry for the status. The clock misses outages and the date can stall, so use the larger age."""

@@ -5,7 +5,7 @@ until this server's replica has applied it. The lanes share the session but have
 change never queues behind a large file, or behind a series of slow changes.
 
 The window of the small lane follows the throughput, so that it holds a few seconds' worth. On a slow link, more would
-be under way for so long that the leader drops it, and the clients' retries would keep the link full for ever.
+be in flight for so long that the leader drops it, and the clients' retries would keep the link full for ever.
 
 A session ends only by an entry in the log, and batches of an ended session are never applied later. So whatever wasn't
 applied by then can safely go out again under the next session.

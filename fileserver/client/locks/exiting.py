@@ -49,5 +49,5 @@ class _AfterHandlers:
         for holder in self._holders.members():
             began_at = time.monotonic()
             holder.give_up()
-            if time.monotonic() > began_at + EXIT_SECONDS / 2:  # The others would wait in vain too.
+            if time.monotonic() > began_at + EXIT_SECONDS / 2:  # The others would time out too.
                 break

@@ -262,7 +262,7 @@ class _MirrorBase(Mapping[str, bytes]):
 
     def __getitem__(self, name: AnyName) -> bytes:
         try:
-            if type(name) is not LiteralPath:  # That may equal the name of another file.
+            if type(name) is not LiteralPath:  # A literal path may equal the name of another file.
                 return self._files[name]  # type: ignore[no-any-return]
         except KeyError:
             pass

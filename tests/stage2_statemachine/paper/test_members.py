@@ -112,7 +112,7 @@ def test_a_new_server_joins_without_a_vote_until_it_has_caught_up() -> None:
 
 @pytest.mark.parametrize(("round_trip_ms", "gets_vote"), [(80, True), (250, True), (400, False)])
 def test_a_distant_server_gets_its_vote_although_writes_never_pause(round_trip_ms: int, gets_vote: bool) -> None:
-    """It is close enough if it lags by less than an election timeout (4.2.1)."""
+    """A server has caught up if it lags by less than an election timeout (4.2.1)."""
     cluster = cluster_of(3, spares=[4])
     delay_us = round_trip_ms * MS // 2
     cluster.weather = Weather(delay_us=(delay_us, delay_us))
