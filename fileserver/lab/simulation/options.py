@@ -89,6 +89,8 @@ class Load:
     """The number of programs that announce themselves, campaign, and write in fenced transactions."""
     racers: int = 0
     """The number of clients that send bursts of overlapping reads and writes, spread over the servers."""
+    keyed: int = 0
+    """The number of clients that send changes with idempotency keys, and repeat them."""
     memcached: int = 0
     """The number of clients that speak memcached's protocol."""
     careless: int = 0

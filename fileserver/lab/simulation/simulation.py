@@ -21,6 +21,7 @@ from fileserver.lab.simulation.checks import kept, model
 from fileserver.lab.simulation.checks.model import ABANDONED_SECONDS, IDLE_SECONDS
 from fileserver.lab.simulation.clients.careless_client import CarelessClient
 from fileserver.lab.simulation.clients.keeping_client import KeepingClient
+from fileserver.lab.simulation.clients.keyed_client import KeyedClient
 from fileserver.lab.simulation.clients.line_client import SimulatedClient
 from fileserver.lab.simulation.clients.memcached_client import MemcachedClient
 from fileserver.lab.simulation.clients.protecting_client import ProtectingClient
@@ -113,6 +114,7 @@ class Simulation:
             for number in range(1, load.watchers + 1)
         ]
         self.clients += [RacingClient(self.environment, self.servers, number) for number in range(load.racers)]
+        self.clients += [KeyedClient(self.environment, self.servers, number) for number in range(load.keyed)]
         self.clients += [UserClient(self.environment, self.servers, user) for user in range(load.users)]
         if load.users:
             self.clients.append(Operator(self.environment, self.servers, load.users))

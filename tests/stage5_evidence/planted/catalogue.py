@@ -18,6 +18,7 @@ from tests.stage5_evidence.planted import (
     folders,
     history,
     kept,
+    keys,
     links,
     lost_disks,
     lost_majority,
@@ -75,6 +76,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
         meetings,
         standby,
         services,
+        keys,
     )
     for bug in vars(module).values()
     if isinstance(bug, type) and issubclass(bug, BuggyServer) and bug.__module__ == module.__name__

@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.full, pytest.mark.computing]
 SECOND_US = 1_000_000
 AS_FOUND = settings.parse(
     "shared=0 corner-cases=no old-majority=no tunnel=no standbys=0 updaters=0 services=0 sites=none racers=0 "
-    "bandwidth=none bad-links=none"
+    "keyed=0 bandwidth=none bad-links=none"
 )
 """Switches off what seeds didn't draw yet when they were chosen for what they do."""
 
@@ -88,6 +88,15 @@ def test_racing_updates_keep_their_deadlines(conditions: str) -> None:
 def test_services_outlast_faults(conditions: str) -> None:
     values = USUAL | settings.parse(f"services=3 clients=1 faults=kill,partition,power-cut {conditions}")
     assert run(Trial(seed=1, duration_us=15 * SECOND_US, values=values)).failure is None
+
+
+def test_idempotency_keys_outlast_faults() -> None:
+    conditions = "keyed=3 clients=1 transactions=0.2 folders=0.2 snapshot-log-bytes=330 faults=kill-all,hand-over"
+    scenario = settings.changed(settings.draw(2), USUAL | settings.parse(conditions))
+    simulation = Simulation(2, scenario.options, scenario.load)
+    simulation.run(10 * SECOND_US)
+    simulation.drop()
+    assert simulation.environment.events["receipts"] > 10
 
 
 @pytest.mark.parametrize("sites", Sites)

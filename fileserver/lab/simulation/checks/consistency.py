@@ -51,6 +51,7 @@ from fileserver.model.commands import (
     Cas,
     Command,
     Delete,
+    KeyedId,
     Patch,
     Proposal,
     RequestId,
@@ -122,7 +123,7 @@ class ConsistencyChecker:
         """The number of replies that tell an outcome."""
         self.changes_acknowledged = 0
         self.scripted_changes: dict[RequestId | None, Applied] = {}
-        """The commands for multipart uploads, kept versions, buckets and tags, which all have an identity."""
+        """By identity: attempts with a key, and the commands for multipart uploads, kept versions, buckets and tags."""
         self.mounts: set[bytes] = set()
         self.lockers: set[bytes] = set()
         self.services: set[bytes] = set()
@@ -130,7 +131,7 @@ class ConsistencyChecker:
         """The names that these programs give. They have checks of their own, and make no `Request`."""
         self.announced: set[tuple[bytes, bytes]] = set()
         """The names and contents that memcached's clients and the careless one have sent. They make none either."""
-        self._results: dict[int, list[Outcome]] = {}
+        self._results: dict[int, list[Outcome | bytes]] = {}
         self._state_hashes: dict[int, tuple[str, int]] = {}
         self._carried_out: dict[bytes, Applied] = {}
         """Commands by their unique content."""
@@ -161,7 +162,7 @@ class ConsistencyChecker:
             return
         applied = self.replayed(index, clock_us, session, payload, len(found))
         for command, result in zip(applied, found, strict=True):
-            if command.outcome != result:
+            if (command.receipt or command.outcome) != result:
                 raise Violation(f"entry {index}: {command} led to {result!r}")
 
     def replayed(
@@ -170,7 +171,7 @@ class ConsistencyChecker:
         """Compute what a batch leads to."""
         self._is_next(index, clock_us)
         applied = self.model.apply(index, clock_us, session, payload, count)
-        self._results[index] = [command.outcome for command in applied]
+        self._results[index] = [command.receipt or command.outcome for command in applied]
         for command in applied:
             staged = command.proposal.staged
             is_dropped = session in self._ended_sessions or (staged and sum(staged.sizes) in self._dropped_sizes)
@@ -301,13 +302,15 @@ class ConsistencyChecker:
             raise Violation(f"a change was proposed without all pieces of its content: {applied}")
         if isinstance(commands[0], SetLease | ResumeLease) and proposal.author:
             self._lessees[commands[0].lease] = proposal.author.name.decode()
+        if isinstance(proposal.once, KeyedId):
+            self._note_scripted(applied)
+            return
         if applied.is_repetition or self.is_of_mount(proposal) or self.is_of_locker(proposal):
             return
         if proposal.author and proposal.author.name in self.updaters | self.services:
             return
         if isinstance(commands[-1], UploadCommand | KeptCommand | ProtectingCommand | SetBucket | SetTags):
-            if self.scripted_changes.setdefault(proposal.once, applied) is not applied:
-                raise Violation(f"a change was made twice: {applied}")
+            self._note_scripted(applied)
             return
         if not proposal.is_transaction and not isinstance(commands[0], (Write, Cas, Append, Patch)):
             if isinstance(commands[0], Delete | Touch | FolderCommand):
@@ -318,6 +321,10 @@ class ConsistencyChecker:
             return
         if (name_in(commands[0]), bytes_in(*commands)) not in self.announced:
             self._note_content(applied)
+
+    def _note_scripted(self, applied: Applied) -> None:
+        if self.scripted_changes.setdefault(applied.proposal.once, applied) is not applied:
+            raise Violation(f"a change was made twice: {applied}")
 
     def _note_content(self, applied: Applied) -> None:
         """Match a proposal with its request by its unique content."""

@@ -75,7 +75,7 @@ Outcome: TypeAlias = int | Error | Aborted
 _Change: TypeAlias = c.Write | c.Cas | c.Delete | c.Append | c.Touch | c.Extend | c.Prepend | c.Increment | c.Fetch
 _Locking: TypeAlias = c.SetLease | c.ResumeLease | c.CheckLease | c.SetLocks | c.CheckUnlocked
 _Housekeeping: TypeAlias = (
-    c.Checkpoint | c.ReportDigest | c.Compact | c.Seal | c.Unseal | c.NoteErased | c.ConfirmMemory
+    c.Checkpoint | c.ReportDigest | c.Compact | c.Seal | c.Unseal | c.NoteErased | c.ConfirmMemory | c.KeepReceipt
 )
 TAGS = "x-amz-tagging"
 FILE_ONTO_FOLDER = Invalid(Reason.FILE_ONTO_FOLDER)
@@ -153,6 +153,8 @@ class Applied:
     """The name under which it is recorded."""
     is_repetition: bool
     """Whether a change was sent again, and changed nothing."""
+    receipt: bytes | None = None
+    """What the store returns instead of the outcome, if the idempotency key was used before."""
 
     @property
     def result(self) -> int | Error:
@@ -261,6 +263,8 @@ class FilesModel:
         self.expired_stagings: set[tuple[int, int]] = set()
         self._clients: dict[tuple[bytes, bytes], tuple[int, Outcome, int]] = {}
         """The number, outcome and time of each client's last change, by its user and its own name."""
+        self._receipts: dict[tuple[bytes, bytes], tuple[bytes, int]] = {}
+        """The note and outcome of the first success, by user and idempotency key. No run outlasts a key."""
 
     def advance(self, index: int, clock_us: int) -> None:
         """Advance the time, and let files expire. Time never goes back."""
@@ -403,13 +407,23 @@ class FilesModel:
         key = (user, once.client if once else b"")
         version = self.version
         self._undo = {}
-        outcome = None if once is None else self._known_outcome(key, once.number)
+        outcome: Outcome | None = None
+        if isinstance(once, c.KeyedId):
+            if key in self._receipts:
+                note, first = self._receipts[key]
+                self._client = b""
+                return Applied(index, proposal, first, client, is_repetition=True, receipt=b"%b %d" % (note, first))
+        elif once is not None:
+            outcome = self._known_outcome(key, once.number)
         is_repetition = outcome is not None
         if outcome is None:
             outcome = self._denial(author.credential, proposal)
             if outcome is None:
                 outcome = self._run_within_quotas(index, session, proposal)
-            if once is not None and outcome != STAGING_LOST and self.users.is_known(client, author.credential):
+            if isinstance(once, c.KeyedId):
+                if isinstance(outcome, int):
+                    self._receipts[key] = once.note, outcome
+            elif once is not None and outcome != STAGING_LOST and self.users.is_known(client, author.credential):
                 self._clients[key] = once.number, outcome, self.clock_us
         for name in {*map(name_in, proposal.commands), *self._undo}:
             after = self.past.get(name, [NEVER_WAS])[-1]
@@ -559,8 +573,9 @@ class FilesModel:
 
     @property
     def clients(self) -> int:
-        """How many clients have numbered a change in the last hour."""
-        return sum(self.clock_us - made_at_us < CLIENT_REMEMBERED_US for _, _, made_at_us in self._clients.values())
+        """How many clients have numbered a change in the last hour. Each idempotency key counts as one."""
+        ages_us = [self.clock_us - made_at_us for _, _, made_at_us in self._clients.values()]
+        return sum(age_us < CLIENT_REMEMBERED_US for age_us in ages_us) + len(self._receipts)
 
     def skip_versions(self, index: int, last: int) -> None:
         """Begin a new history after this version."""

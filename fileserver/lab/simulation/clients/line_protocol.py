@@ -26,6 +26,8 @@ from fileserver.model.commands import (
     CopyVersion,
     Delete,
     DeleteAll,
+    KeepReceipt,
+    KeyedId,
     MarkDeleted,
     Patch,
     ProtectNew,
@@ -51,6 +53,14 @@ def encode(request: Request) -> bytes:
     """Encode a request."""
     once = b"" if request.once is None else b"once %b %d " % (request.once.client, request.once.number)
     return _encode(request.operation, once) + b"\r\n"
+
+
+def encode_keyed(change: Operation | KeepReceipt, identity: KeyedId) -> bytes:
+    """Encode a change with an idempotency key, which only a gateway may send."""
+    prefix = b"keyed %b %b " % (identity.client, identity.note)
+    if isinstance(change, KeepReceipt):
+        return prefix + b"keep-receipt\r\n"
+    return _encode(change, prefix) + b"\r\n"
 
 
 def is_put(commands: tuple[TransactionCommand, ...]) -> bool:

@@ -107,6 +107,11 @@ class RequestSource:
                 request.operation = replace(request.operation, attributes=attributes)
         return requests
 
+    def any_change(self) -> Operation:
+        """Draw a change of any kind that the load has. A write takes the place of a query."""
+        request = self._made(self._any_operation())
+        return request.operation if request.commands else self._change(Write, self._any_name())
+
     def _next_identity(self, place: int) -> RequestId:
         """Number the next change. The first number of each client has to be 1."""
         last = self._identities.get(place, RequestId(b"%d/%d" % (self._client, place), 0))

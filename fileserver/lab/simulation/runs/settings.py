@@ -56,6 +56,9 @@ FIRST_SEED_WITH_UPDATERS: Final = 100
 SERVICES: Final = 0.25
 FIRST_SEED_WITH_SERVICES: Final = 100
 """In this share of the runs without thousands of files, from this seed on, programs announce and campaign."""
+KEYS: Final = 0.3
+FIRST_SEED_WITH_KEYS: Final = 100
+"""In this share of the runs without thousands of files, from this seed on, clients use idempotency keys."""
 SITES: Final = 0.3
 FIRST_SEED_WITH_SITES: Final = 100
 """In this share of the runs with several servers, from this seed on, the servers are far apart and requests overlap."""
@@ -291,6 +294,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("updaters", _Part.LOAD, "updaters", _Whole(0, 1_000)),
         Setting("services", _Part.LOAD, "services", _Whole(0, 1_000)),
         Setting("racers", _Part.LOAD, "racers", _Whole(0, 1_000)),
+        Setting("keyed", _Part.LOAD, "keyed", _Whole(0, 100)),
         Setting("memcached", _Part.LOAD, "memcached", _Whole(0, 1_000)),
         Setting("careless", _Part.LOAD, "careless", _Whole(0, 1_000)),
         Setting("uploaders", _Part.LOAD, "uploaders", _Whole(0, 1_000)),
@@ -353,7 +357,7 @@ def draw(seed: int) -> Scenario:
         load = attrs.evolve(load, updaters=3)
     if seed >= FIRST_SEED_WITH_SERVICES and Random(f"services {seed}").random() < SERVICES and not load.initial_files:
         load = attrs.evolve(load, services=3)
-    load = _with_protection(load, seed)
+    load = _with_protection(_with_keys(load, seed), seed)
     options, load = _with_sites(options, load, seed)
     rng = Random(f"blobs {seed}")
     options = options.with_tiny_blobs(rng)
@@ -384,6 +388,12 @@ def _with_tcp(options: RunOptions, seed: int) -> RunOptions:
     if rng.random() < BAD_LINKS and options.suits_bad_links:
         options = attrs.evolve(options, bad_links=(rng.choice(list(BadLink)),))
     return options
+
+
+def _with_keys(load: Load, seed: int) -> Load:
+    if seed < FIRST_SEED_WITH_KEYS or load.initial_files or Random(f"keys {seed}").random() >= KEYS:
+        return load
+    return attrs.evolve(load, keyed=2)
 
 
 def _with_protection(load: Load, seed: int) -> Load:

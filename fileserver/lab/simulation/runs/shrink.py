@@ -40,6 +40,7 @@ CALM: Mapping[str, Value] = {
     "lockers": 0,
     "updaters": 0,
     "services": 0,
+    "keyed": 0,
     "memcached": 0,
     "careless": 0,
     "verifiers": 0,
