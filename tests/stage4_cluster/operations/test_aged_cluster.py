@@ -10,6 +10,7 @@ import json
 import re
 import shutil
 import ssl
+from base64 import b64encode
 from contextlib import closing
 from http.client import HTTPSConnection
 from itertools import pairwise
@@ -19,11 +20,18 @@ import pytest
 import trio
 from botocore.exceptions import ClientError
 
-from fileserver.client import VersionError
+from fileserver import testing
+from fileserver.backup.standby.comparing import Pair
+from fileserver.backup.standby.following import Standby
+from fileserver.backup.standby.heartbeat import send_heartbeat
+from fileserver.client import Client, VersionError
+from fileserver.client.session import run
 from tests.support.aged_cluster import FILES, SERVERS, AgedCluster
 from tests.support.clusters import MakeCluster, eventually
+from tests.support.gateway import Answer
 from tests.support.line_client import connected
 from tests.support.s3_clients import s3_client
+from tests.support.standbys import catch_up, files_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(280)]
 each_server = pytest.mark.parametrize("server", SERVERS.values(), ids=SERVERS.keys())
@@ -191,6 +199,49 @@ async def test_backup_restore_and_copy(aged: AgedCluster, server: int, make_clus
     assert aged.fs(server, f"--servers {at_copied} read shop/prices.json").encode() == FILES["shop/prices.json"]
 
 
+def over_https(aged: AgedCluster, server: int, line: str, body: str = "", **headers: str) -> Answer:
+    """Send a request as ``root``. Underscores in the names of headers stand for hyphens."""
+    fields = {name.replace("_", "-"): value for name, value in headers.items()}
+    fields["Authorization"] = "Basic " + b64encode(f"root:{aged.token}".encode()).decode()
+    method, path = line.split()
+    with closing(HTTPSConnection("127.0.0.1", aged.port(server) + 100, timeout=60, context=aged.tls)) as web:
+        web.request(method, path, body, fields)
+        response = web.getresponse()
+        return Answer(response.status, {name.lower(): value for name, value in response.getheaders()}, response.read())
+
+
+@each_server
+async def test_a_transaction_that_a_lock_fences(aged: AgedCluster, server: int) -> None:
+    lock = over_https(aged, server, "PUT /files/shop/lock?lock", Expires_In="200")
+    assert lock.status == 201
+    assert over_https(aged, others(server)[0], "PUT /files/shop/lock?lock", Expires_In="200").status == 412
+    token = lock.headers["etag"]
+    steps = [{"do": "check", "path": "shop/lock", "version": int(token.strip('"'))}]
+    steps += [{"do": "copy", "path": name, "to": f"published-{server}/{name}"} for name in FILES]
+    body = json.dumps({"steps": steps})
+    assert over_https(aged, server, "POST /transaction", body).status == 200
+    assert over_https(aged, server, "DELETE /files/shop/lock", If_Match=token).status == 204
+    assert over_https(aged, server, "POST /transaction", body).status == 412
+    with aged.client(server) as client:
+        assert [file.content for file in client.read_all(f"published-{server}/")] == [*FILES.values()]
+        assert FILES.items() <= {file.path: file.content for file in client.read_all("shop/")}.items()
+
+
+@each_server
+async def test_a_standby_is_listed_until_it_is_retired(aged: AgedCluster, server: int) -> None:
+    with testing.cluster() as spare, Client(spare.servers) as target, aged.client(server) as source:
+        pair = Pair(source.session, target.session, b"shop/", deletes=True)
+        with closing(Standby(pair, print)) as standby:
+            catch_up(standby, source)
+            run(send_heartbeat(pair, standby, target.session.servers.addresses[0]))
+        assert files_of(target, "shop/") == files_of(source, "shop/")
+        (listed,) = (await aged.same_everywhere())["standbys"]
+        assert listed["version"] >= source.stat("shop/video").version
+        assert f"standby {listed['address']}" in aged.fs(others(server)[0], "status")
+        aged.fs(server, f"members remove {listed['address']}")
+        assert (await aged.same_everywhere())["standbys"] == []
+
+
 async def test_replacing_the_authority_and_the_certificates(aged: AgedCluster, tmp_path: Path) -> None:
     aged.make_certificates(tmp_path)
     aged.fs(MEMBERS[0], f"certificates {tmp_path} --config cluster.json --client anna")
@@ -311,6 +362,21 @@ async def test_an_admin_can_stop_the_last_server_too(aged: AgedCluster) -> None:
         await trio.sleep(0.2)  # As between distant machines.
     assert [await aged.exit_status(each) for each in MEMBERS] == [0, 0, 0]
     await aged.start(*MEMBERS)
+
+
+async def test_idempotency_keys_reach_a_refilled_server(aged: AgedCluster) -> None:
+    def order(server: int, key: int, body: str = "x") -> tuple[int, str | None]:
+        answer = over_https(aged, server, "POST /files/shop/keyed?append", body, Idempotency_Key=str(key))
+        return answer.status, answer.etag
+
+    first = [order(server, key=server) for server in MEMBERS]
+    await aged.shorten_logs()
+    await aged.refill(await aged.follower())
+    for server in MEMBERS:
+        assert [order(server, key) for key in MEMBERS] == first
+        assert order(server, key=server, body="other") == (422, None)
+        with aged.client(server) as client:
+            assert client.read("shop/keyed").content == b"xxx"
 
 
 @each_server
