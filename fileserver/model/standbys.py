@@ -37,6 +37,7 @@ class StandbyRecord(NamedTuple):
         age_seconds = age_us / MICROSECONDS
         status = StandbyStatus(
             address=self.address.decode(),
+            cluster_id=self.cluster_id.decode(),
             prefix=self.prefix.decode(errors="replace"),
             user=self.user.decode(errors="replace"),
         )

@@ -122,6 +122,7 @@ class StandbyStatus(_JsonObject):
     """How far a standby has come. The version and the lag are null until its first copy is complete."""
 
     address: str = ""
+    cluster_id: str | None = None
     prefix: str = ""
     user: str = ""
     version: int | None = None

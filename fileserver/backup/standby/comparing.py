@@ -85,6 +85,12 @@ class Pair:
         self.has_followed = False
         """Whether this process has made the target a standby, even if no stamp shows that."""
 
+    def forget_target(self) -> None:
+        """Discard what this process has learned about the target's files."""
+        self.checked_version = 0
+        self.ledger = Ledger()
+        self.has_followed = False
+
     @property
     def clock_offset(self) -> float:
         """How many seconds the source's cluster clock was ahead of the target's at the last `refresh`."""

@@ -205,6 +205,11 @@ class Review:
     async def _is_standby(self) -> bool:
         if self._copies.stamps or self._copied_back.by_prefix or self._pair.has_followed:
             return True
+        source = self._pair.source
+        target = self._pair.target
+        replaces_files = any(name in self._copies.files for name in self._differing)
+        if replaces_files and (await source.has_filled(target) or await target.has_filled(source)):
+            return True
         changed = [name for name in self._differing if await self._target_past.events_of(name)]
         for name in islice(changed, _SAMPLED_FILES):
             if await self._target_past.last_copy(name):
@@ -292,7 +297,7 @@ class Review:
 
     def _was_amended(self, name: Name) -> bool:
         """Return whether a copy's tags or expiry match neither its stamp nor its original. These take no version."""
-        stamp = self._copies.stamps.get(name)
+        stamp = self._copies.stamps.get(name) or self._reverse_stamp(name)
         original = self._originals.files.get(name)
         if stamp is None or stamp.seal is None:
             return False
@@ -303,6 +308,13 @@ class Review:
         wanted = CopySeal.of(name, b"", original.attributes, original.deadline_us)
         has_other_tags = present.tags not in (stamp.seal.tags, wanted.tags)
         return has_other_tags or present.expiry not in (stamp.seal.expiry, wanted.expiry)
+
+    def _reverse_stamp(self, name: Name) -> Stamp | None:
+        """Return the stamp that the source got with the target's current version, when copying ran the other way."""
+        stamp = self._originals.stamps.get(name)
+        if stamp is None or stamp.source_id != self._pair.target.cluster_id:
+            return None
+        return stamp if stamp.original_version == self._copies.files[name].version else None
 
     async def _was_reverted(self, name: Name, copy: File, stamp: Stamp) -> bool:
         """Return whether an intact copy has replaced one that was sent later, or was undeleted."""

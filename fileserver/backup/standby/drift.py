@@ -76,6 +76,13 @@ class DriftFinder:
             self._unreviewed.update(unchecked)
         await self._review()
 
+    async def review_amendments(self) -> None:
+        """Raise Diverged if the watch shows that others have set tags or TTLs. A comparison may miss those."""
+        with suppress(BadRequestError):  # The target may have lost its history, which mustn't block the comparison.
+            await self._catch_up()
+        if self._amended:
+            await self._review()
+
     async def _review(self) -> None:
         if self._unreviewed:
             await refuse_foreign_changes(self._pair, sorted(self._unreviewed), self._amended)

@@ -13,7 +13,7 @@ There are two ways to recover:
   treated like a gap, because a watch silently omits the files that its user may not read.
 
 Either way, the report keeps its last position and grows older until `Standby._follow` has caught up. Only a replaced
-target clears it. A replaced *source* isn't recovered from, because the target may hold the only copy of the files.
+or rolled-back target clears it. A replaced *source* is fatal, because the target may hold the only copy of the files.
 
 Another client's change in the target is never undone. Each comparison is reviewed for `divergence`, and
 `Standby._guard` reviews all later changes before each commit.
@@ -34,7 +34,6 @@ from fileserver.backup.standby.reading import OUTDATED
 from fileserver.backup.standby.rollbacks import RollbackDetector
 from fileserver.backup.standby.rules import RuleCopier
 from fileserver.backup.standby.sending import Sender
-from fileserver.backup.standby.stamps import Ledger
 from fileserver.backup.standby.watching import LONG_AGO, ClusterWatch, Gap, Position
 from fileserver.client import Change, ClientError, DeniedError
 from fileserver.model.files import File, Name
@@ -169,9 +168,11 @@ class Standby:
         """Start from scratch, at startup or after a gap: compare all files, and send those that differ."""
         pair = self._pair
         began_at = self._driver.lease_time()
-        self.close()
         await self._refresh()
         await pair.source.require_all("--follow")
+        if pair.has_followed:
+            await self._drift.review_amendments()
+        self.close()
 
         # The watches start before the files are read, so every change shows up in the comparison, in a watch, or in
         # both. In the opposite order, a change in between would be missed for good.
@@ -180,6 +181,8 @@ class Standby:
         await self._drift.start()
         self.state = State.COMPARING  # This leaves `STARTING`: from here on, an outage is waited out.
         originals, copies = await pair.compare("--follow")
+        if copies.version < pair.ledger.accepted:  # The target was rolled back, and is reusing accepted versions.
+            self._forget_target()
         review = Review(pair, originals, copies)
         await review.refuse_divergence()
         review.accept()
@@ -237,11 +240,12 @@ class Standby:
         replacements = self._pair.target.session.servers.replacements
         if replacements != self._target_replacements:
             self._target_replacements = replacements
-            self._reached = None
-            self._pair.checked_version = 0
-            self._pair.ledger = Ledger()
-            self._pair.has_followed = False
+            self._forget_target()
             raise Gap
+
+    def _forget_target(self) -> None:
+        self._reached = None
+        self._pair.forget_target()
 
     async def _guard(self, unchecked: Sequence[Name]) -> None:
         """Raise WrongSource if others have changed the target.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Mapping
 from contextlib import closing, suppress
+from datetime import datetime
 from typing import Final
 
 from fileserver.backup.standby.reading import OUTDATED, Side
@@ -14,7 +15,7 @@ from fileserver.client.session import expect
 from fileserver.client.watches.watch import Watcher
 from fileserver.model.answers import EventPage, VersionPage
 from fileserver.model.events import Event
-from fileserver.model.files import VERSION_MAX, File, Name, deadline_after
+from fileserver.model.files import MICROSECONDS, VERSION_MAX, File, Name, deadline_after
 from fileserver.model.queries import ListVersions, Log
 
 _UNKNOWN: Final = (*OUTDATED, BadRequestError)
@@ -84,6 +85,23 @@ class HistoryReader:
                 if change.version in versions and is_ahead:
                     deadlines[change.name] = deadline_after(change.expires_in_seconds, self._side.now_us())
         return deadlines
+
+    async def downtimes_us(self, files: Mapping[Name, File]) -> dict[Name, int]:
+        """Return at most how long the cluster was down since each version was written, if the history knows that.
+
+        Ages in the history are cluster time, which stands still during an outage, whereas the date goes on.
+        """
+        ages_us = {}
+        for name, file in files.items():
+            for event in await self.events_of(name):
+                if event.version == file.version:
+                    ages_us[name] = -event.clock_us
+        await self._side.refresh()
+        date = self._side.status.date
+        if date is None:
+            return {}
+        date_us = int(datetime.fromisoformat(date).timestamp() * MICROSECONDS)
+        return {name: max(date_us - files[name].modified_us - age_us, 0) for name, age_us in ages_us.items()}
 
     async def contradicts(self, name: Name, version: int, copy: File) -> bool:
         """Return whether the history proves that a version of a file never existed, or differed from its copy."""

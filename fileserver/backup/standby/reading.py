@@ -62,6 +62,12 @@ class Side:
         await require_upgraded(self.session)
         self.max_file_bytes = self.status.max_file_bytes or self.max_file_bytes
 
+    async def has_filled(self, other: Side) -> bool:
+        """Return whether the status lists the other cluster as a standby that has received all of the prefix."""
+        await self.refresh()  # At the last refresh, the server may still have been replaying its log.
+        filled = [it for it in self.status.standbys if it.cluster_id == other.cluster_id and it.version is not None]
+        return any(self.prefix.startswith(it.prefix.encode()) for it in filled)
+
     async def require_all(self, who: str) -> None:
         """Raise DeniedError if listings and watches leave out files."""
         if not await may_read_all(self.session, self.prefix):

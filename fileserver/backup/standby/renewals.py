@@ -1,8 +1,9 @@
 """Finds TTLs that others have renewed in the target while no watch was connected.
 
 A renewal leaves neither a version nor an author, and a stamp can't record it without creating a kept version. But each
-history has the deadline with which a version was written. If the original still has that deadline, and the copy was
-written with it too, the sender had no reason to change it.
+history has the deadline with which a version was written. If the original still has that deadline, the sender has
+changed the copy's only to match it. From then on, only an outage moves them apart: it postpones all of that cluster's
+deadlines by its duration.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from fileserver.backup.standby.reading import Inventory
 from fileserver.model.files import MICROSECONDS, Name
 
 _CHANGE_US_MIN: Final = 60 * MICROSECONDS
-"""The sender also corrects deadlines after an outage, so restarting one cluster and then the other may explain less."""
+"""Less may be due to slow requests, or to clocks that drift."""
 
 
 async def foreign_renewals(
@@ -28,14 +29,27 @@ async def foreign_renewals(
 ) -> set[Name]:
     """Return those of the files whose copies certainly got their deadlines from somebody else."""
     suspects = {name for name in names if _has_other_deadline(name, originals, copies)}
-    for inventory, past in ((originals, source_past), (copies, target_past)):
-        written = await past.initial_deadlines({name: inventory.files[name] for name in suspects})
-        suspects = {
-            name
-            for name, deadline_us in written.items()
-            if abs(deadline_us - originals.files[name].deadline_us) <= LATE_US_MAX
-        }
-    return suspects
+    source_renewals = await _renewals(suspects, originals, source_past)
+    suspects = {name for name, is_renewed in source_renewals.items() if not is_renewed}
+    target_renewals = await _renewals(suspects, copies, target_past)
+    suspects = {name for name, is_renewed in target_renewals.items() if is_renewed}
+    if not suspects:
+        return set()
+    source_down_us = await source_past.downtimes_us({name: originals.files[name] for name in suspects})
+    target_down_us = await target_past.downtimes_us({name: copies.files[name] for name in suspects})
+    foreign = set()
+    for name in source_down_us.keys() & target_down_us.keys():
+        later_us = copies.files[name].deadline_us - originals.files[name].deadline_us
+        explained_us = target_down_us[name] if later_us > 0 else source_down_us[name]
+        if abs(later_us) > explained_us + _CHANGE_US_MIN:
+            foreign.add(name)
+    return foreign
+
+
+async def _renewals(names: Iterable[Name], inventory: Inventory, past: HistoryReader) -> dict[Name, bool]:
+    """Return whether each file's deadline has changed since it was written, if the history knows that."""
+    written = await past.initial_deadlines({name: inventory.files[name] for name in names})
+    return {name: abs(it - inventory.files[name].deadline_us) > LATE_US_MAX for name, it in written.items()}
 
 
 def _has_other_deadline(name: Name, originals: Inventory, copies: Inventory) -> bool:

@@ -195,7 +195,11 @@ def stop_standby(world, how):
     if _catch_up(world):
         _stop(world, how)
         require(how == "KILL" or not world.notes["standby"].process.returncode, "the exit status isn't 0")
-        world.notes["stopped standby"] = _standby_state(world, world.notes["standby"].folder)
+        standby = world.notes["standby"]
+        # Only the stamp of a lasting copy records that the target's own files were there first.
+        has_stamp = any(not file.expires for file in world.model.tree.under(standby.folder).values())
+        if standby.deletes or has_stamp:
+            world.notes["stopped standby"] = _standby_state(world, standby.folder)
 
 
 @step("copy", weight=2, is_costly=True, change=("write", "append", "delete"))

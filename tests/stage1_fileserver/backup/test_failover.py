@@ -15,6 +15,8 @@ from fileserver.backup.copying import Pass
 from fileserver.backup.progress import Silent
 from fileserver.backup.standby.comparing import Pair
 from fileserver.backup.standby.divergence import Diverged
+from fileserver.backup.standby.following import Standby, State
+from fileserver.backup.standby.heartbeat import send_heartbeat
 from fileserver.client import Client
 from fileserver.client.session import run
 from fileserver.model.commands import ANY_VERSION, Proposal, SetLifecycle, SetTags, Write
@@ -607,3 +609,74 @@ def test_work_during_the_question_needs_consent_too(source, target, top):
     run(once.compare())
     run(once.send())
     assert questions == [[f"{top}order".encode()], [f"{top}a".encode()]]
+
+
+@pytest.mark.slow
+def test_outages_neither_hide_a_renewal_nor_look_like_one(monkeypatch):
+    def interrupt(site):
+        site.stop()
+        time.sleep(7)  # Its clock stands still, so its deadlines move by more than a comparison tolerates.
+        site.restart()
+
+    monkeypatch.setattr("fileserver.backup.standby.renewals._CHANGE_US_MIN", 4_000_000)
+    with cluster() as main, cluster() as spare, Client(main.servers) as source, Client(spare.servers) as target:
+        source.write("a", "session", expires_in_seconds=1000)
+        follow(source, target, "")
+        for site in (main, spare, main):
+            interrupt(site)
+            follow(source, target, "")
+        target.touch("a", 9000)
+        assert_refused_until_discarded(source, target, "")
+
+
+def test_a_renewal_just_before_a_gap(source, target, top):
+    source.touch(top + "a", 1000)
+    with following(source, target, top) as standby:
+        cover_now(standby)
+        target.touch(top + "a", 9000)
+        standby.state = State.COMPARING
+        assert_stops(standby, target, top)
+
+
+@pytest.mark.parametrize("work", ["touch", "tag"])
+def test_amending_a_file_that_was_copied_the_other_way(source, target, top, work):
+    follow(source, target, top)
+    ALL_WORK[work](source, top)
+    assert_refused_until_discarded(target, source, top)
+
+
+def test_work_in_a_queue_that_the_copy_had_emptied(source, target, top):
+    pair = Pair(source.session, target.session, top.encode(), deletes=True)
+    with closing(Standby(pair, print)) as standby:
+        cover_now(standby)
+        run(send_heartbeat(pair, standby, target.session.servers.addresses[0]))
+        source.delete_all(top)
+        cover_now(standby)
+    source.write(top + "job", "never copied")
+    target.write(top + "job", "work")
+    with pytest.raises(Diverged):
+        follow(target, source, top)
+    assert_refused_until_discarded(source, target, top)
+
+
+@pytest.mark.parametrize("has_work", [False, True])
+def test_a_standby_that_is_rolled_back_under_a_running_copy(source, top, has_work, tmp_path):
+    with cluster() as spare, Client(spare.servers) as target, following(source, target, top) as standby:
+        cover_now(standby)
+        spare.stop()
+        shutil.copytree(spare.directory, tmp_path / "image")
+        spare.restart()
+        for name in ("a", "new"):
+            source.write(top + name, "2")
+            cover_now(standby)
+        cover_now(standby)
+        spare.stop()
+        shutil.rmtree(spare.directory)
+        shutil.move(tmp_path / "image", spare.directory)
+        spare.restart()
+        if has_work:
+            target.write(top + "b", "work")
+            assert_stops(standby, target, top)
+        else:
+            cover_now(standby)
+            assert files_of(target, top) == files_of(source, top)
