@@ -38,7 +38,7 @@ class RuleCopier:
         self._warn: Final = warn
         self._copied: dict[Name, SetRule] = {}
         self._denied: Final[set[SetRule]] = set()
-        """These aren't tried again, because each attempt would add a line to the target's audit log."""
+        """Denied rules aren't retried, because each attempt would add a line to the target's audit log."""
         self._locks: Final[dict[Side, dict[Name, RuleLock]]] = {}
         """The locks in each cluster's latest listing of rules."""
 
