@@ -56,6 +56,8 @@ class StandbyProgram(Program):
         consistency = self._environment.consistency
         if not consistency.past.has_history:
             return True
+        if self._model is not consistency.model:  # After a recovery, the next round starts with a new target.
+            return False
         past = consistency.model.past
         store = self._target.store
         state_count = sum(map(len, past.values()))
