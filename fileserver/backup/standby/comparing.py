@@ -110,7 +110,8 @@ class Pair:
         if self.source.session.servers.replacements:
             raise WrongSource(
                 "the source has been replaced by another cluster, so the standby is left as it is: copy its files "
-                "back, or run this command again if the new cluster has the right ones"
+                "back, or run this command again if the new cluster has the right ones "
+                "(--follow needs one pass of copy --delete first)"
             )
 
     async def inventories(self, who: str | None) -> tuple[Inventory, Inventory]:
