@@ -416,13 +416,25 @@ class World(ExitStack):
 
     def edited(self, name: str, old: File, content: bytes) -> File:
         """Return a file after an edit, which turns a lock into data wherever a rule keeps versions."""
-        admin = self.admin(self.here)
-        if old.is_lock and admin.status()["cluster_version"] >= LOCKS_NOT_KEPT_SINCE:
-            path = (self.top + name).encode()
-            rules = [rule for rule in admin.rules(self.top) if rule.state != "ended" and path.startswith(rule.prefix)]
-            if rules and max(rules, key=lambda rule: len(rule.prefix)).state == "keeping":
-                old = old._replace(has_lock_mark=False)
+        if old.is_lock and self._rule_skipping_locks(name) is not None:
+            old = old._replace(has_lock_mark=False)
         return old._replace(content=content)
+
+    def moved(self, name: str, file: File, target: str) -> File:
+        """Return a file after a rename, which turns a lock into data if it comes under another rule."""
+        if file.is_lock and self._rule_skipping_locks(target) not in (None, self._rule_skipping_locks(name)):
+            return file._replace(has_lock_mark=False)
+        return file
+
+    def _rule_skipping_locks(self, name: str) -> bytes | None:
+        """Return the prefix of the rule that keeps a file's versions unless they are locks."""
+        admin = self.admin(self.here)
+        if admin.status()["cluster_version"] < LOCKS_NOT_KEPT_SINCE:
+            return None
+        path = (self.top + name).encode()
+        rules = [rule for rule in admin.rules(self.top) if rule.state != "ended" and path.startswith(rule.prefix)]
+        longest = max(rules, key=lambda rule: len(rule.prefix), default=None)
+        return longest.prefix if longest and longest.state == "keeping" else None
 
     def expect(self, result: Result, intent: Intent) -> None:
         """Check what a command has done to the present cluster, and bring the model up to date."""

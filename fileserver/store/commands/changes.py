@@ -259,17 +259,21 @@ class Changes:
         return self.write(name, content, deadline_us, attributes, origin)
 
     def edited_attributes(self, name: Name, attributes: Attributes, deadline_us: int) -> Attributes:
-        """Return the attributes that survive an edit.
+        """Return the attributes that survive an edit."""
+        return after_edit(self.as_kept_data(name, attributes, deadline_us))
 
-        Where versions are kept, an edit turns a lock file into data. Otherwise an attacker could mark a log or a
-        database as a lock, and nothing that its owner added from then on would be kept.
+    def as_kept_data(self, name: Name, attributes: Attributes, deadline_us: int) -> Attributes:
+        """Return the attributes without a lock's mark, if that would stop a rule from keeping the file.
+
+        This is for changes that inherit the mark or the deadline. Otherwise an attacker could mark a log or a database
+        as a lock, and nothing that its owner added from then on would be kept.
         """
         kept = self._state.kept
         if deadline_us and kept.skips_locks:
             rule = kept.rules.in_force(name)
             if rule is not None and rule.state is RuleState.KEEPING:
-                attributes = as_data(attributes, deadline_us)
-        return after_edit(attributes)
+                return as_data(attributes, deadline_us)
+        return attributes
 
     def _origin_after(self, change: Survives, old: File | None) -> PackedOrigin:
         """Return the origin of a file's next version, after an edit or a rename."""
@@ -306,6 +310,10 @@ class Changes:
     def move(self, name: Name, file: File, target: Name) -> File:
         """Give a file another name, and return it. The command has to delete or replace the file under its old name."""
         attributes = attributes_after(RENAME, file.attributes)
+        if is_live_lock(file):
+            rules = self._state.kept.rules
+            if rules.in_force(name) != rules.in_force(target):
+                attributes = self.as_kept_data(target, attributes, file.deadline_us)
         moved = file._replace(version=self._version + 1, attributes=attributes, origin=self._origin_after(RENAME, file))
         return self._link(name, file, target, moved, is_moved=True)
 

@@ -76,13 +76,14 @@ def new_deadline_us(file: File | None, exptime: Exptime, changes: Changes) -> in
 def write(command: commands.Write | commands.Cas, changes: Changes) -> int:
     """Create or replace a file."""
     origin = None
+    attributes = changes.overwriting(command.name, command.attributes)
     if type(command) in _KEEPING_EXPIRY:
         old = changes.open(command.name)
         deadline_us = new_deadline_us(old, KEEP_EXPTIME, changes)
         origin = changes.origin_keeping_expiry(old)
+        attributes = changes.as_kept_data(command.name, attributes, deadline_us)
     else:
         deadline_us = changes.deadline_us(command.exptime)
-    attributes = changes.overwriting(command.name, command.attributes)
     return changes.write(command.name, command.content, deadline_us, attributes, origin).version
 
 

@@ -158,7 +158,7 @@ def _transfer(world, way, method, name, target):
     if file is None:
         world.expect(result, Intent(obstacle=f"{name} doesn't exist or can't be read"))
     elif method == "rename":
-        world.expect(result, Intent({name: None, target: file}))
+        world.expect(result, Intent({name: None, target: world.moved(name, file, target)}))
     else:
         world.expect(result, Intent({target: file._replace(expires=False)}))
 

@@ -44,10 +44,10 @@ def move_or_copy(world, command, source, target):
     else:
         new_prefix = target
     sources = tree.under(source) if is_folder else {source: tree.files[source]}
-    targets = {
-        new_prefix + name.removeprefix(source): file._replace(expires=file.expires and command == "mv")
-        for name, file in sources.items()
-    }
+    targets = {}
+    for name, file in sources.items():
+        new_name = new_prefix + name.removeprefix(source)
+        targets[new_name] = world.moved(name, file, new_name) if command == "mv" else file._replace(expires=False)
     result = world.fs(command, *["-r"] * (is_folder and command == "cp"), world.top + source, world.top + target)
     if (is_folder and new_prefix.startswith(source)) or sources.keys() & targets:
         world.expect(result, Intent(obstacle="the target overlaps the source"))

@@ -35,7 +35,10 @@ def delete_all(world, way, folder):
 def rename_all(world, way, folder, target):
     files = world.model.tree.under(folder)
     assume(files and not folder.startswith(target) and not target.startswith(folder))
-    changes = dict.fromkeys(files) | {target + name.removeprefix(folder): file for name, file in files.items()}
+    changes = dict.fromkeys(files)
+    for name, file in files.items():
+        new_name = target + name.removeprefix(folder)
+        changes[new_name] = world.moved(name, file, new_name)
     world.expect(world.via(way, "rename_all", world.top + folder, world.top + target), Intent(changes))
 
 

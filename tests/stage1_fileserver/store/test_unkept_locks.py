@@ -17,6 +17,7 @@ from fileserver.model.commands import (
     SetRule,
     Touch,
     Write,
+    WriteKeepingExpiry,
 )
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import VERSION_MAX
@@ -144,12 +145,25 @@ def test_every_version_without_the_mark_stays_readable(transactions):
         assert past.file(name, at).content == content
 
 
-@given(st.lists(CHANGES, max_size=6), st.lists(CHANGES, max_size=6))
-def test_no_writer_can_destroy_what_another_appends(before, after):
+@pytest.mark.parametrize(
+    "save",
+    [
+        pytest.param(propose(Append(NAME, b"entry", 100)), id="append"),
+        pytest.param(propose(WriteKeepingExpiry(NAME, b"entry", attributes=(LOCK_MARK,))), id="update"),
+        pytest.param(rename(b"inbox/a", NAME), id="rename-from-no-rule"),
+        pytest.param(rename(b"d/inbox/a", NAME), id="rename-from-another-rule"),
+    ],
+)
+@given(before=st.lists(CHANGES, max_size=6), after=st.lists(CHANGES, max_size=6))
+def test_no_writer_can_destroy_what_another_saves(save, before, after):
     store = keeping()
+    run(store, propose(SetRule(b"d/inbox/", RuleState.KEEPING.value, 0, 1)))
+    for name in (b"inbox/a", b"d/inbox/a"):
+        run(store, write(name, b"entry", 10), mark(name))
     run(store, lock(), *before)
-    (version,) = run(store, propose(Append(NAME, b"entry", 100)))
+    (version,) = run(store, save)
     run(store, *after, delete(NAME))
+    check_invariants(store)
     assert Past(store).file(NAME, version).content.endswith(b"entry")
 
 

@@ -699,6 +699,8 @@ class FilesModel:
             case c.Write() | c.Cas():
                 flags = flags_of(command.attributes)
                 kept = self._overwriting(name, attributes_in(command))
+                if exptime == KEEP_EXPTIME:
+                    kept = self._as_kept_data(name, kept, deadline_us)
             case c.Prepend():
                 content += old.content
             case c.Increment():
@@ -713,11 +715,14 @@ class FilesModel:
         return self._record(index, EventKind.APPEND if appends else EventKind.WRITE, name, new, content)
 
     def _after_edit(self, name: bytes, deadline_us: int) -> Attributes:
-        attributes = self.past[name][-1].attributes
+        attributes = self._as_kept_data(name, self.past[name][-1].attributes, deadline_us)
+        return tuple((key, text) for key, text in attributes if key != "mtime" and not key.startswith("checksum-"))
+
+    def _as_kept_data(self, name: bytes, attributes: Attributes, deadline_us: int) -> Attributes:
         is_kept = self.kept.state_for(name) is RuleState.KEEPING
         if deadline_us and is_kept and self.cluster_version >= LOCKS_NOT_KEPT_SINCE:
-            attributes = tuple(pair for pair in attributes if pair != LOCK_MARK)
-        return tuple((key, text) for key, text in attributes if key != "mtime" and not key.startswith("checksum-"))
+            return tuple(pair for pair in attributes if pair != LOCK_MARK)
+        return attributes
 
     def _touch(self, index: int, name: bytes, new: FileState) -> int:
         old = self.past[name][-1]
@@ -1221,9 +1226,12 @@ class FilesModel:
         """Give files new names, or none, all at once. The writes come before the deletes."""
         arriving = {new: self.past[old][-1] for old, new in moves.items() if new not in (old, b"")}
         saving = {it.version for name, it in arriving.items() if self.past[name][-1].version or self.kept.of(name)}
+        sources = {new: old for old, new in moves.items()}
         for name, file in arriving.items():
             moved = attrs.evolve(file, renamed_us=self._date_us, made_by=file.identity)
             moved = attrs.evolve(moved, persisted=(0, 0), is_undated=False)
+            if not self.kept.share_rule(sources[name], name):
+                moved = attrs.evolve(moved, attributes=self._as_kept_data(name, file.attributes, file.deadline_us))
             self._link(index, name, moved, is_moved=True)
         for old, new in moves.items():
             if old != new and old not in arriving:
