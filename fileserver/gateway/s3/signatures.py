@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from email.utils import mktime_tz, parsedate_tz
 from functools import lru_cache
 from hashlib import sha256
+from itertools import product
 from typing import Final, TypeAlias
 from urllib.parse import parse_qsl, quote, unquote_to_bytes
 
@@ -54,6 +55,7 @@ _is_timestamp: Final = re.compile(r"[0-9]{8}T[0-9]{6}Z").fullmatch
 _is_number: Final = re.compile(r"-?[0-9]{1,18}").fullmatch
 _is_canonical_path: Final = re.compile(rb"[-A-Za-z0-9._~/]*").fullmatch
 _SPACES: Final = re.compile(r"[ \t]+")
+_FREE_TEXT_HEADERS: Final = ("content-disposition", "x-amz-meta-")
 
 Query: TypeAlias = list[tuple[str, str]]
 """Names and values, decoded as Latin-1 like headers."""
@@ -108,18 +110,13 @@ class SignatureV4:
             if unsigned:
                 why = "The request has headers that aren't signed."
                 raise S3Error("AccessDenied", why, HeadersNotSigned=", ".join(unsigned))
-        lines = [
-            canonical_query([pair for pair in query if pair[0] != "X-Amz-Signature"]) if query else "",
-            *[f"{name}:{_trimmed(headers.get(name, ''))}" for name in names],
-            "",
-            self._signed_headers,
-            self._payload_hash,
-        ]
+        query_line = canonical_query([pair for pair in query if pair[0] != "X-Amz-Signature"]) if query else ""
         key = signing_key(secret, self._scope)
         time_and_scope = f"{self._timestamp}\n{self._scope}"
         canonical = text = ""
-        for path in _spellings(request.raw_path):
-            canonical = "\n".join((request.method, path, *lines))
+        for path, header_lines in product(_spellings(request.raw_path), _header_spellings(headers, names)):
+            lines = (request.method, path, query_line, header_lines, self._signed_headers, self._payload_hash)
+            canonical = "\n".join(lines)
             text = string_to_sign(time_and_scope, canonical)
             if _is_signature_v4(self._signature, key, text):
                 is_streamed = self._payload_hash.startswith("STREAMING-")
@@ -395,6 +392,26 @@ def _spellings(raw_path: bytes) -> tuple[str, ...]:
     """Return the path as it was sent, which some clients sign, and in the canonical form."""
     sent = raw_path.decode("latin-1")
     return (sent,) if _is_canonical_path(raw_path) else (sent, quote(unquote_to_bytes(raw_path)))
+
+
+def _header_spellings(headers: Mapping[str, str], names: list[str]) -> tuple[str, ...]:
+    """Return the signed headers as Unicode text, which some clients sign, and in the canonical form."""
+    canonical = "".join([f"{name}:{_trimmed(headers.get(name, ''))}\n" for name in names])
+    if canonical.isascii():
+        return (canonical,)
+    as_text = ""
+    for name in names:
+        # In other headers, such as the source of a copy, another kind of space would change the request's meaning.
+        trim = _trimmed_text if name.startswith(_FREE_TEXT_HEADERS) else _trimmed
+        as_text += f"{name}:{trim(headers.get(name, ''))}\n"
+    return as_text, canonical
+
+
+def _trimmed_text(value: str) -> str:
+    """Return a value in UTF-8 with all of Unicode's spaces collapsed, as boto3 and the JavaScript SDK sign it."""
+    with suppress(UnicodeError):  # Node.js may send in Latin-1 what it has signed in UTF-8.
+        value = value.encode("latin-1").decode()
+    return " ".join(value.split()).encode().decode("latin-1")
 
 
 def _trimmed(value: str) -> str:

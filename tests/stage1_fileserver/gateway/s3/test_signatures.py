@@ -10,6 +10,8 @@ import pytest
 from botocore import auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
+from hypothesis import example, given
+from hypothesis import strategies as st
 
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.errors import S3Error
@@ -97,6 +99,24 @@ def test_a_path_may_be_sent_in_another_spelling():
     request = signed("v4", "/b/a%3Db")
     request.raw_path = b"/b/a=b"
     assert verified(request)
+
+
+@pytest.mark.parametrize("header", ["content-disposition", "x-amz-meta-name"])
+@given(text=st.text(st.characters(categories=["Zs"]) | st.sampled_from("aàÅ日\t")), encoding=st.just("utf-8"))
+@example(text="Screenshot at 9.41.00\u202fAM.png", encoding="utf-8")
+@example(text="Café.pdf", encoding="latin-1")
+def test_a_file_name_in_a_header_may_be_signed_as_text(header, text, encoding):
+    request = signed("v4", headers={header: text})
+    request.headers[header] = text.encode(encoding).decode("latin-1")
+    assert verified(request)
+    request.headers[header] += "x"
+    assert refusal(request).code == "SignatureDoesNotMatch"
+
+
+def test_a_space_in_the_source_of_a_copy_cannot_be_exchanged():
+    request = signed("v4", headers={"x-amz-copy-source": "b/a b"})
+    request.headers["x-amz-copy-source"] = "b/a\u202fb".encode().decode("latin-1")
+    assert refusal(request).code == "SignatureDoesNotMatch"
 
 
 @pytest.mark.parametrize("signer", ["v4 url", "v2 url"])
