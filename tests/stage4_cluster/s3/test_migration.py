@@ -27,7 +27,7 @@ pytestmark = pytest.mark.slow
 SECRET = "7c1e94b0d3a85f26e07b49c2"
 FUTURE = datetime(2100, 1, 1, tzinfo=UTC)
 BLOCKS = re.findall(r"(?s)```sh\n(.*?)```", (ROOT / "docs/minio.md").read_text())
-PASSES = {"mc": ("mc alias set old", "mc diff"), "rclone": ("rclone config", "rclone check")}
+PASSES = {"mc": ("mc alias set old", "mc diff"), "rclone": ("rclone config", "--ignore-times old")}
 OFFLINE = {"AWS_EC2_METADATA_DISABLED": "true", "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MC_UPDATE": "off"}
 
 
@@ -173,12 +173,15 @@ def test_settings_are_copied_and_a_private_bucket_stays_private(migration):
 def test_objects_whose_retention_has_ended_arrive(migration):
     for s3 in (migration.old, migration.new):
         s3.create_bucket(Bucket="photos", ObjectLockEnabledForBucket=True)
+    migration.put("overwritten", b"1st")
     migration.follow("rclone config")
     soon = datetime.now(UTC) + timedelta(seconds=4)
-    migration.put("ended", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=soon)
+    for key in ("ended", "overwritten"):
+        migration.put(key, ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=soon)
     migration.put("held", ObjectLockLegalHoldStatus="ON")
     time.sleep(4)
-    migration.paste(*PASSES["mc"], "rclone copy")
+    migration.paste(*PASSES["mc"])
+    migration.follow("rclone copy")
     assert contents(migration.new, with_tags=False) == contents(migration.old, with_tags=False)
     assert migration.new.head_object(Bucket="photos", Key="held")["ObjectLockLegalHoldStatus"] == "ON"
 
