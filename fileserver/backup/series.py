@@ -91,7 +91,7 @@ def locked_series(directory: Path, warn: Callable[[str], None]) -> Iterator[Seri
     If the ``with`` block fails, the directories that were created for it are removed, provided that they are empty.
     """
     created = [each for each in (directory, *directory.parents) if not each.exists()]
-    make_directories(directory)
+    make_directories(directory, parent_mode=0o755)  # The nightly job's user may take over the directory later.
     with opened_directory(directory) as descriptor:
         try:
             file_locks.lock(descriptor, waits=False)

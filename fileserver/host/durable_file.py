@@ -70,10 +70,10 @@ def _remove_abandoned(directory: Path, stem: str) -> None:
                 file_locks.remove_if_abandoned(each)
 
 
-def make_directories(path: Path, *, is_personal: bool = False) -> None:
+def make_directories(path: Path, *, is_personal: bool = False, parent_mode: int = 0o700) -> None:
     """Create a private directory and its parents. With ``is_personal``, each new one belongs to its parent's owner."""
     for each in reversed([each for each in (path, *path.parents) if not each.exists()]):
-        each.mkdir(0o700, exist_ok=True)
+        each.mkdir(0o700 if each == path else parent_mode, exist_ok=True)
         if is_personal:
             owners.hand_to_parents_owner(each)
         flush_directory(each.parent)

@@ -164,6 +164,17 @@ def test_a_file_that_was_edited_under_a_rule_is_stored_once(tmp_path: Path, size
     assert restored(saved.path) == expected
 
 
+def test_new_parents_let_the_nightly_job_reach_the_private_directory(client: Client, tmp_path: Path) -> None:
+    directory = tmp_path / "backups/quintet"
+    umask = os.umask(0o022)
+    try:
+        back_up(client, directory)
+    finally:
+        os.umask(umask)
+    assert stat.S_IMODE(directory.parent.stat().st_mode) == 0o755
+    assert stat.S_IMODE(directory.stat().st_mode) == 0o700
+
+
 def test_any_path_and_mode_becomes_a_private_regular_file_inside_the_backup(client: Client, tmp_path: Path) -> None:
     for path in (b"../../../../out", b"a/b", b"/x", b".", b"n\0", b"x" * 300, b"d/", b"l\r\n%20", b"e/" * 50 + b"f"):
         client.write(name_of(b"t/" + path), b"../elsewhere", attributes={"mode": "0124777"})
