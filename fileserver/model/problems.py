@@ -197,7 +197,8 @@ def _room(status: ServerStatus, server: str) -> _Found:
     free_bytes = status.disk.free_bytes or 0
     size_bytes = status.disk.size_bytes
     if status.read_only:
-        advice = "Reads and deletes still work. Make room on the full disks, and changes resume by themselves."
+        works = "Even deletes and lock renewals fail" if status.refuses_deletes else "Reads and deletes still work"
+        advice = f"{works}. Make room on the full disks, and changes resume by themselves."
         yield "read_only", "the cluster refuses changes, because disks are full", advice
     if status.disk_full:
         kept_bytes = status.space.kept_bytes
@@ -241,6 +242,8 @@ def _describe_inodes(status: ServerStatus) -> str:
 
 def _how_to_free_space(status: ServerStatus) -> str:
     """Advise deleting the cluster's files only if they can account for the used space."""
+    if status.refuses_deletes:
+        return "Enlarge that disk, or remove other programs' files from it. Deletes resume once 32 MiB are free."
     if _lacks_inodes(status):
         return _with_unlocking(_FREE_INODES, status)
     space = status.space

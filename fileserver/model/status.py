@@ -165,6 +165,7 @@ class ServerStatus(_JsonObject):
     state_hash: str = ""
     disk_full: bool = False
     read_only: bool = False
+    refuses_deletes: bool = False
     memory_full: bool = False
     failure: str | None = None
     users: int | None = None

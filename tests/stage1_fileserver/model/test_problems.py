@@ -155,6 +155,13 @@ def test_the_advice_depends_on_what_fills_the_disk(facts: dict[str, Any], advice
     assert problem.advice.startswith(advice)
 
 
+def test_deleting_is_not_advised_once_deletes_fail() -> None:
+    facts = {"read_only": True, "disk_full": True, "refuses_deletes": True}
+    read_only, full = problems_of(ServerStatus.parse(HEALTHY | facts))
+    assert read_only.advice.startswith("Even deletes and lock renewals fail.")
+    assert full.advice.startswith("Enlarge that disk")
+
+
 def test_a_disk_full_of_protected_versions_names_the_way_out() -> None:
     space = {"kept_bytes": 200 << 20, "locked_rules": 1, "locked_bytes": 150 << 20}
     (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(8, 300) | {"disk_full": True, "space": space}))
