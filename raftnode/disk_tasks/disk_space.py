@@ -7,6 +7,7 @@ to a server with room. The refusal outlasts the election, since waiting changes 
 keeps looking for room, so it recovers by itself.
 
 Deletes are how clients make room. They are accepted as long as the leader and a majority have a reserve for elections.
+So are renewals, which never end, so the log is shortened whenever they have made it overflow.
 
 The same messages say whose memory is nearly full. Every server applies all changes, so a single one is enough to refuse
 those that need more memory. And they say who lacks attachments, so that the last complete server isn't removed.
@@ -64,6 +65,8 @@ class DiskSpace:
     _say: Say
     _free: Callable[[], Awaitable[None]]
     """Makes some room when the disk is full."""
+    _shorten_log: Callable[[], Awaitable[None]]
+    """Replaces an overflowing log with a snapshot."""
     _runtime: Runtime
     _flags_of: dict[int, Shortage] = attrs.field(factory=dict, init=False)
     """The flags that each server sent last. Until then, a server is assumed to have room."""
@@ -235,6 +238,8 @@ class DiskSpace:
                     await self._free()
                 was_full = True
                 self._hand_over()
+                if self._storage.is_log_overflowing and self.refuses_changes:
+                    await self._shorten_log()  # In this task, so that no new segment takes the snapshot's room.
                 await self._runtime.sleep(CHECK_US)
                 self._wanted.set()
             elif was_full:

@@ -19,6 +19,10 @@ and again. It does have to if the log becomes larger than `FOLLOWERS_LOG` allows
 snapshot and its log are given up then. They are about as large as the newest snapshot, so deleting what was added since
 is enough to go on.
 
+**On full disks,** deletes and renewals would use up the log's reserve long before a snapshot is due. So the log moves
+to a new file, and an early snapshot replaces the older files. The previous snapshot is no fallback without its log, but
+it stays, so that uploads can't take the room for the next one.
+
 **Damage.** A follower that asks for a snapshot again after receiving all of it couldn't use it. Then the file is
 checked, and replaced by a new snapshot if it is damaged.
 
@@ -36,7 +40,7 @@ would. Meanwhile (:attr:`SnapshotKeeper.installing`), nothing is applied and no 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 
 import attrs
 
@@ -47,6 +51,7 @@ from raftnode.sessions.entries import NEEDED_AT_START
 from raftnode.sessions.replica import Replica
 from raftnode.storage.errors import DiskFailed, DiskFull, SnapshotCorrupt, SnapshotGone
 from raftnode.storage.log_recovery import LoadLimit
+from raftnode.storage.reserve import RESERVE_BYTES
 from raftnode.storage.snapshots import SnapshotMeta, SnapshotReceiver, SnapshotStore
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import Event, LimitMemory, SnapshotInstalled, SnapshotRefused, SnapshotTaken
@@ -78,6 +83,10 @@ large state would be written again for every few entries."""
 MEMORY_DROPPED_FRACTION = 4
 """If there is more, a quarter of that is dropped."""
 NO_ROOM_PAUSE_US = 5_000_000
+OVERFLOW_BYTES = RESERVE_BYTES // 4
+"""On full disks, the log grows by at least this much between early snapshots: half of the reserve for deletes."""
+CATCH_UP_US = 2_000_000
+"""How long an early snapshot waits for the entries that it is meant to replace."""
 FETCH_PAUSE_US = 500_000
 SLICE_US = 2_000
 """How long the state is read or loaded before other tasks get a turn."""
@@ -123,6 +132,7 @@ class SnapshotKeeper:
     """Whether to make a snapshot although none is due; for example because the newest one is damaged."""
     _without_fallback: SnapshotMeta | None = attrs.field(default=None, init=False)
     """The last snapshot whose predecessor was given up for room."""
+    _is_making: bool = attrs.field(default=False, init=False)
     _sent_whole: set[tuple[int, int, int]] = attrs.field(factory=set, init=False)
     """(follower, index, term) of each snapshot that was sent completely."""
     _memory_bytes_max: int = attrs.field(init=False)
@@ -221,14 +231,14 @@ class SnapshotKeeper:
         while True:
             await self._wanted.wait()
             self._wanted = self._runtime.signal()
-            while self._replica.is_halfway:
-                await self._runtime.sleep(SLICE_US)
+            await self._until_ready()
             if self.installing or not (self._is_requested or self._is_due):
                 self._set_lacks_room(False)
                 continue
             was_requested, self._is_requested = self._is_requested, False
             try:
-                await self._make()
+                with self._making():
+                    await self._make()
             except DiskFull as error:
                 self._is_requested |= was_requested
                 self._say("no room for a snapshot", why=str(error))
@@ -238,6 +248,71 @@ class SnapshotKeeper:
                 self._wanted.set()  # Changes are refused, so none will trigger the next attempt.
             else:
                 self._set_lacks_room(False)
+
+    async def _until_ready(self) -> None:
+        while self._replica.is_halfway or self._is_making:
+            await self._runtime.sleep(SLICE_US)
+
+    @contextmanager
+    def _making(self) -> Iterator[None]:
+        self._is_making = True
+        try:
+            yield
+        finally:
+            self._is_making = False
+
+    async def shorten_log(self) -> None:
+        """Try once to replace the log with a snapshot, if it has grown enough since the last try. Raises DiskFailed."""
+        if not (self._is_worth_shortening() and await self._saver.retire_log()):
+            return
+        last_index = self._raft.log.last_index
+        await self._until_caught_up(last_index)
+        await self._make_room()
+        await self._until_ready()
+        if not self.installing and self._replica.applied_index >= last_index:
+            try:
+                with self._making():
+                    await self._make()
+                    await self._drop_log(last_index)
+            except DiskFull as error:
+                self._say("no room for a snapshot", why=str(error))
+            except (SnapshotCorrupt, SnapshotGone):
+                self._doubted.set()
+
+    def _is_worth_shortening(self) -> bool:
+        storage = self._storage
+        if storage.is_stuck or self.installing or self._raft.leader_id is None:
+            return False
+        due_bytes = OVERFLOW_BYTES
+        latest = storage.snapshots.latest
+        if latest is not None and not storage.is_using_reserve:
+            due_bytes = max(due_bytes, latest.size_bytes // AMPLIFICATION_MAX)
+        return storage.last_segment_bytes >= due_bytes  # Each try starts a new segment.
+
+    async def _until_caught_up(self, index: int) -> None:
+        """Wait a while for an entry to be applied, and to reach the followers, who may lack room for a snapshot."""
+        raft = self._raft
+        until_us = self._runtime.now_us() + CATCH_UP_US
+        while self._runtime.now_us() < until_us:
+            is_replicated = all(raft.progress[follower].match_index >= index for follower in raft.answering)
+            if is_replicated and self._replica.applied_index >= index:
+                return
+            await self._runtime.sleep(SLICE_US)
+
+    async def _drop_log(self, last_index: int) -> None:
+        """Free the log up to an entry that the newest snapshot covers. Raises SnapshotCorrupt, SnapshotGone."""
+        storage = self._storage
+        run_blocking = self._runtime.run_blocking
+        latest = storage.snapshots.latest
+        assert latest is not None, "a snapshot has just been made"
+        await run_blocking(storage.snapshots.check, latest)
+        if self.installing or latest != storage.snapshots.latest:
+            return
+        self._step(SnapshotTaken(latest.index, latest.term, latest.size_bytes, last_index + 1))
+        await run_blocking(storage.compact, last_index + 1)
+        await run_blocking(storage.prepare_next)
+        if storage.is_using_reserve:  # Elections come before the next snapshot.
+            await self._make_room()
 
     async def _make_room(self) -> bool:
         """Remove what the newest snapshot covers, if that is intact. Return whether the log has become shorter."""

@@ -199,7 +199,9 @@ class Node:
         self._attachments: Attachments | None = None
         self._gate: EntryGate | None = None
         self._is_saturated = False
-        self.disk_space: Final = DiskSpace(self.raft, storage, self._step, log, self._snapshots.free_disk, runtime)
+        self.disk_space: Final = DiskSpace(
+            self.raft, storage, self._step, log, self._snapshots.free_disk, self._snapshots.shorten_log, runtime
+        )
         self._followed = _Leader(server_id=None, term=0)
         """The leader and term of the last turn."""
         self._barrier_asked_of = _Leader(server_id=None, term=0)

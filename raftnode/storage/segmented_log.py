@@ -55,6 +55,7 @@ from statemachine.interface.events import HardState, Stretch
 BIG_SAVE_BYTES = 128 * 1024
 """If saves are on average this big, new segments aren't filled with zeros first."""
 _AVERAGED_SAVES = 16
+_SMALL_SEGMENT_BYTES = 4096
 
 _NEVER_VOTED = HardState(0, None)
 
@@ -99,7 +100,7 @@ class SegmentedLog:
         self._segments = found.segments
         largest_bytes = max(segment.size_bytes for segment in found.segments)
         self._earlier_bytes = 0 if segment_bytes else min(largest_bytes, next_size_bytes(largest_bytes))
-        """How large segments were before the start. Closing the log has truncated the last one."""
+        """How large segments were before closing the log truncated one, or a full disk forced a small one."""
         self._index = found.index
         self._hard_state = found.hard_state
         self._first_index = found.first_index
@@ -216,6 +217,11 @@ class SegmentedLog:
             return sum(segment.size_bytes for segment in self._segments[:-1]) + self._position.offset
 
     @property
+    def last_segment_bytes(self) -> int:
+        """How much has been written to the newest segment."""
+        return self._position.offset
+
+    @property
     def inner_bytes(self) -> int:
         """The size of the segments between the oldest, which may have few entries that are needed, and the newest."""
         with self._segments_lock:
@@ -230,6 +236,12 @@ class SegmentedLog:
     def is_stuck(self) -> bool:
         """Whether the last save found the disk full."""
         return self._no_room_to_save
+
+    @property
+    def is_overflowing(self) -> bool:
+        """Whether the disk is full and the prepared space is used up, so that each save takes more of what is left."""
+        position = self._position
+        return self._no_room_to_prepare and self._blank is None and position.offset > position.capacity_bytes
 
     @property
     def needs_next(self) -> bool:
@@ -454,7 +466,7 @@ class SegmentedLog:
     def retire(self) -> bool:
         """Continue in a file that has never held entries, and recycle no earlier one.
 
-        Return False if the disk is full. Raises DiskFailed.
+        Return False if there is no room for it. Raises DiskFailed.
         """
         with self._prepare_lock:
             self._spares.first_number = self._segments[-1].number + 1
@@ -463,6 +475,9 @@ class SegmentedLog:
                 if (blank := self._blank) is not None and blank.is_reused:
                     self._blank = None
                     discard(self._filesystem, blank)
+                if self.is_overflowing:
+                    self._start_small_segment()
+                    return True
                 if self._blank is None:  # The log hasn't outgrown its segment, so the size doesn't double.
                     size_bytes = self._segment_bytes or next_size_bytes(self._position.capacity_bytes // 2)
                     self._blank = make_blank(self._filesystem, self._directory, size_bytes, write_zeros=False)
@@ -475,6 +490,18 @@ class SegmentedLog:
                     raise self._health.failed("preparing a segment in", self._directory, error) from error
                 return False
         return True
+
+    def _start_small_segment(self) -> None:
+        """Continue in a file that grows with each save. Raises OSError, DiskFull, DiskFailed."""
+        # The disk counts as full until a segment of the usual size fits, since changes in flight need that room.
+        self._earlier_bytes = max(self._earlier_bytes, self._position.capacity_bytes)
+        blank = make_blank(self._filesystem, self._directory, _SMALL_SEGMENT_BYTES)
+        try:
+            self._start_segment(blank, encode_body(self._hard_state, ()))
+        except DiskFull:
+            self._no_room_to_save = False  # Even if discarding fails.
+            discard(self._filesystem, blank)
+            raise
 
     @property
     def has_retired(self) -> bool:

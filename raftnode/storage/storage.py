@@ -135,6 +135,11 @@ class Storage:
         return not self._log.reserve.is_whole
 
     @property
+    def is_log_overflowing(self) -> bool:
+        """Whether the disk is full, and the log has used up the space that was prepared for it."""
+        return self._log.is_overflowing
+
+    @property
     def has_room_for_deletes(self) -> bool:
         """Whether the log can take a few more entries, and still has room for elections then."""
         return self._log.reserve.exists and not self._log.is_stuck
@@ -148,6 +153,11 @@ class Storage:
     def log_bytes(self) -> int:
         """The size of the log."""
         return self._log.size_bytes
+
+    @property
+    def last_segment_bytes(self) -> int:
+        """The size of the log's newest segment."""
+        return self._log.last_segment_bytes
 
     @property
     def inner_log_bytes(self) -> int:
@@ -179,7 +189,7 @@ class Storage:
     def retire_log(self) -> bool:
         """Continue the log in a new file, so that `compact` can leave no trace of the entries so far.
 
-        Call this from the thread that saves. Return False if the disk is full. Raises DiskFailed.
+        Call this from the thread that saves. Return False if there is no room for it. Raises DiskFailed.
         """
         return self._log.retire()
 

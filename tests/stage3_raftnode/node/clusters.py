@@ -102,6 +102,7 @@ class Server:
     """The number of turns in all runs."""
     running: bool = False
     storage: Storage = attrs.field(init=False)
+    runtime: TrioRuntime = attrs.field(init=False)
     node: Node = attrs.field(init=False)
     machine: ListMachine = attrs.field(init=False)
     transport: Transport = attrs.field(init=False)
@@ -157,7 +158,7 @@ class Server:
             snapshot_log_bytes=self.snapshot_log_bytes or cluster.snapshot_log_bytes,
             in_place_bytes_max=cluster.in_place_bytes_max,
         )
-        runtime = TrioRuntime(self.run_blocking)
+        self.runtime = runtime = TrioRuntime(self.run_blocking)
         runtime.now_us = self.now_us
         runtime.busy_us = lambda: round(self.load * monotonic_us())
         turns = Turns(runtime)

@@ -189,6 +189,30 @@ async def test_locks_are_renewed(mount: Mount, make_cluster: MakeCluster) -> Non
         assert await memcached.ask(b"touch lock 900\r\n") == b"TOUCHED\r\n"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("by_uploads", [True, False])
+async def test_renewals_outlast_the_reserve(mount: Mount, make_cluster: MakeCluster, *, by_uploads: bool) -> None:
+    cluster = on_small_disks(mount, make_cluster(3), 8 * MIB)
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        await client.write("lock", b"holder", 600)
+        if by_uploads:
+            await fill(cluster, 300_000)
+        else:
+            for server_id in cluster.ids:
+                take_the_rest(cluster.place(server_id))
+        for number in range(400):  # The checks make each renewal as large as a hundred plain ones.
+            names = (noise(100 * number + each, 100).hex().encode() for each in range(50))
+            checks = b"".join(b"check %b 0\r\n" % name for name in names)
+            await client.send(b"begin\r\n%btouch lock 600\r\ncommit\r\n" % checks)
+            assert (await client.replies(53))[-1].startswith(b"OK "), number
+            await trio.sleep(0.05)  # A burst could use up the reserve between two snapshots.
+    cluster.kill(*cluster.ids)
+    await cluster.start()
+    async with connected(cluster.port(2)) as client:
+        assert (await client.read("lock")).content == b"holder"
+
+
 async def test_a_file_that_cannot_fit_is_refused_before_it_is_sent(mount: Mount, make_cluster: MakeCluster) -> None:
     cluster = on_small_disks(mount, make_cluster(1, **QUICK_ELECTIONS), 16 * MIB)
     await cluster.start()
@@ -238,6 +262,8 @@ async def test_deletes_leave_room_for_elections(mount: Mount, make_cluster: Make
     leader = await cluster.start()
     async with connected(cluster.port(leader)) as client:
         await client.write("kept", b"x")
+        for number in range(7):  # Too much for a snapshot, which would free the log's space.
+            await client.write(f"small/{number}", noise(number, 100_000))
         await until_read_only(cluster)
         for number in range(1000):
             names = (noise(100 * number + each, 100).hex().encode() for each in range(100))
@@ -247,6 +273,7 @@ async def test_deletes_leave_room_for_elections(mount: Mount, make_cluster: Make
                 break
         assert reply.startswith(NO_ROOM)
         assert b"not even for deletes" in reply
+        assert "Even deletes and lock renewals fail" in str((await client.status())["problems"])
     for _ in range(2):
         cluster.kill(leader)
         async with connected(cluster.port(await cluster.leader())) as client:

@@ -1,0 +1,106 @@
+"""On full disks, the log reuses its own space."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+import trio
+
+from raftnode.disk_tasks import snapshot_keeper
+from raftnode.storage import reserve, segmented_log
+from tests.stage3_raftnode.node.clusters import Cluster, Server, open_cluster
+from tests.stage3_raftnode.storage.storage_tools import small_segments
+
+RESERVE_BYTES = 8192
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+
+
+@pytest.fixture(autouse=True)
+def small_sizes(monkeypatch: pytest.MonkeyPatch) -> None:
+    small_segments(monkeypatch, RESERVE_BYTES // 4)
+    monkeypatch.setattr(reserve, "RESERVE_BYTES", RESERVE_BYTES)
+    monkeypatch.setattr(snapshot_keeper, "OVERFLOW_BYTES", RESERVE_BYTES // 4)
+    monkeypatch.setattr(segmented_log, "_SMALL_SEGMENT_BYTES", 256)
+
+
+def take_the_rest(cluster: Cluster) -> None:
+    for server in cluster.running:
+        server.disk.space_bytes = server.disk.used_bytes()
+
+
+async def renew(server: Server) -> bool:
+    """Grow the log but not the state. Return False if the application would refuse that."""
+    if server.node.refuses_changes and not server.node.disk_space.takes_deletes:
+        return False
+    await server.append(b"")
+    server.cluster.history.pop()  # It adds no item to check.
+    await trio.sleep(0.05)
+    return True
+
+
+def count_attempts(server: Server) -> int:
+    return sum(event in ("snapshot made", "no room for a snapshot") for event, _ in server.said)
+
+
+@pytest.mark.parametrize("size", [pytest.param(1, marks=pytest.mark.full), pytest.param(3, marks=pytest.mark.slow)])
+async def test_renewals_outlast_the_reserve(size: int) -> None:
+    async with open_cluster(size) as cluster:
+        leader = await cluster.wait_leader()
+        await leader.append(b"kept")
+        take_the_rest(cluster)
+        for _ in range(250):
+            assert await renew(leader)
+        await trio.sleep(1)
+        attempts = count_attempts(leader)
+        await trio.sleep(3)
+        assert 2 < count_attempts(leader) == attempts < 15
+        assert not any(server.has_said("snapshot installed") for server in cluster.running)
+        await cluster.settle(b"kept")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("steps", range(10))
+async def test_a_power_cut_while_the_log_is_replaced_loses_nothing(steps: int) -> None:
+    async with open_cluster(1, seed=steps) as cluster:
+        server = await cluster.wait_leader()
+        await server.append(b"early")
+        take_the_rest(cluster)
+        while not server.storage.is_log_overflowing:
+            assert await renew(server)
+        await server.append(b"late")
+        done = 0
+
+        async def run_some(function, *arguments):
+            nonlocal done
+            done += 1
+            if done > steps:
+                await trio.sleep_forever()
+            return function(*arguments)
+
+        server.runtime.run_blocking = run_some
+        await cluster.until(lambda: done > steps or not server.storage.disk_full)
+        await server.cut_power()
+        await server.start()
+        await cluster.settle(b"early", b"late")
+        for _ in range(80):
+            assert await renew(server)
+
+
+@pytest.mark.slow
+async def test_a_snapshot_that_cannot_fit_is_not_retried_and_leaves_room_for_elections() -> None:
+    async with open_cluster(1) as cluster:
+        server = await cluster.wait_leader()
+        item = Random(0).randbytes(2 * RESERVE_BYTES)
+        await server.append(item)
+        take_the_rest(cluster)
+        while await renew(server):
+            assert not server.has_said("snapshot made")
+        await trio.sleep(16)
+        assert 0 < count_attempts(server) <= 3
+        await server.cut_power()
+        await server.start()
+        await cluster.settle(item)
+        server.disk.space_bytes = None
+        await cluster.until(lambda: not server.node.refuses_changes)
