@@ -31,6 +31,14 @@ RARE_EXAMPLES = {
         call("delete", way="client", name="a/b"),
         call("revert_folder", folder="a/", age=1, pattern=""),
     ],
+    "the past is read after a lock has been released": [
+        call("keep_everything"),
+        call("write", way="fs", name="a/b"),
+        call("create_lock_file", name="a/d/e"),
+        call("delete", way="client", name="a/d/e"),
+        call("read_earlier_file", name="a/b", age=1),
+        call("get_earlier_folder", folder="a/", age=1, pattern=""),
+    ],
     "a folder is reverted to before an expiry": [
         call("keep_everything"),
         call("write", way="fs", name="a/b"),

@@ -42,13 +42,13 @@ def _is_touched(model, name, old):
 
 
 def _as_kept(model, then):
-    """Return an instant without the locks that have been released since. No rule keeps those."""
+    """Return the tree of an instant without the locks that have been released since. No rule keeps those."""
     files = dict(then.tree.files)
     later = model.instants[model.instants.index(then) :]
     for name, file in then.tree.files.items():
         if file.is_lock and any(it.tree.files.get(name) != file for it in later):
             del files[name]
-    return then._replace(tree=then.tree._replace(files=files))
+    return then.tree._replace(files=files)
 
 
 def _has_touched_lock(model, then):
@@ -60,18 +60,18 @@ def _has_touched_lock(model, then):
 
 @step(name=NAMES, age=AGES)
 def read_earlier_file(world, name, age):
-    assume(not _has_touched_lock(world.model, world.model.instant(age)))
-    then = _as_kept(world.model, world.model.instant(age))
+    then = world.model.instant(age)
+    assume(not _has_touched_lock(world.model, then))
     result = world.fs("read", "--at", world.version_of(then), world.top + name)
     if world.model.knows(then) or not result.status:
-        check_read(result, world.model.seen_by(world.user, then.tree).files.get(name))
+        check_read(result, world.model.seen_by(world.user, _as_kept(world.model, then)).files.get(name))
 
 
 @step(folder=FOLDERS, age=AGES, deletes=(True, False), pattern=PATTERNS)
 def get_earlier_folder(world, folder, age, deletes, pattern):
-    assume(not _has_touched_lock(world.model, world.model.instant(age)))
-    then = _as_kept(world.model, world.model.instant(age))
-    tree = world.model.seen_by(world.user, then.tree)
+    then = world.model.instant(age)
+    assume(not _has_touched_lock(world.model, then))
+    tree = world.model.seen_by(world.user, _as_kept(world.model, then))
     check_get(
         world, tree, folder, deletes, pattern, "--at", world.version_of(then), may_fail=not world.model.knows(then)
     )
@@ -161,7 +161,7 @@ def check_revert(world, folder, age, pattern, run):
     same |= {name for name in changes if _is_former_lock(old.files.get(name), now.files.get(name))}
     locked = locked_in_mount(world, changes.keys() - same - doubtful)
     may_fail = not model.knows(then) or not old.has_folder(folder) or have_clash(old.names() | now.names(), near=folder)
-    may_fail |= not model.seen_by(world.user, _as_kept(model, then).tree).has_folder(folder)
+    may_fail |= not model.seen_by(world.user, _as_kept(model, then)).has_folder(folder)
     may_fail |= bool(locked_in_mount(world, changes))  # Equal content may still be another version.
     result = run(world.version_of(then))
     if locked:
