@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import cbor2
 
 from fileserver.model.users import ALL_RIGHTS, Author, Rights
-from fileserver.store.formats.snapshot_chunks import ATTRIBUTES, FLAGGED, QUOTAS, USERS
+from fileserver.store.formats.snapshot_chunks import ATTRIBUTES, FLAGGED, QUOTAS, RECORDS, USERS
 from fileserver.store.store import Store
 from fileserver.store.tables.users import UserTable
 from raftnode.sessions.replica import Machine
@@ -21,11 +21,15 @@ class _Incomplete(BuggyMachine):
     """Leaves some chunks out of its snapshots."""
 
     kinds: tuple[int, ...]
+    records: tuple[bytes, ...] = ()
+    """How the omitted records begin, in snapshots with named fields."""
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the other chunks."""
         for chunk in self._machine.snapshot():
-            if cbor2.loads(chunk)[0] not in self.kinds:
+            kind, *fields = cbor2.loads(chunk)
+            has_records = kind == RECORDS and fields[0].startswith(self.records)
+            if kind not in self.kinds and not has_records:
                 yield chunk
 
 
@@ -38,6 +42,7 @@ class UsersMissingInSnapshots(ApplicationBug):
         """Leaves the users out."""
 
         kinds = (USERS,)
+        records = (b"user ",)
 
 
 class QuotasMissingInSnapshots(ApplicationBug):
@@ -49,6 +54,7 @@ class QuotasMissingInSnapshots(ApplicationBug):
         """Leaves the quotas out."""
 
         kinds = (QUOTAS,)
+        records = (b"quota ",)
 
 
 class FlagsMissingInSnapshots(ApplicationBug):
