@@ -5,7 +5,6 @@
 from __future__ import annotations
 
 from contextlib import AbstractContextManager
-from heapq import heappop
 from unittest.mock import patch
 
 from fileserver.server.blobs.messages import Kind
@@ -76,7 +75,7 @@ class EarlyBlobReleased(_UploadBug):
 
         def find_garbage(writer: BlobWriter) -> None:
             while writer._unused:
-                writer._garbage.setdefault(heappop(writer._unused), writer._node.raft.commit_index)
+                writer._garbage.setdefault(writer._unused.pop(), writer._node.raft.commit_index)
 
         return patch.object(BlobWriter, "_find_garbage", find_garbage)
 
