@@ -13,9 +13,10 @@ from fileserver.model.lock_marks import LOCK_MARK, was_written_as_lock
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.past import Past
 from fileserver.store.tables.kept import rule_table
-from tests.stage1_fileserver.store.store_commands import restored
+from tests.stage1_fileserver.store.store_commands import new_store, restored
 from tests.stage1_fileserver.store.test_protection import (
     COMPLIANCE,
+    KEEP,
     KEEPING,
     LOCK_FILE,
     LOCK_RULE,
@@ -67,6 +68,17 @@ def test_under_object_lock_undeleting_forgets_only_the_deletions(seed: int) -> N
         assert past.unknown([b"b/"], at) is None
         assert past.file(NAME, at).content == content
         assert isinstance(past.file(NAME, at + 1), Gone)
+
+
+def test_in_cluster_version_7_a_second_undelete_forgets_the_whole_version() -> None:
+    vault = Vault()
+    vault.store = new_store(cluster_version=7)
+    vault.do(KEEP, WRITE)
+    written_at = vault.store.version
+    for is_known in True, False:
+        vault.do(c.Delete(NAME))
+        vault.do(c.DeleteVersion(NAME, vault.store.version))
+        assert (Past(vault.store).unknown([b"b/"], written_at) is None) == is_known
 
 
 @pytest.mark.parametrize("earlier", [(), (WRITE,)])
