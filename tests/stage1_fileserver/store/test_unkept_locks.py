@@ -72,6 +72,19 @@ def test_a_lock_leaves_no_row_and_no_gap(ending, state):
     assert Past(store).unknown([b"d/"], 1) is None
 
 
+@pytest.mark.parametrize("state", [RuleState.KEEPING, RuleState.SUSPENDED, RuleState.ENDED])
+def test_a_lock_that_becomes_permanent_supersedes_the_last_deletion(state):
+    store = keeping()
+    *_, locked_at = run(store, write(NAME), delete(NAME), lock())
+    run(store, lock(OTHER), propose(SetRule(b"d/", state.value, 0, 0)), touch(0), touch(0, OTHER))
+    check_invariants(store)
+    run(store, propose(SetRule(b"d/", RuleState.KEEPING.value, 0, 0)), write(NAME))
+    check_invariants(store)
+    ends = [row.until for row in store.kept.index.all_rows() if row.name == NAME]
+    assert ends == [locked_at - 1, locked_at, store.version, 0]
+    assert Past(store).file(NAME, locked_at).content == b"holder"
+
+
 def test_locks_work_when_kept_versions_have_used_up_the_quota():
     store = keeping()
     run(store, write(NAME), write(NAME), propose(SetQuota(b"d/", 0, 3)))

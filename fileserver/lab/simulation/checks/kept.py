@@ -324,12 +324,15 @@ class KeptModel:
 
     def adopt(self, name: bytes, lock: FileState, clock_us: int) -> None:
         """Give a lock an entry, since a touch has made it permanent."""
-        if self.state_for(name) is RuleState.KEEPING and self.is_unkept_lock(name, lock):
+        if not self.is_unkept_lock(name, lock):
+            return
+        entries = [*self.of(name)]
+        if entries and not entries[-1].until:
+            entries[-1] = entries[-1]._replace(until=lock.version, until_clock_us=clock_us)
+            self.entries[name] = tuple(entries)
+        if self.state_for(name) is RuleState.KEEPING:
             is_undated = lock.identity != lock.version
             date_us = self.times.date_us if is_undated else max(lock.modified_us, lock.renamed_us)
-            entries = [*self.of(name)]
-            if entries and not entries[-1].until:
-                entries[-1] = entries[-1]._replace(until=lock.version, until_clock_us=clock_us)
             self.entries[name] = (
                 *entries,
                 Entry(

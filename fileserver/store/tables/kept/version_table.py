@@ -280,12 +280,18 @@ class VersionTable:
     def adopt(self, name: Name, lock: File, clock_us: int, now_us: int) -> None:
         """Give a lock its row, because a touch makes it permanent. It is data from then on, which reverts must find."""
         rule = self.rules.in_force(name)
-        if rule is not None and rule.state is _KEEPING and is_unkept_lock(self.index, name, lock):
-            date_us = max(lock.modified_us, lock.renamed_us)
-            if lock.identity != lock.version and self.rules.protecting(name):
-                # A change of attributes has no date. With an older one, that date would select all changes up to it.
-                date_us = now_us
-            self._add_change(rule, FileChange(name, None, lock, lock.version, lock.version, date_us, clock_us))
+        if rule is None or not is_unkept_lock(self.index, name, lock):
+            return
+        date_us = max(lock.modified_us, lock.renamed_us)
+        if rule.state is not _KEEPING:  # The file gets no row, but an earlier deletion is no longer its latest version.
+            last = self.index.last_of(name)
+            if last is not None and last.flags & TOMBSTONE and not last.until:
+                self.put(last.ended(lock.version, date_us, clock_us))
+            return
+        if lock.identity != lock.version and self.rules.protecting(name):
+            # A change of attributes has no date. With an older one, that date would select all changes up to it.
+            date_us = now_us
+        self._add_change(rule, FileChange(name, None, lock, lock.version, lock.version, date_us, clock_us))
 
     def note_expiry(self, file: File) -> None:
         """Mark the tombstones under the former names of a file that expires."""
