@@ -8,6 +8,7 @@ from fileserver.lab.simulation.checks.durability import DurabilityChecker
 from statemachine.interface.messages import RequestVoteResult
 from statemachine.invariants import InvariantViolation
 from statemachine.raft import Raft
+from statemachine.state.disk import SnapshotMeta
 from tests.stage2_statemachine import states
 from tests.stage2_statemachine.states import server
 
@@ -70,6 +71,17 @@ def test_a_server_that_has_forgotten(after: Raft, what: str) -> None:
     with pytest.raises(InvariantViolation, match=f"server 1 has forgotten {what}"):
         durability.started(after, may_forget=False)
     durability.started(after, may_forget=True)
+
+
+def test_only_a_conflicting_snapshot_replaces_saved_entries() -> None:
+    def restart_with_snapshot(last_term: int) -> None:
+        durability = DurabilityChecker()
+        durability.started(server((1, 2, 2), term=4), may_forget=False)
+        durability.started(server(term=4, snapshot=SnapshotMeta(2, last_term, 100)), may_forget=False)
+
+    restart_with_snapshot(last_term=3)
+    with pytest.raises(InvariantViolation, match="server 1 has forgotten entry 3"):
+        restart_with_snapshot(last_term=2)
 
 
 def test_a_vote_that_was_told_and_is_forgotten() -> None:

@@ -1,0 +1,121 @@
+"""The model and the store keep the same versions after sequences that simulated clients hardly ever produce.
+
+``rule_conditions.py`` excuses runs from some branches of the model because these tests take them.
+"""
+
+from io import BytesIO
+
+import pytest
+
+from fileserver.lab.simulation.checks.blobs import BlobBytes
+from fileserver.lab.simulation.checks.kept_rows import check_rows, check_rules
+from fileserver.lab.simulation.checks.model import FilesModel
+from fileserver.model import commands as c
+from fileserver.model.keeping.kept import RuleState
+from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.versions import KEPT_DEADLINES_SINCE, SUPPORTED_VERSION
+from fileserver.store.store import Store
+from tests.stage5_evidence.simulation.batches import SECOND_US, encode
+from tests.stage5_evidence.simulation.test_model import assert_same
+
+
+def transaction(*commands: c.Command) -> c.Proposal:
+    return c.Proposal(commands, is_transaction=True)
+
+
+KEEP = c.SetRule(b"", RuleState.KEEPING.value, 0, 0)
+KEEP_TWO = c.SetRule(b"", RuleState.KEEPING.value, 0, 2)
+SUSPEND = c.SetRule(b"", RuleState.SUSPENDED.value)
+WRITE = c.Write(b"a", b"data")
+DELETE = c.Delete(b"a")
+LOCK = c.Write(b"a", b"holder", 60, (LOCK_MARK,))
+PERSIST = c.Touch(b"a", 0)
+DRAFT = c.Write(b"tmp", b"draft")
+EDIT = c.Patch(b"tmp", 0, b"D", 100)
+SAVE = c.Rename(b"tmp", b"a")
+PUSH_OUT = [WRITE] * 4
+RENAME_EXPIRING = [c.Write(b"old", b"session", 4), c.Rename(b"old", b"new")]
+AWAIT_EXPIRY = [WRITE] * 4
+HISTORIES = {
+    "a lock is made permanent at once": [KEEP, transaction(LOCK, PERSIST), WRITE],
+    "a lock is made permanent later": [KEEP, LOCK, PERSIST, WRITE],
+    "a lock is made permanent under a suspended rule": [KEEP, WRITE, DELETE, SUSPEND, LOCK, PERSIST, WRITE],
+    "a lock is deleted and reverted at once": [KEEP, WRITE, LOCK, transaction(DELETE, c.Revert(b"a", 1))],
+    "a lock is deleted under a locked rule": [c.LockRule(b"", 60 * SECOND_US), LOCK, c.DeleteVersion(b"a", 1)],
+    "a renamed file is updated and expires": [
+        KEEP,
+        *RENAME_EXPIRING,
+        c.WriteKeepingExpiry(b"new", b"updated"),
+        *AWAIT_EXPIRY,
+        c.RevertAll(b"", 1),
+    ],
+    "a renamed file expires without its tombstone": [
+        KEEP,
+        *RENAME_EXPIRING,
+        c.Write(b"old", b"other"),
+        c.Purge(b"old", 3),
+        *AWAIT_EXPIRY,
+        c.RevertAll(b"", 1),
+    ],
+    "a temporary name was renamed before": [
+        KEEP_TWO,
+        WRITE,
+        DRAFT,
+        c.Rename(b"tmp", b"b"),
+        DRAFT,
+        c.Purge(b"tmp", 4),
+        SAVE,
+        *PUSH_OUT,
+    ],
+    "a temporary file is edited often": [KEEP_TWO, WRITE, DRAFT, EDIT, EDIT, EDIT, SAVE, *PUSH_OUT],
+    "a saved file is saved over another": [
+        KEEP_TWO,
+        WRITE,
+        DRAFT,
+        c.Delete(b"tmp"),
+        c.Write(b"b", b"first"),
+        c.Rename(b"b", b"tmp"),
+        SAVE,
+        *PUSH_OUT,
+    ],
+    "a probe has the temporary name": [KEEP_TWO, WRITE, c.Write(b"tmp", b""), c.Delete(b"tmp"), DRAFT, SAVE, *PUSH_OUT],
+    "a future version is purged": [KEEP, WRITE, c.Purge(b"a", 9)],
+}
+ACROSS_UPGRADE = {
+    "a kept lock is made permanent": ([KEEP, LOCK], [PERSIST, WRITE]),
+    "a deleted file is reverted": ([KEEP, WRITE, DELETE], [c.Revert(b"a", 1)]),
+    "a file is undeleted across a gap": (
+        [KEEP, WRITE, WRITE, DELETE],
+        [c.Purge(b"a", 2), c.DeleteVersion(b"a", 3)],
+    ),
+}
+
+
+def compare(changes_by_cluster_version: dict[int, list[c.Command | c.Proposal]]) -> None:
+    """Apply one change per second, and compare results, files and kept versions after each."""
+    model, store = FilesModel(), Store()
+    index = 0
+    for cluster_version, changes in changes_by_cluster_version.items():
+        store.upgrade(cluster_version)
+        model.cluster_version = cluster_version
+        for change in changes:
+            index += 1
+            clock_us = index * SECOND_US
+            payload = encode(change, cluster_version=cluster_version, date_us=clock_us)
+            (result,) = store.apply(clock_us, 1, BytesIO(payload))
+            (applied,) = model.apply(index, clock_us, 1, payload)
+            assert result == applied.outcome
+            assert_same(model, store)
+            check_rules(1, store, model.kept)
+            check_rows(1, store, model.kept, BlobBytes())
+
+
+@pytest.mark.parametrize("history", HISTORIES)
+def test_the_model_keeps_what_the_store_keeps(history: str) -> None:
+    compare({SUPPORTED_VERSION: HISTORIES[history]})
+
+
+@pytest.mark.parametrize("history", ACROSS_UPGRADE)
+def test_they_agree_on_versions_that_recorded_no_deadline(history: str) -> None:
+    before, after = ACROSS_UPGRADE[history]
+    compare({KEPT_DEADLINES_SINCE - 1: before, SUPPORTED_VERSION: after})
