@@ -88,7 +88,11 @@ CONDITIONS = (
         ("expired_stagings", "_staged", "STAGING_LOST", "proposal.staged"),
     ),
     Conditions(20, f"{_THREE} faults=pause,partition insistent=1 patience-us=1000000 clients=4", ("number < last",)),
-    Conditions(15, f"{_THREE} delay-us-max=50000 keepers=6 clients=4 folders=0.6 files=1", ("_ends_lifecycle",)),
+    Conditions(
+        15,
+        f"{_THREE} delay-us-max=50000 keepers=6 clients=4 folders=0.6 files=1",
+        ("_ends_lifecycle", "unless command.version == self.past"),
+    ),
     Conditions(1, f"{_THREE} clients=20 folders=0.7 files=1", ("first_date_index",)),
     Conditions(10, "servers=3 faults=slow-disk,kill fault-pause-us=500000 clients=1", ("hard_state_is_saved",)),
     Conditions(
@@ -104,6 +108,53 @@ CONDITIONS = (
         ("protecti", "Protect", "is_locked", "not age_us", "entry.until_us + age_us"),
     ),
     Conditions(20, "faults=kill-all,power-cut,clock-jump", ("TOLERANCE_US < offset_us",)),
+    Conditions(
+        15,
+        "lockers=2 keepers=3 updaters=2 shared=0.8 files=2 weights=0,0,1,0,2,0,4 released-only=no",
+        ("began_as_lock", "is_unkept_lock", "not entries[-1].until", "self.state_for(name) is RuleState.KEEPING"),
+    ),
+    Conditions(5, "lockers=2 released-only=no", ("unless self._covering",)),
+    Conditions(
+        20,
+        "updaters=3 keepers=1 files=2 folders=0.4 expires=0.8 think-us=600000 released-only=no",
+        ("former_identity", "exptime == KEEP_EXPTIME"),
+    ),
+    Conditions(
+        60,
+        f"updaters=2 keepers=1 clients=1 think-us=1000000 {_ONLY_PLAIN} weights=1,0,0,0,0,0,0 released-only=no",
+        ("deadlines: unless then is None",),
+    ),
+    Conditions(
+        15,
+        "keepers=2 clients=3 files=1 folders=0.8 edits=0.2 expires=0.3 transactions=0.2 released-only=no",
+        ("first.file.identity",),
+    ),
+    Conditions(
+        15,
+        "protectors=1 keepers=6 clients=1 files=10 folders=0 released-only=no",
+        ("if (error := self._protecting.refusal(found))",),
+    ),
+    Conditions(
+        15,
+        "protectors=2 keepers=6 lockers=2 clients=1 files=1 folders=0 weights=1,0,0,0,0,0,0 released-only=no",
+        ("model: if is_locked",),
+    ),
+    Conditions(30, "users=1 keepers=1 files=2 folders=0.8", ("row.charged_bytes",)),
+    Conditions(
+        40,
+        f"{_THREE} faults=partition fault-pause-us=10000000 clients=4 think-us=2000000",
+        ("unless payload", "if not payload", "last.index == index"),
+    ),
+    Conditions(
+        10,
+        f"{_THREE} keepers=3 greedy=0.3 clients=1 {_ONLY_PLAIN} history-changes=10000 history-bytes=1000000",
+        ("is_purging",),
+    ),
+    Conditions(
+        10,
+        "past=0.6 big=0.5 history-bytes=100000 history-changes=1000 folders=0 transactions=0",
+        ("ERR_GONE %d' % (version + 1)",),
+    ),
 )
 EXCUSED = (
     "timeline: if self.is_current",  # Its result reports a violation.
@@ -112,5 +163,26 @@ EXCUSED = (
     "model: if steps is None",  # The same, for the proposal that uses the value.
     # A blob has to be removed, and asked about again, in the middle of one entry. No conditions make that likely.
     "blobs: if blob_id in self._freed_by_next",
+    "deadlines: if then is None",  # Its result reports a violation.
+    # A server has to lose a saved entry, which is a violation unless it crashed just after saving a snapshot that
+    # contradicts its log. tests/project/lab/simulation/test_durability.py has both cases.
+    "durability: if raft.snapshot is None",
+    "durability: unless raft.snapshot is None",
+    # Only a tombstone can precede the versions of a temporary file.
+    "kept: if earlier and earlier[-1].kind is not VersionKind.TOMBSTONE",
+    # A folder revert is refused if a version that it needs has no entry.
+    "model: if not (entry and entry.file)",
+    # These need several particular changes of one file in a row, some with an upgrade in between.
+    # test_rare_histories.py compares the model with the store on each.
+    "kept: if any((it.has_saved for _, it in sources))",
+    "kept: if earlier.has_moved or earlier.is_discarded",
+    "kept: if not self.is_unkept_lock(name, lock)",
+    "kept: unless earlier.file.identity != last.file.identity",
+    "model: if current.is_held_lock and self.cluster_version >= KEPT_DEADLINES_SINCE",
+    "model: if entry is None and (not 0 < command.version < self.version)",
+    "model: if has_records and (entry is None or entry.since != remaining[-1].until)",
+    "model: unless (tombstone := self.kept.tombstone_of(former, entry))",
+    "model: unless entry.ttl is not None",
+    "model: unless old.version < self._proposal_version",
 )
 """The branches that runs needn't reach."""

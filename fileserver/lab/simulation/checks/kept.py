@@ -447,8 +447,7 @@ class KeptModel:
         return None
 
     def _moved_from(self, entry: Entry) -> list[tuple[bytes, Entry]]:
-        if entry.file is None:
-            return []
+        assert entry.file is not None, "only kept versions have moved"
         last = self.former_names(attrs.evolve(entry.file, version=entry.id))[:1]
         return [(name, it) for name, it in last if it.until == entry.since]
 

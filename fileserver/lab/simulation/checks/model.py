@@ -1056,7 +1056,7 @@ class FilesModel:
     def was_permanent(self, name: bytes, file: FileState, at: int) -> bool:
         """Return whether a kept version has recorded that it had no deadline at an instant."""
         entry = self.kept.find(name, file.version)
-        if entry is None or entry.file is None:
+        if not (entry and entry.file):
             return False
         first_with_deadline, _ = entry.file.touched
         return entry.ttl == 0 or at < first_with_deadline
