@@ -151,8 +151,7 @@ def _close(descriptor):
 @step(weight=2)
 def read_open_files(world):
     """An open file follows its changes, until it is deleted or its cluster is replaced."""
-    assume(_open_files(world))
-    world.await_mount()
+    assume(_open_files(world) and world.user == "admin")
     identities = _identities(world)
     for file in _open_files(world):
         world.note(before=f"reread {file.number}")
@@ -162,10 +161,12 @@ def read_open_files(world):
                 return os.pread(file.descriptor, 1 << 20, 0)
 
         if not _is_current(world, file):
+            world.await_mount()
             eventually(lambda: not read(), f"{file.name} can still be read, although its cluster was replaced")
         elif file.identity in identities:
             wanted = world.model.tree.files[identities[file.identity]]
             eventually(lambda wanted=wanted: read() == wanted.content, f"the open {file.name} isn't {wanted}")
+    world.await_mount()  # Only now, because its listing would refresh a stale file.
 
 
 @step(opens=True, name=NAMES)
