@@ -10,6 +10,7 @@ decodes to what they have put into it, and the consistency checker compares that
 from __future__ import annotations
 
 import re
+import stat
 import zlib
 from bisect import bisect_right
 from collections import defaultdict
@@ -676,9 +677,9 @@ class FilesModel:
                     self.expired_stagings.add(target)
 
     def _overwriting(self, name: bytes, new: Attributes) -> Attributes:
-        """Add the attributes that survive an overwrite. Simulated clients have one valid owner, and one valid mode."""
+        """Add the attributes that survive an overwrite. Simulated clients set only valid owners and modes."""
         old = self.past[name][-1].attributes if self._keeps_access else ()
-        surviving = dict({*old} & {("uid", "7"), ("mode", "0600")})
+        surviving = {key: text for key, text in old if key in ("uid", "gid") or (key == "mode" and _is_plain(text))}
         return tuple(sorted((surviving | dict(new)).items()))
 
     def _change_file(self, index: int, command: _Change) -> int:
@@ -1289,6 +1290,11 @@ def batch_in(payload: bytes) -> tuple[list[Proposal], int]:
 
 def _staged_bytes(steps: tuple[c.StagePiece | c.StageBlob, ...]) -> int:
     return sum(step.size if isinstance(step, c.StageBlob) else len(bytes_in(step)) for step in steps)
+
+
+def _is_plain(mode: str) -> bool:
+    """Return whether a mode is that of a regular file or a directory, or names no type."""
+    return stat.S_IFMT(int(mode, 8)) in (0, stat.S_IFREG, stat.S_IFDIR)
 
 
 def _whole_seconds(duration_us: int) -> int:
