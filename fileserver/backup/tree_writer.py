@@ -44,7 +44,7 @@ UNFLUSHED_BYTES_MAX: Final = 64 << 20
 """Flushing all of a large file at once could take a slow disk longer than the server waits."""
 _REMEMBERED_BYTES_MIN: Final = 64 << 10
 _REMEMBERED_FILES_MAX: Final = 50_000
-"""These two bound the memory for recognizing content that a dump repeats."""
+"""Both limits bound the memory for recognizing content that a dump repeats."""
 _NO_FINGERPRINT: Final = b"-"
 _CHANGED: Final = "the previous backup was changed or removed while this one was made"
 
