@@ -49,6 +49,9 @@ STATUS_SECONDS: Final = 5.0
 """How often a busy connection asks for the status, which names the members."""
 _REFUSAL_SECONDS: Final = 0.05
 """How long to wait for the reason if the server closes the connection while a request is being sent."""
+_SMALL_BYTES: Final = 4096
+_LAST_WAIT_SECONDS: Final = 0.5
+"""How long a commit may take even after the deadline, which may have passed while this process was suspended."""
 _ELECTION_SECONDS: Final = 3.0
 """A server that knows no leader for longer is cut off from the others."""
 _SECONDS_PER_LISTED_FILE: Final = 0.0002
@@ -153,11 +156,14 @@ class Connection:
             raise call.error
         return call.reply
 
-    async def exchange(self, calls: Sequence[Call], silence_seconds: float, reply_seconds: float) -> None:
+    async def exchange(
+        self, calls: Sequence[Call], silence_seconds: float, reply_seconds: float, deadline: float = math.inf
+    ) -> None:
         """Send requests together, and give each its reply or error.
 
         The server may be silent for ``silence_seconds``. If it still works then, a reply may take up to
-        ``reply_seconds``.
+        ``reply_seconds``. Each reply restarts these times, since a large transaction may still be on its way. A small
+        one arrives whole, so its ``QUEUED`` replies show no progress, and don't postpone the ``deadline``.
         """
         self.is_reusable = False
         self.stream.flow_seconds = self.reply_seconds = 0.0
@@ -181,8 +187,13 @@ class Connection:
             return None
         is_reusable = True
         for index, (call, replies) in enumerate(sent):
+            is_small_transaction = replies > 1 and len(sent) == 1 and sum(map(len, pieces)) <= _SMALL_BYTES
             try:
                 for _ in range(replies):
+                    if is_small_transaction:
+                        left_seconds = max(deadline - self.now(), _LAST_WAIT_SECONDS)
+                        reply_seconds = min(reply_seconds, left_seconds)
+                        silence_seconds = min(silence_seconds, left_seconds)
                     reply = await self.receive_reply(reply_seconds, silence_seconds)
                     if type(reply) not in ERRORS:
                         call.reply = reply

@@ -493,7 +493,7 @@ def _exchange(calls: Sequence[Call], connection: Connection, retries: Retries) -
     else:
         reply_seconds = silence_seconds
         connection.stream.stall_seconds_max = 0.0
-    return connection.exchange(calls, silence_seconds, reply_seconds)
+    return connection.exchange(calls, silence_seconds, reply_seconds, retries.deadline)
 
 
 def _stream(call: Call, connection: Connection) -> Awaitable[Reply]:
