@@ -677,9 +677,9 @@ class FilesModel:
                     self.expired_stagings.add(target)
 
     def _overwriting(self, name: bytes, new: Attributes) -> Attributes:
-        """Add the attributes that survive an overwrite. Simulated clients set only valid owners and modes."""
+        """Add the attributes that survive an overwrite."""
         old = self.past[name][-1].attributes if self._keeps_access else ()
-        surviving = {key: text for key, text in old if key in ("uid", "gid") or (key == "mode" and _is_plain(text))}
+        surviving = {key: text for key, text in old if text.isdecimal() and _is_lasting(key, text)}
         return tuple(sorted((surviving | dict(new)).items()))
 
     def _change_file(self, index: int, command: _Change) -> int:
@@ -1292,9 +1292,10 @@ def _staged_bytes(steps: tuple[c.StagePiece | c.StageBlob, ...]) -> int:
     return sum(step.size if isinstance(step, c.StageBlob) else len(bytes_in(step)) for step in steps)
 
 
-def _is_plain(mode: str) -> bool:
-    """Return whether a mode is that of a regular file or a directory, or names no type."""
-    return stat.S_IFMT(int(mode, 8)) in (0, stat.S_IFREG, stat.S_IFDIR)
+def _is_lasting(key: str, digits: str) -> bool:
+    """Return whether an attribute is an owner, or the mode of a regular file or a directory."""
+    is_plain_mode = key == "mode" and stat.S_IFMT(int(digits, 8)) in (0, stat.S_IFREG, stat.S_IFDIR)
+    return is_plain_mode or key in ("uid", "gid")
 
 
 def _whole_seconds(duration_us: int) -> int:
