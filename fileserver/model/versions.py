@@ -14,7 +14,7 @@ from typing import Final
 
 FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0", 5: "0.6.0", 6: "0.7.0", 7: "0.8.0", 8: "0.9.0"}
 """The first release that supports each version."""
-RELEASED_VERSION: Final = 7
+RELEASED_VERSION: Final = 8
 """The highest version that is frozen. By default, a cluster rises no further."""
 UNRELEASED_VARIABLE: Final = "QUINTET_UNRELEASED"
 """The environment variable that lets a server go beyond `RELEASED_VERSION`."""
@@ -127,7 +127,7 @@ REVERTS_KEEP_EXPIRY_SINCE: Final = 7
 TOMBSTONE_TTL_SINCE: Final = 7
 """A tombstone records the TTL of its file, and whether the file expired."""
 
-# Version 8 is open: no release has it yet, so it is the only one whose behaviour may change.
+# Version 8
 
 NAMED_FIELDS_SINCE: Final = 8
 """Snapshots, backups and digests follow the declarations of the records (:mod:`fileserver.model.schema`)."""

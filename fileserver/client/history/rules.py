@@ -14,7 +14,7 @@ from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.queries import ListRules, PreviewRule
-from fileserver.model.versions import FIRST_RELEASES, PROTECTION_SINCE, RELEASED_VERSION
+from fileserver.model.versions import FIRST_RELEASES, PROTECTION_SINCE
 
 if TYPE_CHECKING:
     from fileserver.model.rule_set import RuleSet
@@ -51,10 +51,8 @@ async def _check_cluster_version(session: AnySession, prefix: Name) -> None:
     version = await cluster_version_of(session, PROTECTION_SINCE, ListRules(prefix))
     if version >= PROTECTION_SINCE:
         return
-    details = (PROTECTION_SINCE, version, "all servers")
-    if PROTECTION_SINCE > RELEASED_VERSION:
-        raise _refusal(Invalid(Reason.UNRELEASED, details))
-    raise _refusal(Invalid(Reason.NEEDS_UPGRADE, (*details, FIRST_RELEASES[PROTECTION_SINCE])))
+    details = (PROTECTION_SINCE, version, "all servers", FIRST_RELEASES[PROTECTION_SINCE])
+    raise _refusal(Invalid(Reason.NEEDS_UPGRADE, details))
 
 
 async def _check_narrower_rules(session: AnySession, prefix: Name) -> None:

@@ -671,7 +671,6 @@ def test_a_standby_survives_reboots_and_upgrades_and_is_missed(make_machines: Ma
     for machine in machines:
         if machine is not main:
             copy_files(main, machine, f".{release} opt/quintet/current")
-        machine.run("systemctl set-environment QUINTET_UNRELEASED=1")  # The status lists standbys from version 8 on.
         machine.run("quintet-fs health --wait 2m; systemctl restart quintet; quintet-fs health --wait 2m")
         replicates(main, standby, f"upgrading machine {machine.number}")
     assert show(main, "MainPID", "quintet-copy") == process
