@@ -12,7 +12,17 @@ from __future__ import annotations
 
 from typing import Final
 
-FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0", 4: "0.5.0", 5: "0.6.0", 6: "0.7.0", 7: "0.8.0", 8: "0.9.0"}
+FIRST_RELEASES: Final = {
+    1: "0.2.0",
+    2: "0.3.0",
+    3: "0.4.0",
+    4: "0.5.0",
+    5: "0.6.0",
+    6: "0.7.0",
+    7: "0.8.0",
+    8: "0.9.0",
+    9: "0.10.0",
+}
 """The first release that supports each version."""
 RELEASED_VERSION: Final = 8
 """The highest version that is frozen. By default, a cluster rises no further."""
@@ -151,3 +161,5 @@ IDEMPOTENCY_KEYS_SINCE: Final = 8
 """A proposal can have a `KeyedId`, for which the store remembers a receipt."""
 STANDBYS_SINCE: Final = 8
 """The source records the progress of its standbys."""
+
+# Version 9 is open: no release has it yet, so it is the only one whose behaviour may change.

@@ -31,6 +31,7 @@ RELEASES = {
     "0.6.0": "1cf38227",
     "0.7.0": "e2a12859",
     "0.8.0": "98549ffe",
+    "0.9.0": "021513d8",
 }
 """The commit of each."""
 RELEASE_0_8_WITH_FIXES = "1fe8183e"
@@ -152,6 +153,12 @@ def release_0_8(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def release_0_8_with_fixes(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with `RELEASE_0_8_WITH_FIXES`. Its open cluster version differs from ours, so don't opt in."""
     return _checkout_of(RELEASE_0_8_WITH_FIXES, tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
+def release_0_9(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with release 0.9.0, which has cluster version 8."""
+    return _checkout_of(RELEASES["0.9.0"], tmp_path_factory)
 
 
 @pytest.fixture(scope="session")

@@ -5,13 +5,16 @@ from __future__ import annotations
 import hashlib
 import json
 import time
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import attrs
 import pytest
 import trio
 
-from fileserver.client import Client, DeniedError
+from fileserver.client import Client, ClientError, DeniedError
+from fileserver.store.tables.files.packing_limits import PackingLimits
 from tests.support.accounts import set_user, signed_in
 from tests.support.clusters import (
     ROOT,
@@ -31,7 +34,8 @@ from tests.support.released_data import ARCHIVES, unpack
 pytestmark = pytest.mark.in_every_sample
 
 RELEASED_ONLY = {"QUINTET_UNRELEASED": "0"}
-SINCE_0_8 = ["release_0_8", "release_0_8_with_fixes"]
+BUILDS_OF_0_8 = ["release_0_8", "release_0_8_with_fixes"]
+SINCE_0_8 = [*BUILDS_OF_0_8, "release_0_9"]
 with_and_without_the_open_version = pytest.mark.parametrize(
     "variables", [RELEASED_ONLY, {"QUINTET_UNRELEASED": "1"}], ids=["by default", "with the open version"]
 )
@@ -204,7 +208,11 @@ def without_identities(replies: list[bytes]) -> list[dict[str, object]]:
 @with_and_without_the_open_version
 @pytest.mark.parametrize(
     ("release", "backup_format"),
-    [("release_0_4", 3), *((each, 4) for each in ("release_0_5", "release_0_6", "release_0_7", *SINCE_0_8))],
+    [
+        ("release_0_4", 3),
+        *((each, 4) for each in ("release_0_5", "release_0_6", "release_0_7", *BUILDS_OF_0_8)),
+        ("release_0_9", 5),
+    ],
 )
 async def test_the_kept_versions_of_an_earlier_release_open(
     make_cluster: MakeCluster,
@@ -355,6 +363,67 @@ async def test_sealed_files_old_tokens_and_backup_directories_of_an_earlier_rele
                 assert {name: client.read(name).content for name in files} == files
         with Client(f"127.0.0.1:{port}", auth=("job", job["QUINTET_TOKEN"])) as client, pytest.raises(DeniedError):
             client.write("medium/0", b"")
+
+
+def append_once(cluster: Cluster, name: str) -> tuple[int, str]:
+    """Append to a file with an idempotency key, and return the response's status and ETag."""
+    with closing(HTTPConnection("127.0.0.1", cluster.port(1) + 100, timeout=30)) as http:
+        http.request("POST", f"/files/{name}?append", b"once", {"Idempotency-Key": name})
+        response = http.getresponse()
+        return response.status, response.getheader("ETag")
+
+
+@pytest.mark.slow
+@with_and_without_the_open_version
+async def test_packed_files_locked_rules_and_receipts_of_an_earlier_release_open(
+    make_cluster: MakeCluster, release_0_9: Path, variables: dict[str, str], tmp_path: Path
+) -> None:
+    cluster = make_cluster(1, snapshot_log_bytes=300_000)
+    cluster.checkout = release_0_9
+    cluster.variables = RELEASED_ONLY
+    await cluster.start()
+    address = f"127.0.0.1:{cluster.port(1)}"
+    thousands = range(PackingLimits().unpacked_min // 1000 + 1)
+    folders = {f"many/{each}/": [b"%d %d" % (each, number) for number in range(1000)] for each in thousands}
+    responses = {}
+
+    def protect_and_append(folder: str) -> None:
+        client.keep(folder, days=1, lock=True)
+        client.write(f"{folder}file", b"protected")
+        client.write(f"{folder}file", b"current")
+        responses[folder] = append_once(cluster, f"{folder}log")
+
+    with Client(address) as client:
+        for folder, contents in folders.items():
+            with client.transaction() as transaction:
+                for number, content in enumerate(contents):
+                    transaction.write(f"{folder}{number:03}", content)
+        protect_and_append("in-snapshot/")
+        snapshots = cluster.log(1).count("snapshot made")
+        while cluster.log(1).count("snapshot made") < snapshots + 2:  # One may have begun already.
+            client.write("filler", noise(2, 50_000))
+        protect_and_append("in-log/")
+    command = program_command("fs", "--servers", address, "backup", tmp_path / "backup")
+    await trio.run_process(command, env=program_environment(release_0_9), capture_stdout=True)
+    await cluster.stop(1)
+    cluster.checkout = ROOT
+    cluster.variables = variables
+    await cluster.start(1)
+    assert {folder: append_once(cluster, f"{folder}log") for folder in responses} == responses
+
+    restored = make_cluster(1)
+    restored.variables = variables
+    await restored.start()
+    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
+    assert done.returncode == 0, done.stderr
+    for each in (cluster, restored):
+        with Client(f"127.0.0.1:{each.port(1)}") as client:
+            for folder, contents in folders.items():
+                assert [file.content for file in client.read_all(folder)] == contents
+            for folder in responses:
+                assert client.read(f"{folder}log").content == b"once"
+                with pytest.raises(ClientError, match="protect"):
+                    client.purge(f"{folder}file")
 
 
 async def test_rules_are_not_restored_into_a_cluster_of_an_older_release(
