@@ -10,10 +10,10 @@ from typing import Final
 
 from fileserver.model.commands import ALL_SETTINGS_BYTES_MAX
 from fileserver.model.files import MAX_EXPTIME_SECONDS, File, Name
+from fileserver.model.formats.settings import why_not_storable
 from fileserver.model.schema import UnknownField
 from fileserver.protocol.fields import NAME
 from fileserver.store.formats.dumped_rows import row_from
-from fileserver.store.formats.settings import why_not_storable
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 
 _JUMP_BYTES: Final = 400

@@ -20,14 +20,14 @@ from fileserver.model.answers import FINGERPRINT_BYTES, DumpHead, FilePage, Fing
 from fileserver.model.dump_formats import WITH_ORIGINS, WITHOUT_ORIGINS, has_named_fields
 from fileserver.model.errors import Error
 from fileserver.model.files import File, Name
+from fileserver.model.formats.released.settings_text import without_empty_settings
+from fileserver.model.formats.settings import parse_settings
 from fileserver.model.names import path_of
 from fileserver.model.schema import UnknownField
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.values import replace
 from fileserver.protocol.reply_buffer import MalformedReplyError, NewerDumpError
 from fileserver.protocol.reply_parser import End, Item, ReplyParser, Streamed
-from fileserver.store.formats.released.settings_text import without_empty_settings
-from fileserver.store.formats.settings import parse_settings
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 
 _NO_KEYS: Final = "this server's release can't back up secret keys: upgrade it, or leave out --with-keys"

@@ -41,6 +41,10 @@ from fileserver.model.commands import (
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.dump_formats import WITHOUT_ORIGINS, agreed_format, has_named_fields
 from fileserver.model.files import File, Name
+from fileserver.model.formats.dumped_origins import encode_origin
+from fileserver.model.formats.record_kinds import records_of
+from fileserver.model.formats.released.origins import fold_origin
+from fileserver.model.formats.settings import settings_lines
 from fileserver.model.keeping.kept import Instant
 from fileserver.model.metadata_table import Origin
 from fileserver.model.queries import GetRights
@@ -50,11 +54,7 @@ from fileserver.model.settings import ClusterSettings
 from fileserver.model.status import ServerStatus
 from fileserver.model.users import BACKUP_LEVELS
 from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
-from fileserver.store.formats.dumped_origins import encode_origin
 from fileserver.store.formats.dumped_rows import as_unbroken, details_for, gap_without, row_fits_into, row_named
-from fileserver.store.formats.record_kinds import records_of
-from fileserver.store.formats.released.origins import fold_origin
-from fileserver.store.formats.settings import settings_lines
 from fileserver.store.tables.imports import SKIPPED_VERSIONS, last_skipped_version
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT

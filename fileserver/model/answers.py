@@ -222,7 +222,7 @@ class DumpHead:
     version: int
     files: int
     settings: bytes = b""
-    """The users, quotas and rules, if the query asks for them (:mod:`fileserver.store.formats.settings`)."""
+    """The users, quotas and rules, if the query asks for them (:mod:`fileserver.model.formats.settings`)."""
     dump_format: int = 0
     """One of the :mod:`~fileserver.model.dump_formats`."""
     release: str = ""

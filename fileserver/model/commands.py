@@ -714,7 +714,7 @@ class ImportFile:
     version: int
     exptime: Exptime = 0
     attributes: Attributes = ()
-    """From a backup of format 4, they include the origin (:mod:`fileserver.store.formats.released.origins`)."""
+    """From a backup of format 4, they include the origin (:mod:`fileserver.model.formats.released.origins`)."""
     modified_us: int = 0
     """0 if the backup has no dates."""
 
@@ -736,7 +736,7 @@ class ImportFileWithOrigin(ImportFile):
     """Import a file whose origin has named fields."""
 
     origin: bytes = b""
-    """As :mod:`fileserver.store.formats.dumped_origins` encodes it."""
+    """As :mod:`fileserver.model.formats.dumped_origins` encodes it."""
 
 
 @command(101, "import", since=8)
@@ -752,7 +752,7 @@ class EndImport:
 
     name: Name
     content: Content
-    """The backup's users, quotas and rules (:mod:`fileserver.store.formats.settings`)."""
+    """The backup's users, quotas and rules (:mod:`fileserver.model.formats.settings`)."""
 
 
 @command(80, "note backup", since=4, needs_memory=False, needs_disk=False)

@@ -1,4 +1,4 @@
-"""A cluster's users, quotas and rules, as a backup has them. :mod:`fileserver.store.formats.settings` encodes them."""
+"""A cluster's users, quotas and rules, as a backup has them. :mod:`fileserver.model.formats.settings` encodes them."""
 
 from __future__ import annotations
 

@@ -168,7 +168,7 @@ def _line(syntax: Syntax, request: Any, once: RequestId | None, content_bytes: i
         encoded = encode_attributes(attributes, is_request=True)
         date = b" %d" % modified_us if modified_us else b""
         if type(request) in (ImportFile, ImportVersion):
-            from fileserver.store.formats.released.origins import unfold_origin  # noqa: PLC0415 - only for restores
+            from fileserver.model.formats.released.origins import unfold_origin  # noqa: PLC0415 - only for restores
 
             _, origin = unfold_origin(attributes)
             if origin:

@@ -213,7 +213,7 @@ class Syntax:
         if not self._is_command:
             return self.kind(**values)  # type: ignore[no-any-return]
         if self.kind is commands.EndImport:
-            from fileserver.store.formats.settings import why_not_storable  # noqa: PLC0415 - clients don't need it
+            from fileserver.model.formats.settings import why_not_storable  # noqa: PLC0415 - clients don't need it
 
             why = why_not_storable(bytes_of(content))
             if why:

@@ -18,6 +18,7 @@ from fileserver.model import commands
 from fileserver.model.commands import AddToCounter, Proposal, RequestId, Write
 from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, flags_of, with_flags
+from fileserver.model.formats.released.origins import fold_origin
 from fileserver.model.queries import Read, ReadRange
 from fileserver.model.s3.puts import put_of
 from fileserver.model.values import replace
@@ -28,7 +29,6 @@ from fileserver.protocol.grammar import KEYED_PREFIX, TLS_HANDSHAKE, Syntax, fin
 from fileserver.protocol.input_buffer import InputBuffer
 from fileserver.protocol.requests import LINE_BYTES_MAX, BadRequest, Introduce, Request, SetDetails
 from fileserver.protocol.telnet import ESCAPE, match_sequences
-from fileserver.store.formats.released.origins import fold_origin
 
 _CR: Final = b"\r"
 _CRLF: Final = b"\r\n"

@@ -317,7 +317,7 @@ def _lines_of(page: _Page, *, with_details: bool) -> bytes:
         case answers.Status(values):
             return json.dumps(values)[1:-1].encode()  # The members of one object, which the pages share.
         case _:
-            from fileserver.store.formats.listed_rules import listed_lines  # noqa: PLC0415 - fs list doesn't need it
+            from fileserver.model.formats.listed_rules import listed_lines  # noqa: PLC0415 - fs list doesn't need it
 
             return b"".join(listed_lines(page.rule_set))
 
@@ -356,7 +356,7 @@ def _details(file: File) -> bytes:
 
 def encode_dumped_files(page: answers.FilePage, *, with_details: bool = False, dump_format: int = 0) -> list[Piece]:
     """Return the part of a dump that has these files."""
-    from fileserver.store.formats.dumped_origins import encode_origin  # noqa: PLC0415 - fs list doesn't need it
+    from fileserver.model.formats.dumped_origins import encode_origin  # noqa: PLC0415 - fs list doesn't need it
 
     pieces: list[Piece] = []
     joined: list[bytes] = []

@@ -382,13 +382,13 @@ def _dumped_file(fields: tuple[bytes, ...], content: bytes) -> tuple[Name, File]
 
 
 def _dumped_origin(word: bytes) -> PackedOrigin:
-    from fileserver.store.formats.dumped_origins import parse_origin  # noqa: PLC0415 - few programs need it
+    from fileserver.model.formats.dumped_origins import parse_origin  # noqa: PLC0415 - few programs need it
 
     return parse_origin(word)
 
 
 def _rule_page(lines: bytes) -> answers.RulePage:
-    from fileserver.store.formats.listed_rules import parse_listed_lines  # noqa: PLC0415 - few programs need it
+    from fileserver.model.formats.listed_rules import parse_listed_lines  # noqa: PLC0415 - few programs need it
 
     return answers.RulePage(parse_listed_lines(lines))
 

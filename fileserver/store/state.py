@@ -8,6 +8,7 @@ from typing import Final
 
 import attrs
 
+from fileserver.model.admissions import Admissions
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error, Invalid, Reason
 from fileserver.model.files import Name
@@ -18,7 +19,6 @@ from fileserver.model.standbys import StandbyRecord
 from fileserver.store.content.blob_table import Sealer
 from fileserver.store.meter import Meter, Work, finish
 from fileserver.store.refused import Refused
-from fileserver.store.tables.admissions import Admissions
 from fileserver.store.tables.amendments import Amendments
 from fileserver.store.tables.bucket_table import BucketTable
 from fileserver.store.tables.checkpoint import CheckpointState

@@ -21,13 +21,13 @@ FOLDERS = {
         "platforms",
         "config",
         "model",
-        "store",
         "protocol",
         "client",
         "host",
-        "backup",
         "mount",
         "gateway",
+        "store",
+        "backup",
         "server",
         "local_cluster",
         "setup",
@@ -208,6 +208,23 @@ def test_no_import_points_to_a_later_folder(package: str) -> None:
             for line, name in imports(path, with_names=True)
             if any(f"{name}.".startswith(f"{each}.") for each in later)
         ]
+    assert found == []
+
+
+def test_every_part_of_the_product_has_a_place_in_the_order() -> None:
+    parts = {path.relative_to(ROOT / "fileserver").parts[0].removesuffix(".py") for path in modules("fileserver")}
+    assert parts - {"__init__", "__main__"} == set(FOLDERS["fileserver"])
+
+
+def test_an_import_inside_a_function_is_seen(tmp_path: Path) -> None:
+    path = tmp_path / "late.py"
+    path.write_text("def late():\n    from fileserver import store\n")
+    assert (2, "fileserver.store") in imports(path, with_names=True)
+
+
+def test_the_store_imports_only_the_model() -> None:
+    allowed = ("fileserver.model.", "fileserver.store.")
+    found = findings("fileserver/store", lambda name: "fileserver" not in name or f"{name}.".startswith(allowed))
     assert found == []
 
 

@@ -17,6 +17,7 @@ SOURCES = {
     for path in (ROOT / package).rglob("*.py")
 }
 GATES = {name: version for name, version in vars(versions).items() if name.endswith("_SINCE")}
+READERS_OF_OLD_DATA = ("fileserver/store/", "fileserver/model/formats/")
 
 
 def unnamed_checks(source: str) -> list[str]:
@@ -56,4 +57,4 @@ def test_every_gate_is_used() -> None:
 def test_only_the_store_knows_older_versions() -> None:
     old = [name for name, it in GATES.items() if it <= versions.PREVIOUS_VERSION]
     knowing = {path for path, source in SOURCES.items() if any(name in source for name in old)}
-    assert {path for path in knowing if not path.startswith("fileserver/store/")} == {"fileserver/model/versions.py"}
+    assert {path for path in knowing if not path.startswith(READERS_OF_OLD_DATA)} == {"fileserver/model/versions.py"}

@@ -8,6 +8,7 @@ from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, Command, Proposal, content_in
 from fileserver.model.contents import bytes_of, loaded_pieces, size_of
 from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, flags_of, with_flags
+from fileserver.model.formats.released.origins import unfold_origin
 from fileserver.store.formats import batches
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block
@@ -27,7 +28,6 @@ from fileserver.store.formats.released.legacy import (
     BATCH_MARK,
     _Item,
 )
-from fileserver.store.formats.released.origins import unfold_origin
 
 
 def needed_version(proposal: Proposal) -> int:

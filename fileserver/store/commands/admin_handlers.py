@@ -8,6 +8,11 @@ from fileserver.model import commands
 from fileserver.model.contents import size_of
 from fileserver.model.errors import DENIED, IMPORTING, Invalid, Reason, WrongVersion
 from fileserver.model.files import Attributes, File, Name, PackedOrigin, deadline_after
+from fileserver.model.formats.dumped_origins import parse_named_origin
+from fileserver.model.formats.released.origins import unfold_origin
+from fileserver.model.formats.released.rule_lines import parse_bucket_settings
+from fileserver.model.formats.released.settings_text import BadUsers
+from fileserver.model.formats.settings import parse_settings
 from fileserver.model.metadata_table import Origin
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
@@ -25,11 +30,6 @@ from fileserver.model.versions import (
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.file_handlers import parameters, require_version
 from fileserver.store.formats import checkpoints
-from fileserver.store.formats.dumped_origins import parse_named_origin
-from fileserver.store.formats.released.origins import unfold_origin
-from fileserver.store.formats.released.rule_lines import parse_bucket_settings
-from fileserver.store.formats.released.settings_text import BadUsers
-from fileserver.store.formats.settings import parse_settings
 from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 from fileserver.store.state import State

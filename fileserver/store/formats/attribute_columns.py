@@ -16,8 +16,8 @@ import cbor2
 
 from fileserver.model.contents import PIECE_BYTES, SHARED_BYTES_MIN
 from fileserver.model.files import FLAGS_ATTRIBUTE, Attributes, File, Name
+from fileserver.model.formats.released.origins import ORIGIN_KEY
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
-from fileserver.store.formats.released.origins import ORIGIN_KEY
 from fileserver.store.formats.short_values import ShortValues
 from fileserver.store.formats.snapshot_chunks import ATTRIBUTE_COLUMNS, BadSnapshot
 from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES, shared_attribute

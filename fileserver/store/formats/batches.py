@@ -70,6 +70,7 @@ from fileserver.model.files import (
     Attributes,
     attributes_bytes,
 )
+from fileserver.model.formats.released.origins import ORIGIN_KEY
 from fileserver.model.skew import DoubtfulDate
 from fileserver.model.users import ANONYMOUS, Author
 from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE, PROPOSAL_ADDRESSES_SINCE
@@ -77,7 +78,6 @@ from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
 from fileserver.store.formats.fields import check_proposal, match_note
 from fileserver.store.formats.released import legacy
-from fileserver.store.formats.released.origins import ORIGIN_KEY
 from fileserver.store.formats.writes import Writes, put_keys, run_type
 from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES
 

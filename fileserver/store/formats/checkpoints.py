@@ -7,12 +7,12 @@ from functools import partial
 
 from fileserver.model.dump_formats import WITHOUT_ORIGINS
 from fileserver.model.files import File
+from fileserver.model.formats.record_kinds import record_lines, records_of
+from fileserver.model.formats.released.rule_lines import rule_lines
 from fileserver.model.schema import fingerprint_of
 from fileserver.model.versions import NAMED_FIELDS_SINCE, REAL_FILES_SINCE
 from fileserver.store.formats.dumped_rows import dumped_row
-from fileserver.store.formats.record_kinds import record_lines, records_of
 from fileserver.store.formats.released import digests as released_digests
-from fileserver.store.formats.released.rule_lines import rule_lines
 from fileserver.store.state import State
 from fileserver.store.tables.checkpoint import CheckpointState
 from fileserver.store.tables.kept.dump_view import DumpView

@@ -35,7 +35,7 @@ from fileserver.model.files import (
     NAME_BYTES_MAX,
     attributes_bytes,
 )
-from fileserver.store.formats.released.origins import ORIGIN_KEY, is_folded_origin, unfold_origin
+from fileserver.model.formats.released.origins import ORIGIN_KEY, is_folded_origin, unfold_origin
 
 _INT_LIMIT: Final = 1 << 63
 _IN_TRANSACTIONS: Final = frozenset(get_args(TransactionCommand))

@@ -1,7 +1,7 @@
 """The chunks in which a snapshot has its records. Their fields have names, which follow from the declarations.
 
 ===================  =================================================================================================
-``RECORDS``          records, each a byte string with its line (:mod:`fileserver.store.formats.record_kinds`)
+``RECORDS``          records, each a byte string with its line (:mod:`fileserver.model.formats.record_kinds`)
 ``LAST_CREDENTIAL``  that of the users, if there were ever any
 ``FILE_COLUMNS``     names (array), content (array), and the :mod:`~fileserver.store.formats.named_columns` of the files
                      and of their origins
@@ -20,8 +20,10 @@ from typing import Any, Final
 
 import cbor2
 
+from fileserver.model.admissions import Admissions
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import File, Name, PackedOrigin
+from fileserver.model.formats.record_kinds import parse_record, record_lines, records_of
 from fileserver.model.metadata_table import Origin
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
@@ -31,9 +33,7 @@ from fileserver.model.versions import FIRST_RELEASES
 from fileserver.store.formats import snapshot_chunks as chunks
 from fileserver.store.formats.fields import are_attributes
 from fileserver.store.formats.named_columns import columns_of, decode_columns, encode_columns
-from fileserver.store.formats.record_kinds import parse_record, record_lines, records_of
 from fileserver.store.formats.snapshot_chunks import BadSnapshot, FileColumns, KeptTotals
-from fileserver.store.tables.admissions import Admissions
 from fileserver.store.tables.kept.row import Row, as_row
 from fileserver.store.tables.users import UserTable
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, Protocol
 
+from fileserver.model.admissions import Admissions
 from fileserver.model.files import File, Name
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
@@ -12,7 +13,6 @@ from fileserver.model.versions import NAMED_FIELDS_SINCE
 from fileserver.store.formats import record_chunks
 from fileserver.store.formats.released import record_chunks as released_chunks
 from fileserver.store.formats.snapshot_chunks import FileColumns, KeptTotals
-from fileserver.store.tables.admissions import Admissions
 from fileserver.store.tables.kept.row import Row
 from fileserver.store.tables.users import UserTable
 

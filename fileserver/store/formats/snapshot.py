@@ -23,9 +23,13 @@ from typing import Any, ClassVar, Final, NamedTuple
 import attrs
 import cbor2
 
+from fileserver.model.admissions import Admissions
 from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
 from fileserver.model.files import Attributes, File, as_file, with_flags
+from fileserver.model.formats.record_kinds import rule_set_among
+from fileserver.model.formats.released.origins import unfold_origin
+from fileserver.model.formats.released.rule_lines import parse_rule_lines
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
 from fileserver.model.schema import UnknownField
@@ -42,12 +46,9 @@ from fileserver.store.formats.kept_chunks import KeptReader, KeptSnapshot
 from fileserver.store.formats.lock_chunks import load_claims, load_leases, lock_chunks
 from fileserver.store.formats.page_chunks import PageWriter, pages_in, totals_in
 from fileserver.store.formats.record_encoding import RecordEncoding, encoding_for
-from fileserver.store.formats.record_kinds import rule_set_among
 from fileserver.store.formats.released import legacy
 from fileserver.store.formats.released import record_chunks as released_chunks
 from fileserver.store.formats.released.digests import use_released_fingerprints
-from fileserver.store.formats.released.origins import unfold_origin
-from fileserver.store.formats.released.rule_lines import parse_rule_lines
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain
 from fileserver.store.formats.short_values import ShortValues
 from fileserver.store.formats.snapshot_chunks import (
@@ -58,7 +59,6 @@ from fileserver.store.formats.snapshot_chunks import (
     require_numbers,
 )
 from fileserver.store.state import State
-from fileserver.store.tables.admissions import Admissions
 from fileserver.store.tables.date_table import DateTable
 from fileserver.store.tables.history import trimming
 from fileserver.store.tables.imports import Import

@@ -27,14 +27,14 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import File
+from fileserver.model.formats.dumped_origins import encode_origin
+from fileserver.model.formats.released.origins import fold_origin
 from fileserver.model.metadata_table import COPY, EDIT, FIELDS, OVERWRITE, RENAME, TABLE, Attribute, Origin
 from fileserver.model.schema import Schema, schema_of
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.details import encode_entry, parse_entry
 from fileserver.store.commands import shortcut
-from fileserver.store.formats.dumped_origins import encode_origin
 from fileserver.store.formats.dumped_rows import dumped_row, has_undo_record, row_from
-from fileserver.store.formats.released.origins import fold_origin
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.dump_view import SEPARATOR

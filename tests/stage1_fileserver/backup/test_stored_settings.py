@@ -15,7 +15,19 @@ from fileserver.backup.manifest import MANIFEST, write_manifest
 from fileserver.backup.restoring import check
 from fileserver.client import Client
 from fileserver.client.session import run as run_call
+from fileserver.model.admissions import Admissions
 from fileserver.model.commands import BeginImport, Checkpoint, EndImport
+from fileserver.model.formats.record_kinds import (
+    KINDS,
+    BucketLifecycle,
+    ConfiguredBucket,
+    FileGaps,
+    RestoredBucket,
+    RuleGaps,
+    records_of,
+    rule_set_among,
+)
+from fileserver.model.formats.settings import settings_lines
 from fileserver.model.keeping.kept import UNLOCKED, Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.quotas import Quota
@@ -26,19 +38,7 @@ from fileserver.model.standbys import StandbyRecord
 from fileserver.model.users import ADMIN, ANYONE, BY_SERVER, Author, OldSecret, User
 from fileserver.model.versions import FIRST_RELEASES, RELEASED_VERSION, SUPPORTED_VERSION
 from fileserver.store.formats.named_columns import columns_of, decode_columns, encode_columns
-from fileserver.store.formats.record_kinds import (
-    KINDS,
-    BucketLifecycle,
-    ConfiguredBucket,
-    FileGaps,
-    RestoredBucket,
-    RuleGaps,
-    records_of,
-    rule_set_among,
-)
-from fileserver.store.formats.settings import settings_lines
 from fileserver.store.formats.snapshot_chunks import FILE_COLUMNS, HEADER, RECORDS, ROW_COLUMNS, BadSnapshot
-from fileserver.store.tables.admissions import Admissions
 from raftnode.versions import ReleaseTooOld
 from tests.stage1_fileserver.store.store_commands import by, new_store, propose, rename, restored, run, write
 from tests.support.filled_records import filled, variants_of

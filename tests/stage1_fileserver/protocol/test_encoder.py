@@ -20,6 +20,7 @@ from fileserver.model.files import (
     VERSION_MAX,
     with_flags,
 )
+from fileserver.model.formats.released.origins import fold_origin
 from fileserver.model.keeping.kept import LATEST_ID, At, Partly
 from fileserver.model.queries import ListFiles, Read
 from fileserver.model.s3.puts import put_of, small_put_in
@@ -28,7 +29,6 @@ from fileserver.protocol.encoder import encode_line, encode_put, encode_request
 from fileserver.protocol.grammar import GRAMMAR, Syntax
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.requests import Begin, Commit, Control, Request, SetDetails
-from fileserver.store.formats.released.origins import fold_origin
 
 ONCE = RequestId(b"me", 7)
 _NAMES = st.text("aZ09/%.é日", min_size=1, max_size=20).map(str.encode)

@@ -30,6 +30,7 @@ from fileserver.model.files import (
     flags_of,
     with_flags,
 )
+from fileserver.model.formats.released.rule_lines import rule_lines
 from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
@@ -47,7 +48,6 @@ from fileserver.protocol.replies import (
 )
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError
 from fileserver.protocol.reply_parser import HIDDEN_TOKEN, End, HelpText, Item, Queued, ReplyParser, Streamed
-from fileserver.store.formats.released.rule_lines import rule_lines
 
 NAMES = st.text("aZ09/%.é日", min_size=1, max_size=8).map(str.encode)
 OPTIONAL_NAMES = NAMES | st.just(b"")

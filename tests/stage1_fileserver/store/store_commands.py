@@ -37,6 +37,7 @@ from fileserver.model.commands import (
 from fileserver.model.contents import Content, bytes_of, size_of
 from fileserver.model.dump_formats import agreed_format
 from fileserver.model.files import PackedOrigin, with_flags
+from fileserver.model.formats.settings import settings_lines
 from fileserver.model.metadata_table import Origin
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import Author
@@ -44,7 +45,6 @@ from fileserver.model.values import replace
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.content.blob_table import BlobTable, Sealer
 from fileserver.store.formats.batches import Writes, decode_batch
-from fileserver.store.formats.settings import settings_lines
 from fileserver.store.formats.survey import SnapshotSurvey
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History

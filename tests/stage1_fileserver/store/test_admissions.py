@@ -1,7 +1,7 @@
 """The numbers with which servers agree on join tokens and new ids."""
 
+from fileserver.model.admissions import Admissions
 from fileserver.model.commands import Proposal, ReserveServerId, RevokeInvitations
-from fileserver.store.tables.admissions import Admissions
 from tests.stage1_fileserver.store.store_commands import new_store, restored, run
 
 

@@ -38,6 +38,8 @@ from fileserver.model.contents import PIECE_BYTES, as_content
 from fileserver.model.dump_formats import WITH_ORIGINS, WITHOUT_ORIGINS
 from fileserver.model.errors import DENIED, NOT_FOUND, OVER_QUOTA, OVER_QUOTA_KEPT, Gone, Invalid, Reason, WrongVersion
 from fileserver.model.files import FOLDER, VERSION_MAX, File
+from fileserver.model.formats.released import LAST_CLUSTER_VERSION
+from fileserver.model.formats.settings import settings_lines
 from fileserver.model.keeping.kept import DAY_US, LATEST_ID, NULL_ID, PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
 from fileserver.model.lock_marks import LOCK_MARK
@@ -47,8 +49,6 @@ from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import BY_SERVER, Author
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.formats.dumped_rows import details_for, dumped_row, gap_without, has_undo_record, row_from
-from fileserver.store.formats.released import LAST_CLUSTER_VERSION
-from fileserver.store.formats.settings import settings_lines
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import ROWS, RULES, BadSnapshot, decode_chunk
 from fileserver.store.queries.due import REMOVED_AT_ONCE, REST_US_MAX, Due

@@ -10,10 +10,10 @@ import pytest
 from fileserver.model.commands import BeginImport, Command, EndImport, Proposal, ReplaceSecret, Result, SetKey, SetUser
 from fileserver.model.dump_formats import WITH_ORIGINS
 from fileserver.model.errors import DENIED, Invalid, Reason
+from fileserver.model.formats.settings import parse_settings, why_not_storable
 from fileserver.model.users import BY_CERTIFICATE, BY_SERVER, NO_RIGHTS, OLD_SECRETS_MAX, OPERATOR, Author, hash_token
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.formats.batches import encode_batch
-from fileserver.store.formats.settings import parse_settings, why_not_storable
 from fileserver.store.formats.snapshot_chunks import USERS, BadSnapshot
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import SECOND_US, restored, saved_settings

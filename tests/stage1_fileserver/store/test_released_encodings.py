@@ -16,9 +16,9 @@ from fileserver.model.commands import (
 )
 from fileserver.model.dump_formats import WITH_ORIGINS, WITHOUT_ORIGINS
 from fileserver.model.errors import Invalid, Reason
+from fileserver.model.formats.dumped_origins import encode_origin, parse_origin
+from fileserver.model.formats.released import LAST_CLUSTER_VERSION
 from fileserver.model.metadata_table import Origin
-from fileserver.store.formats.dumped_origins import encode_origin, parse_origin
-from fileserver.store.formats.released import LAST_CLUSTER_VERSION
 from fileserver.store.formats.snapshot_chunks import ATTRIBUTES, BadSnapshot
 from tests.stage1_fileserver.store.store_commands import begin_import, new_store, propose, rename, restored, run, write
 

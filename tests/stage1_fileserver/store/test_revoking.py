@@ -16,9 +16,9 @@ from fileserver.model.commands import (
 )
 from fileserver.model.dump_formats import WITH_ORIGINS
 from fileserver.model.errors import DENIED, Invalid, Reason
+from fileserver.model.formats.settings import parse_settings
 from fileserver.model.users import ANONYMOUS, BY_CERTIFICATE, NO_RIGHTS, Author
 from fileserver.store.formats.batches import encode_batch
-from fileserver.store.formats.settings import parse_settings
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import SECOND_US, restored, saved_settings
 from tests.stage1_fileserver.store.test_old_secrets import AS_OPERATOR, hashed

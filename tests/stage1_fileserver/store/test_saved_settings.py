@@ -5,10 +5,21 @@ from __future__ import annotations
 import pytest
 from attrs import evolve
 
+from fileserver.model.admissions import Admissions
 from fileserver.model.commands import ALL_SETTINGS_BYTES_MAX
 from fileserver.model.dump_formats import WITH_ORIGINS
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import VERSION_MAX
+from fileserver.model.formats.record_kinds import (
+    BucketLifecycle,
+    ConfiguredBucket,
+    FileGaps,
+    RestoredBucket,
+    RuleGaps,
+    record_lines,
+)
+from fileserver.model.formats.released import LAST_CLUSTER_VERSION
+from fileserver.model.formats.settings import parse_settings, settings_lines, why_not_storable
 from fileserver.model.keeping.kept import RULES_MAX, Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.quotas import Quota
@@ -17,17 +28,6 @@ from fileserver.model.schema import UnknownField
 from fileserver.model.settings import RULE_TEXT_BYTES_MAX, USERS_BYTES_MAX
 from fileserver.model.users import ANYONE, SETTINGS_BYTES_MAX, WITHOUT_USERS, OldSecret, User
 from fileserver.model.versions import SUPPORTED_VERSION
-from fileserver.store.formats.record_kinds import (
-    BucketLifecycle,
-    ConfiguredBucket,
-    FileGaps,
-    RestoredBucket,
-    RuleGaps,
-    record_lines,
-)
-from fileserver.store.formats.released import LAST_CLUSTER_VERSION
-from fileserver.store.formats.settings import parse_settings, settings_lines, why_not_storable
-from fileserver.store.tables.admissions import Admissions
 from fileserver.store.tables.kept.rule_table import GAPS_MAX, NAMES_WITH_GAPS_MAX
 from tests.stage1_fileserver.store.store_commands import begin_import, end_import, new_store, run
 

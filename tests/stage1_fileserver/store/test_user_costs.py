@@ -8,11 +8,11 @@ from io import BytesIO
 import pytest
 
 from fileserver.model.commands import SetKey
+from fileserver.model.formats.released.users import user_from
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import ALL_RIGHTS, BY_SERVER, GET, LIST, READ, Author, Rights
 from fileserver.store.formats.batches import encode_batch
-from fileserver.store.formats.released.users import user_from
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import by, propose, run
 from tests.stage1_fileserver.store.test_users import add, remove

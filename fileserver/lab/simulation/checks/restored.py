@@ -14,8 +14,8 @@ from fileserver.lab.simulation.checks.model import NEVER_WAS, FilesModel
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.contents import Content, bytes_of
 from fileserver.model.errors import Gone
+from fileserver.model.formats.record_kinds import records_of
 from fileserver.model.rule_set import skipped_between
-from fileserver.store.formats.record_kinds import records_of
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 

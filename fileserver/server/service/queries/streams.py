@@ -26,6 +26,7 @@ from fileserver.model.dump_formats import agreed_format, has_named_fields
 from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Invalid, NotApplied, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
+from fileserver.model.formats.settings import settings_lines
 from fileserver.model.queries import (
     Dump,
     FindInstant,
@@ -51,7 +52,6 @@ from fileserver.server.service.queries.kept_streams import KeptStreams, Pages
 from fileserver.server.service.queries.reader import Reader
 from fileserver.server.service.scheduler import ITEM_COST, Scheduler
 from fileserver.store.formats.dumped_rows import dumped_row
-from fileserver.store.formats.settings import settings_lines
 from fileserver.store.tables.files.views import StoreView
 from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import History

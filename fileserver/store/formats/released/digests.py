@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from hashlib import blake2b
 
+from fileserver.model.admissions import Admissions
 from fileserver.model.files import File
+from fileserver.model.formats.released.origins import fold_origin
+from fileserver.model.formats.released.users import old_secret_fields, user_settings
 from fileserver.model.quotas import Quota
 from fileserver.model.users import User
-from fileserver.store.formats.released.origins import fold_origin
-from fileserver.store.formats.released.users import old_secret_fields, user_settings
 from fileserver.store.state import State
-from fileserver.store.tables.admissions import Admissions
 
 
 def use_released_fingerprints(state: State) -> None:

@@ -11,7 +11,7 @@
 ``FILES``       names (array), versions, deadlines (:mod:`fileserver.store.formats.columns`), content (array). If any
                 file has a date, these follow as a column. Origins are among the attributes
 ``RULES``       the number of rows, their digest, the clock at the last date, and some
-                :mod:`~fileserver.store.formats.released.rule_lines`
+                :mod:`~fileserver.model.formats.released.rule_lines`
 ``ROWS``        for each row an array of its name, flags, ten numbers, content and client, and ``[key, value]`` pairs
 ==============  ======================================================================================================
 
@@ -27,8 +27,17 @@ from typing import Any, Final
 import attrs
 import cbor2
 
+from fileserver.model.admissions import Admissions
 from fileserver.model.contents import PIECE_BYTES, group_up_to
 from fileserver.model.files import File, Name
+from fileserver.model.formats.released.origins import fold_origin, unfold_origin
+from fileserver.model.formats.released.rule_lines import rule_lines
+from fileserver.model.formats.released.users import (
+    old_secret_fields,
+    user_from,
+    user_settings,
+    with_dates,
+)
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.schema import INT64_MAX
@@ -36,16 +45,7 @@ from fileserver.model.users import OldSecret, User
 from fileserver.store.formats import snapshot_chunks as chunks
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.fields import are_attributes
-from fileserver.store.formats.released.origins import fold_origin, unfold_origin
-from fileserver.store.formats.released.rule_lines import rule_lines
-from fileserver.store.formats.released.users import (
-    old_secret_fields,
-    user_from,
-    user_settings,
-    with_dates,
-)
 from fileserver.store.formats.snapshot_chunks import BadSnapshot, FileColumns, KeptTotals, require_numbers
-from fileserver.store.tables.admissions import Admissions
 from fileserver.store.tables.kept.row import Row
 from fileserver.store.tables.users import UserTable
 

@@ -7,11 +7,11 @@ import zlib
 
 import pytest
 
+from fileserver.model.formats.released.rule_lines import parse_rule_lines
+from fileserver.model.formats.settings import parse_settings
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, NO_SETTINGS, TLS_ONLY, BucketSettings
 from fileserver.model.users import GET, LIST
 from fileserver.protocol.reply_parser import ReplyParser
-from fileserver.store.formats.released.rule_lines import parse_rule_lines
-from fileserver.store.formats.settings import parse_settings
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from tests.stage1_fileserver.server.service.test_permissions import DENIED, OK, ask, signed_in, user
 from tests.stage1_fileserver.store.store_commands import restored

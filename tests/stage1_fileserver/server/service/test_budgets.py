@@ -8,9 +8,9 @@ from itertools import count
 import pytest
 
 from fileserver.model.commands import Write
+from fileserver.model.formats.released.users import user_from
 from fileserver.server.service.accounting.slow_turns import SLOW_TURN_US
 from fileserver.server.service.scheduler import PASS_BUDGET
-from fileserver.store.formats.released.users import user_from
 from fileserver.store.queries.due import Due
 from tests.stage6_speed.counting import lines_run
 from tests.support.fake_backend import OPERATOR_TOKEN, Client, Server

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from fileserver.model.formats.listed_rules import parse_listed_lines
+from fileserver.model.formats.released.rule_lines import parse_rule_lines
 from fileserver.model.keeping.kept import UNLOCKED, RetentionMode, RuleLock, VersionLock
 from fileserver.protocol.details import parse_version
-from fileserver.store.formats.listed_rules import parse_listed_lines
-from fileserver.store.formats.released.rule_lines import parse_rule_lines
 from tests.stage1_fileserver.server.service import test_permissions
 from tests.stage1_fileserver.server.service.test_permissions import DENIED, OK, ask
 from tests.support.fake_backend import OPERATOR_TOKEN, Client

@@ -8,6 +8,7 @@ import pytest
 
 from fileserver.model.commands import EndImport, Proposal
 from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.formats.settings import settings_lines
 from fileserver.model.quotas import Quota
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import OldSecret, User, hash_token
@@ -15,7 +16,6 @@ from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.grammar import GRAMMAR
 from fileserver.server.service.access import describe_change
 from fileserver.server.service.queries.streams import DUMPS_MAX
-from fileserver.store.formats.settings import settings_lines
 from tests.support.fake_backend import OPERATOR_TOKEN, Client, Server
 
 pytestmark = pytest.mark.covered

@@ -1,13 +1,13 @@
 """The users, quotas and rules of a backup as text, which is also what the command `EndImport` carries.
 
 The first line is ``records <rows>``. Each other line is a word and a record as JSON
-(:mod:`fileserver.store.formats.record_kinds`)::
+(:mod:`fileserver.model.formats.record_kinds`)::
 
     records 0
     user {"name":"anna","credential":1,"token":"...","permissions":[["admin",""]],"token_set_us":1798465345000000}
     quota {"prefix":"photos/","bytes_max":1000000,"files_max":0}
 
-Text without that first line has the format of :mod:`fileserver.store.formats.released.settings_text`.
+Text without that first line has the format of :mod:`fileserver.model.formats.released.settings_text`.
 """
 
 from __future__ import annotations
@@ -19,6 +19,17 @@ from typing import Final
 
 from fileserver.model.dump_formats import has_named_fields
 from fileserver.model.files import MAX_EXPTIME_SECONDS, NAME_BYTES_MAX, QUOTA_PREFIX_BYTES_MAX
+from fileserver.model.formats.record_kinds import (
+    BucketLifecycle,
+    ConfiguredBucket,
+    FileGaps,
+    RuleGaps,
+    parse_record,
+    record_lines,
+    records_of,
+    rule_set_among,
+)
+from fileserver.model.formats.released import settings_text
 from fileserver.model.keeping.kept import KeepRule
 from fileserver.model.keeping.lifecycle import is_valid_rule
 from fileserver.model.quotas import Quota
@@ -34,17 +45,6 @@ from fileserver.model.users import (
     is_valid_key,
 )
 from fileserver.model.versions import NAMED_FIELDS_SINCE, SUPPORTED_VERSION
-from fileserver.store.formats.record_kinds import (
-    BucketLifecycle,
-    ConfiguredBucket,
-    FileGaps,
-    RuleGaps,
-    parse_record,
-    record_lines,
-    records_of,
-    rule_set_among,
-)
-from fileserver.store.formats.released import settings_text
 
 _FIRST_WORD: Final = b"records "
 _CREDENTIAL_MAX: Final = 1 << 48

@@ -10,6 +10,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Final, NamedTuple
 
+from fileserver.model.admissions import Admissions
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Gap, KeepRule
 from fileserver.model.keeping.lifecycle import LifecycleRule
@@ -20,7 +21,6 @@ from fileserver.model.schema import UnknownField, from_json, to_json
 from fileserver.model.standbys import StandbyRecord
 from fileserver.model.users import User
 from fileserver.model.versions import SUPPORTED_VERSION
-from fileserver.store.tables.admissions import Admissions
 
 
 class BucketLifecycle(NamedTuple):

@@ -2,7 +2,7 @@
 
 Each line is ``user <name> <setting>``, where the setting is one that :class:`~fileserver.model.users.Settings` reads,
 ``key <name> <secret>``, ``old-token`` or ``old-key`` with ``<name> <microseconds left> <secret>``,
-``quota <bytes> <files> <prefix>``, or one of :mod:`~fileserver.store.formats.released.rule_lines`. A line
+``quota <bytes> <files> <prefix>``, or one of :mod:`~fileserver.model.formats.released.rule_lines`. A line
 ``rows <count>`` says how many of the backup's files stand for kept versions and tombstones. Such a line can go on with
 ``dates <name>`` and the dates of that user's token, key and old secrets.
 """
@@ -18,6 +18,8 @@ import attrs
 
 from fileserver.model.errors import Reason
 from fileserver.model.files import MAX_EXPTIME_SECONDS, QUOTA_PREFIX_BYTES_MAX, Name
+from fileserver.model.formats.released.rule_lines import BACKUP_WORDS, parse_rule_lines, rule_lines
+from fileserver.model.formats.released.users import user_from, user_settings, with_dates
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.settings import ClusterSettings
@@ -34,8 +36,6 @@ from fileserver.model.users import (
     is_valid_key,
 )
 from fileserver.model.versions import BACKUP_USERS_SINCE, SECRET_DATES_SINCE
-from fileserver.store.formats.released.rule_lines import BACKUP_WORDS, parse_rule_lines, rule_lines
-from fileserver.store.formats.released.users import user_from, user_settings, with_dates
 
 _OLD_WORDS: Final = (b"old-token", b"old-key")
 _LEFT_US_MAX: Final = 10**18

@@ -1,6 +1,6 @@
 """The lines of a ``RULES`` reply.
 
-They are those of :mod:`fileserver.store.formats.released.rule_lines`. If a rule has a lock, ``locked <JSON>`` precedes
+They are those of :mod:`fileserver.model.formats.released.rule_lines`. If a rule has a lock, ``locked <JSON>`` precedes
 its ``keep`` on the same line. Released clients can't parse that, so only ``rules-and-locks`` lists locks.
 """
 
@@ -10,10 +10,10 @@ from collections.abc import Iterator
 
 import attrs
 
+from fileserver.model.formats.released.rule_lines import parse_rule_lines, rule_lines
 from fileserver.model.keeping.kept import UNLOCKED, RuleLock
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.schema import encode_json_word, from_json, schema_of
-from fileserver.store.formats.released.rule_lines import parse_rule_lines, rule_lines
 
 
 def listed_lines(rule_set: RuleSet) -> Iterator[bytes]:

@@ -17,12 +17,12 @@ from collections.abc import Iterator
 from typing import Final
 
 from fileserver.model.files import NAME_BYTES_MAX, VERSION_MAX, Name
+from fileserver.model.formats.released import LAST_CLUSTER_VERSION
 from fileserver.model.keeping.kept import Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule, parse_lifecycle
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.schema import to_json
-from fileserver.store.formats.released import LAST_CLUSTER_VERSION
 
 BACKUP_WORDS: Final = (b"keep", b"lifecycle", b"bucket", b"gap", b"gaps")
 """The kinds of line that a backup can have."""

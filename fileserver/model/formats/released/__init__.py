@@ -1,0 +1,9 @@
+"""The encodings of releases up to 0.8.0. They are frozen: a new field belongs in its record's declaration, never here.
+
+Old backups and logs contain them, and the clients of those releases still ask for them.
+"""
+
+from typing import Final
+
+LAST_CLUSTER_VERSION: Final = 7
+"""These encodings have no place for a field of a later version."""
