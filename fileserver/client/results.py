@@ -303,9 +303,9 @@ def ruled(rule: KeepRule) -> Rule:
         rule.versions or None,
         rule.kept_versions,
         rule.kept_bytes,
-        locked=rule.lock.is_locked,
-        object_lock=rule.lock.has_object_lock,
-        unlocked=rule.lock.unlocked,
+        locked=rule.protection.is_locked,
+        object_lock=rule.protection.has_object_lock,
+        unlocked=rule.protection.unlocked,
     )
 
 

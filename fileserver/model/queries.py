@@ -261,7 +261,7 @@ class ListRules:
     """Ask for `RulePage` items with the rules that apply to any name with a prefix that the client may read."""
 
     prefix: Name = b""
-    with_locks: bool = False
+    with_protection: bool = False
     """Whether the rules have their locks, which the clients of release 0.8.0 can't parse."""
 
 

@@ -5,10 +5,11 @@ as a map from the names of its fields to their values, without those that have t
 default changes neither the encoding nor the digest of any existing record.
 
 A field is an ``int`` that isn't negative unless its default is, a ``bool``, ``bytes``, a ``str``, an ``IntEnum``,
-another record, a ``tuple`` of these, or a ``Mapping`` from strings to them. Three annotations say more:
+another record, a ``tuple`` of these, or a ``Mapping`` from strings to them. Four annotations say more:
 
 =====================================  =================================================================================
 ``Annotated[int, Since(8)]``           the cluster version that introduced the field; needed for every new one
+``Annotated[int, StoredAs("old")]``    the released name of a field that has been renamed in the code
 ``ClockUs``                            a time on the cluster clock, which a backup stores relative to its own time
 ``Derived[int]``                       computed from other state, and not stored
 =====================================  =================================================================================
@@ -42,6 +43,12 @@ class Since(NamedTuple):
     cluster_version: int
 
 
+class StoredAs(NamedTuple):
+    """Marks a field whose name in stored data differs from its name in the code."""
+
+    name: str
+
+
 class _Mark(Enum):
     CLUSTER_CLOCK = auto()
     DERIVED = auto()
@@ -67,6 +74,7 @@ class Field(NamedTuple):
     """A stored field of a record."""
 
     name: str
+    stored_name: str
     kind: Any
     """The annotation, without its marks."""
     default: Any
@@ -96,6 +104,7 @@ class Schema(Generic[R]):
             if name in self._without or _Mark.DERIVED in marks:
                 continue
             since = max([mark.cluster_version for mark in marks if isinstance(mark, Since)], default=1)
+            stored_name = next((mark.name for mark in marks if isinstance(mark, StoredAs)), name)
             is_clock = _Mark.CLUSTER_CLOCK in marks
             if is_clock:
                 codec = _integer(-INT64_MAX, INT64_MAX)
@@ -103,16 +112,20 @@ class Schema(Generic[R]):
                 codec = _integer(default, INT64_MAX)
             else:
                 codec = _codec_for(kind)
-            fields[name] = Field(name, kind, default, since, is_clock, *codec)
+            fields[name] = Field(name, stored_name, kind, default, since, is_clock, *codec)
         return fields
+
+    @cached_property
+    def _by_stored_name(self) -> dict[str, Field]:
+        return {field.stored_name: field for field in self.fields.values()}
 
     def to_map(self, record: R, cluster_version: int = SUPPORTED_VERSION) -> dict[str, Any]:
         """Return the fields that differ from their defaults, without those of later cluster versions."""
         values = {}
-        for name, _, default, since, _, encode, _ in self.fields.values():
+        for name, stored_name, _, default, since, _, encode, _ in self.fields.values():
             value = getattr(record, name)
             if value != default and since <= cluster_version:
-                values[name] = encode(value, cluster_version)
+                values[stored_name] = encode(value, cluster_version)
         return values
 
     def fits_into(self, record: R, cluster_version: int) -> bool:
@@ -124,7 +137,8 @@ class Schema(Generic[R]):
         if type(values) is not dict:
             raise ValueError(f"a stored {self.kind.__name__} isn't a map")
         for name, value in values.items():
-            others[name] = self.field_named(name, cluster_version).decode(value, cluster_version)
+            field = self.field_named(name, cluster_version)
+            others[field.name] = field.decode(value, cluster_version)
         try:
             return self.kind(**others)
         except TypeError as error:
@@ -132,7 +146,7 @@ class Schema(Generic[R]):
 
     def field_named(self, name: Any, cluster_version: int = SUPPORTED_VERSION) -> Field:
         """Return a field that stored data names. Raises UnknownField."""
-        field = self.fields.get(name)
+        field = self._by_stored_name.get(name)
         if field is None or field.since > cluster_version:
             raise UnknownField(f"a stored {self.kind.__name__} has the unknown field {name!r:.50}")
         return field

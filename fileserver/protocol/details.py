@@ -23,12 +23,12 @@ from fileserver.model.files import (
 )
 from fileserver.model.keeping.kept import (
     FOREVER,
-    NO_LOCK,
+    UNPROTECTED,
     UNRECORDED,
+    Protection,
     RetentionMode,
     Version,
     VersionKind,
-    VersionLock,
     exptime_for,
 )
 from fileserver.model.metadata_table import FIELDS, HIDDEN_ATTRIBUTES, SERVER_SET_ATTRIBUTES, Origin
@@ -199,10 +199,10 @@ def encode_version(version: Version, clock_us: int) -> bytes:
     more |= {key: value for key, value in optional.items() if value}
     if version.ttl_seconds != UNRECORDED:
         more["ttl"] = exptime_for(version.ttl_seconds)
-    if version.lock.mode:
-        more["retention"] = version.lock.mode.name.lower()
-        more["retain_until"] = format_date(version.lock.until_us)
-    if version.lock.is_held:
+    if version.protection.mode:
+        more["retention"] = version.protection.mode.name.lower()
+        more["retain_until"] = format_date(version.protection.until_us)
+    if version.protection.is_held:
         more["legal_hold"] = True
     if version.clock_us:
         more["age"] = max(clock_us - version.clock_us, 0) // MICROSECONDS
@@ -226,11 +226,11 @@ def parse_version(line: bytes) -> Version:
         ttl_seconds = UNRECORDED
         if "ttl" in values:
             ttl_seconds = int(values["ttl"]) or FOREVER
-        lock = NO_LOCK
+        protection = UNPROTECTED
         if "retention" in values:
-            lock = VersionLock(RetentionMode[values["retention"].upper()], _microseconds(values["retain_until"]))
+            protection = Protection(RetentionMode[values["retention"].upper()], _microseconds(values["retain_until"]))
         if "legal_hold" in values:
-            lock = lock._replace(is_held=True)
+            protection = protection._replace(is_held=True)
         return Version(
             name,
             kind,
@@ -243,7 +243,7 @@ def parse_version(line: bytes) -> Version:
             clock_us=clock_us,
             since_us=_microseconds(values["since"]) if "since" in values else 0,
             ttl_seconds=ttl_seconds,
-            lock=lock,
+            protection=protection,
         )
     except _MALFORMED as error:
         raise ValueError(f"not the description of a version: {error}") from error

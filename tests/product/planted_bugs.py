@@ -84,11 +84,11 @@ _NO_ASSERTION = _VERSIONS, "remove_at", "now = None"
 # fmt: off
 BROAD_BUGS = {
     "commits-alter-protected-versions": BroadBug("locked-rule", "files",
-        "store/commands/commit.py", "_may_share_row", "if self._state.kept.rules.locked: return True"),
+        "store/commands/commit.py", "_may_share_row", "if self._state.kept.rules.protected: return True"),
     "the-shortcut-drops-protected-versions": BroadBug("locked-rule", "files,protection",
-        "store/commands/shortcut.py", "_with_rules", "if state.kept.rules.locked: return"),
+        "store/commands/shortcut.py", "_with_rules", "if state.kept.rules.protected: return"),
     "expiry-drops-protected-versions": BroadBug("locked-rule", "files",
-        _VERSIONS, "record", "if self.rules.locked and not change.new and change.old.deadline_us: return"),
+        _VERSIONS, "record", "if self.rules.protected and not change.new and change.old.deadline_us: return"),
     "purges-ignore-protection": BroadBug("locked-rule", "past",
         "store/queries/protected.py", "first_protected", "return None", _NO_ASSERTION),
     "deleting-a-version-ignores-protection": BroadBug("object-lock", "protection",

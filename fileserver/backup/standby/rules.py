@@ -20,7 +20,7 @@ from fileserver.client.session import rule_set_in
 from fileserver.model.commands import Proposal, SetRule
 from fileserver.model.errors import Reason
 from fileserver.model.files import Name
-from fileserver.model.keeping.kept import UNLOCKED, RuleLock, RuleState
+from fileserver.model.keeping.kept import NO_RULE_PROTECTION, RuleProtection, RuleState
 from fileserver.model.queries import ListRules
 from fileserver.model.values import replace
 from fileserver.model.versions import PROTECTION_SINCE
@@ -39,7 +39,7 @@ class RuleCopier:
         self._copied: dict[Name, SetRule] = {}
         self._denied: Final[set[SetRule]] = set()
         """Denied rules aren't retried, because each attempt would add a line to the target's audit log."""
-        self._locks: Final[dict[Side, dict[Name, RuleLock]]] = {}
+        self._protections: Final[dict[Side, dict[Name, RuleProtection]]] = {}
         """The locks in each cluster's latest listing of rules."""
 
     async def copy(self, *, looks_again: bool = False, is_dry_run: bool = False) -> list[Name]:
@@ -54,21 +54,21 @@ class RuleCopier:
             return changed
         theirs = await self._rules_of(self._pair.target)
         self._pair.require_same_source()
-        self._warn_of_missing_locks()
-        their_locks = self._locks[self._pair.target]
+        self._warn_of_missing_protection()
+        their_protections = self._protections[self._pair.target]
         # Narrow rules go first. After an interruption, they would otherwise seem to shorten the wide ones.
         for prefix, rule in reversed(ours.items()):
             covering = next((prefix[:end] for end in range(len(prefix), -1, -1) if prefix[:end] in theirs), prefix)
             shown = prefix.decode(errors="replace")
             longer = _longer(rule, theirs.get(covering, rule))
             is_covered = covering in theirs and longer == replace(theirs[covering], name=prefix)
-            if is_covered and their_locks.get(covering, UNLOCKED).locks(prefix):
+            if is_covered and their_protections.get(covering, NO_RULE_PROTECTION).is_locked_for(prefix):
                 continue
             if longer != rule:
                 self._warn(f"the standby's rule for {shown!r} keeps more than ours: change it there with bin/fs keep")
             if longer == theirs.get(prefix) or longer in self._denied:
                 continue
-            if their_locks.get(prefix, UNLOCKED).is_locked:
+            if their_protections.get(prefix, NO_RULE_PROTECTION).is_locked:
                 self._warn(
                     f"the standby's locked rule for {shown!r} keeps less than ours: lengthen it there with bin/fs keep"
                 )
@@ -93,22 +93,26 @@ class RuleCopier:
         self.prefixes = tuple(prefix for prefix, rule in ours.items() if rule.state == RuleState.KEEPING)
         return changed
 
-    def _warn_of_missing_locks(self) -> None:
-        theirs = self._locks[self._pair.target]
-        for rule_prefix, lock in self._locks[self._pair.source].items():
+    def _warn_of_missing_protection(self) -> None:
+        theirs = self._protections[self._pair.target]
+        for rule_prefix, protection in self._protections[self._pair.source].items():
             prefix = max(rule_prefix, self._pair.prefix, key=len)
             shown = prefix.decode(errors="replace")
-            covering = (theirs.get(prefix[:end], UNLOCKED) for end in range(len(prefix) + 1))
-            if lock.locks(prefix) and not any(each.locks(prefix) for each in covering):
+            covering = (theirs.get(prefix[:end], NO_RULE_PROTECTION) for end in range(len(prefix) + 1))
+            if protection.is_locked_for(prefix) and not any(each.is_locked_for(prefix) for each in covering):
                 self._warn(f"the lock on {shown!r} isn't copied: run bin/fs keep --lock in the standby too")
-            if lock.has_object_lock:
+            if protection.has_object_lock:
                 self._warn(f"retentions and legal holds in {shown!r} aren't copied: only backup and restore move these")
 
     async def _rules_of(self, side: Side) -> dict[Name, SetRule]:
         """Return the rules in force. The one that covers the whole prefix is narrowed to that."""
-        may_have_locks = side.status.cluster_version >= PROTECTION_SINCE
-        rule_set = rule_set_in(await side.session.call(ListRules(self._pair.prefix, with_locks=may_have_locks)))
-        self._locks[side] = {rule.prefix: rule.lock for rule in rule_set.rules if rule.lock != UNLOCKED}
+        may_have_protection = side.status.cluster_version >= PROTECTION_SINCE
+        rule_set = rule_set_in(
+            await side.session.call(ListRules(self._pair.prefix, with_protection=may_have_protection))
+        )
+        self._protections[side] = {
+            rule.prefix: rule.protection for rule in rule_set.rules if rule.protection != NO_RULE_PROTECTION
+        }
         rules = {}
         if side is self._pair.source and (rule_set.lifecycles or rule_set.buckets):
             self._warn("lifecycle rules and the settings of buckets aren't copied: set them in the standby through S3")

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 async def list_rules(session: AnySession, prefix: Name = b"") -> RuleSet:
     """Return the rules that apply to any name with a prefix."""
     try:
-        return rule_set_in(await session.call(ListRules(prefix, with_locks=True)))
+        return rule_set_in(await session.call(ListRules(prefix, with_protection=True)))
     except UnsupportedError:  # A cluster with such a server can't have locks.
         return rule_set_in(await session.call(ListRules(prefix)))
 

@@ -71,7 +71,7 @@ class RuleCache:
         key = sender.user, sender.upstream.credential, marker  # A key that has been replaced is denied everything.
         if (rules := self._entries.get(key)) is None:
             try:
-                rules = BucketRules(rule_set_in(await sender.upstream.call(ListRules(marker, with_locks=True))))
+                rules = BucketRules(rule_set_in(await sender.upstream.call(ListRules(marker, with_protection=True))))
             except DeniedError:
                 rules = NO_RULES  # The request is for a public object, or will be denied too.
             if generation == self._cached_generation:  # Otherwise the reply may be older than the other entries.

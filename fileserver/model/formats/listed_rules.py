@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import attrs
 
 from fileserver.model.formats.released.rule_lines import parse_rule_lines, rule_lines
-from fileserver.model.keeping.kept import UNLOCKED, RuleLock
+from fileserver.model.keeping.kept import NO_RULE_PROTECTION, RuleProtection
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.schema import encode_json_word, from_json, schema_of
 
@@ -20,21 +20,24 @@ def listed_lines(rule_set: RuleSet) -> Iterator[bytes]:
     """Yield the lines, with their line ends."""
     lines = rule_lines(rule_set)
     for rule, line in zip(rule_set.rules, lines, strict=False):  # The retention rules come first.
-        if rule.lock == UNLOCKED:
+        if rule.protection == NO_RULE_PROTECTION:
             yield line
         else:
-            yield b"locked %b %b" % (encode_json_word(schema_of(RuleLock).to_map(rule.lock)), line)
+            yield b"locked %b %b" % (encode_json_word(schema_of(RuleProtection).to_map(rule.protection)), line)
     yield from lines
 
 
 def parse_listed_lines(text: bytes) -> RuleSet:
     """Read what `listed_lines` yielded. Raises ValueError."""
     lines = text.split(b"\n")
-    locks = {}
+    protections = {}
     for number, line in enumerate(lines):
         if line.startswith(b"locked "):
             _, encoded, lines[number] = line.split(b" ", 2)
-            locks[number] = from_json(RuleLock, encoded)
+            protections[number] = from_json(RuleProtection, encoded)
     rule_set = parse_rule_lines(b"\n".join(lines))
-    rules = [rule._replace(lock=locks.get(number, UNLOCKED)) for number, rule in enumerate(rule_set.rules)]
+    rules = [
+        rule._replace(protection=protections.get(number, NO_RULE_PROTECTION))
+        for number, rule in enumerate(rule_set.rules)
+    ]
     return attrs.evolve(rule_set, rules=rules)

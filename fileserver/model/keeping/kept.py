@@ -13,7 +13,7 @@ from enum import IntEnum
 from typing import Annotated, Final, NamedTuple
 
 from fileserver.model.files import MAX_EXPTIME_SECONDS, MICROSECONDS, Exptime, File, Name
-from fileserver.model.schema import Derived, Since
+from fileserver.model.schema import Derived, Since, StoredAs
 from fileserver.model.values import value
 from fileserver.model.versions import PROTECTION_SINCE
 
@@ -93,7 +93,7 @@ class RetentionMode(IntEnum):
     """Nobody can bypass this retention."""
 
 
-class VersionLock(NamedTuple):
+class Protection(NamedTuple):
     """The retention and the legal hold of one version. No copy, rename, edit or revert inherits them."""
 
     mode: RetentionMode = RetentionMode.NONE
@@ -102,7 +102,7 @@ class VersionLock(NamedTuple):
     is_held: bool = False
 
 
-class RuleLock(NamedTuple):
+class RuleProtection(NamedTuple):
     """How a retention rule protects the versions under its prefix, including those under narrower rules."""
 
     is_locked: bool = False
@@ -110,20 +110,20 @@ class RuleLock(NamedTuple):
     unlocked: tuple[Name, ...] = ()
     """The longer prefixes that the operator has exempted from `is_locked`."""
     has_object_lock: bool = False
-    """Whether versions can have a `VersionLock`. The rule is then that of a bucket."""
+    """Whether versions can have a `Protection`. The rule is then that of a bucket."""
     default_mode: RetentionMode = RetentionMode.NONE
     """With `default_days`, the retention that each new version gets."""
     default_days: int = 0
     is_in_years: bool = False
     """Whether S3 shows the default in years, as it was set."""
 
-    def locks(self, name: Name) -> bool:
+    def is_locked_for(self, name: Name) -> bool:
         """Return whether `is_locked` applies to a name or prefix under the rule."""
         return self.is_locked and not name.startswith(self.unlocked)
 
 
-NO_LOCK: Final = VersionLock()
-UNLOCKED: Final = RuleLock()
+UNPROTECTED: Final = Protection()
+NO_RULE_PROTECTION: Final = RuleProtection()
 
 
 class RuleState(IntEnum):
@@ -152,7 +152,7 @@ class KeepRule(NamedTuple):
     kept_versions: Derived[int] = 0
     """With `kept_bytes`, what is kept under the prefix. Only answers to `ListRules` have these."""
     kept_bytes: Derived[int] = 0
-    lock: Annotated[RuleLock, Since(PROTECTION_SINCE)] = UNLOCKED
+    protection: Annotated[RuleProtection, Since(PROTECTION_SINCE), StoredAs("lock")] = NO_RULE_PROTECTION
 
     @property
     def keeps_every_version(self) -> bool:
@@ -228,7 +228,7 @@ class Version(NamedTuple):
     """When the name first had this version, if that was after the content was written."""
     ttl_seconds: int = UNRECORDED
     """What a kept version has recorded about its deadline (:mod:`fileserver.model.keeping.ttls`)."""
-    lock: VersionLock = NO_LOCK
+    protection: Protection = UNPROTECTED
 
     @property
     def dated_file(self) -> File:

@@ -130,7 +130,7 @@ def status_of(
 
 def _locked_space(store: Store, *, is_disk_full: bool) -> Overhead:
     """Describe locked retention. Summing its bytes takes too long to do it for every status."""
-    locked = store.kept.rules.locked
+    locked = store.kept.rules.protected
     if not locked:
         return Overhead()
     if not is_disk_full:

@@ -154,7 +154,7 @@ def note_backup(changes: Changes) -> None:
 def begin_import(command: commands.BeginImport, state: State) -> int:
     """Begin an import into an empty store, or resume it."""
     if state.unfinished_import is None:
-        is_new = not state.version and not state.kept.rules.locked  # The backup's rules would replace locked ones.
+        is_new = not state.version and not state.kept.rules.protected  # The backup's rules would replace locked ones.
         if not is_new or not 0 <= command.last_version <= IMPORTED_VERSION_MAX:
             raise Refused(WrongVersion(state.version))
         state.version = command.last_version + SKIPPED_VERSIONS

@@ -44,7 +44,7 @@ from fileserver.model.files import (
     deadline_after,
 )
 from fileserver.model.keeping import tombstones
-from fileserver.model.keeping.kept import FOREVER, UNRECORDED, RuleState, VersionLock
+from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Protection, RuleState
 from fileserver.model.keeping.ttls import Chosen, was_permanent
 from fileserver.model.lock_marks import after_revert, as_data, is_live_lock, was_lock
 from fileserver.model.metadata import after_overwrite
@@ -142,7 +142,7 @@ class Changes:
         self.credential = credential
         self.is_routine = False
         """Set by a handler if its command hasn't done what its audit event says, such as bypassing a retention."""
-        self.new_locks: dict[Name, VersionLock] = {}
+        self.new_protections: dict[Name, Protection] = {}
         """For the versions that the transaction writes."""
         self.meter = state.meter
         self.effects: list[Effect] = []

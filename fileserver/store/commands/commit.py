@@ -192,7 +192,7 @@ class Commit:
     def _may_share_row(self, name: Name, old: File, new: File) -> bool:
         """Return whether only a file's times change, and its version may be altered to record that."""
         rules = self._state.kept.rules
-        if rules.locked and rules.protecting(name):
+        if rules.protected and rules.protecting(name):
             return False
         return without_times(old.attributes) == without_times(new.attributes)
 

@@ -59,7 +59,7 @@ from fileserver.store.commands.changes import Changes
 from fileserver.store.commands.commit import Commit
 from fileserver.store.commands.handlers import handle
 from fileserver.store.commands.lock_handlers import note_transaction
-from fileserver.store.commands.protection_handlers import check_new_locks, set_new_locks
+from fileserver.store.commands.protection_handlers import check_new_protections, set_new_protections
 from fileserver.store.commands.receipts import find_receipt, keep_receipt
 from fileserver.store.commands.shortcut import client_key, write_all
 from fileserver.store.formats.writes import Writes
@@ -171,8 +171,8 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:  # 
                 result = outcome
             else:
                 result = yield from outcome
-            if changes.new_locks:
-                check_new_locks(changes)
+            if changes.new_protections:
+                check_new_protections(changes)
             yield from Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
             is_event = DECLARATIONS[type(command)].event and not changes.is_routine
             if is_event and state.cluster_version >= AUDITED_SETTINGS_SINCE:
@@ -241,13 +241,13 @@ def _run_transaction(state: State, commands: Sequence[Command], changes: Changes
     if aborted is not None:
         return aborted
     try:
-        if changes.new_locks:
-            check_new_locks(changes)
+        if changes.new_protections:
+            check_new_protections(changes)
         yield from Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
     except Refused as refused:
         return Aborted(refused.error, len(commands) - 1)
-    if changes.new_locks:
-        yield from set_new_locks(state, changes)
+    if changes.new_protections:
+        yield from set_new_protections(state, changes)
     if commands and type(commands[0]) is CheckLease:
         note_transaction(state, commands[0].lease, commands)
     return state.version

@@ -14,8 +14,8 @@ from fileserver.model.keeping.kept import (
     RULES_MAX,
     UNRECORDED,
     Instant,
+    Protection,
     RetentionMode,
-    VersionLock,
     exptime_for,
 )
 from fileserver.model.keeping.lifecycle import parse_lifecycle, text_bytes
@@ -237,7 +237,7 @@ def delete_version(command: commands.DeleteVersion, changes: Changes) -> None:
     """Remove a version by its id, and have its content erased together with that of others."""
     state = changes.state_as(Role.ADMIN, command.name)
     changes.is_routine = True
-    if state.kept.rules.locked:
+    if state.kept.rules.protected:
         _clear_for_deletion(command, state, changes)
     row = state.kept.find(command.name, command.id)
     _remove_by_id(command, changes)
@@ -254,8 +254,8 @@ def _clear_for_deletion(command: commands.DeleteVersion, state: State, changes: 
     row = state.row_with_id(command.name, command.id)
     if row is None or may_destroy(kept.rules, row, state.guarded_time()):
         return
-    if isinstance(command, commands.DeleteGovernedVersion) and row.lock.mode is RetentionMode.GOVERNANCE:
-        row = row._replace(lock=VersionLock(is_held=row.lock.is_held))
+    if isinstance(command, commands.DeleteGovernedVersion) and row.protection.mode is RetentionMode.GOVERNANCE:
+        row = row._replace(protection=Protection(is_held=row.protection.is_held))
     state.refuse_if_protected(row)
     kept.put(row)
     changes.is_routine = False
@@ -305,7 +305,7 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
         # The row goes on holding its content, which older versions may need.
         flags = previous.flags & (NULL | HAS_CONTENT) | CURRENT
         row = Row(previous.name, flags, previous.id, version, *previous.began, client=previous.client)
-        kept.put(row._replace(size=previous.size, content=previous.content, lock=previous.lock))
+        kept.put(row._replace(size=previous.size, content=previous.content, protection=previous.protection))
         kept.charge_old_name(previous.file())  # The file has a new identity.
     else:
         if is_current:
@@ -391,7 +391,7 @@ def _remove_if_due(name: Name, version: int, state: State, due: Due) -> None:
         is_first = row.flags & TOMBSTONE != 0 and index.last_before(place, name) is None
         if version in (row.id, row.version) and due.removes(row, is_first=is_first):
             rule = due.exceeded_limit(row) if state.kept.former_names.renamed.versions else None
-            now = due.guarded_time() if state.kept.rules.locked else UNKNOWN_TIME
+            now = due.guarded_time() if state.kept.rules.protected else UNKNOWN_TIME
             if rule is not None:
                 place = state.kept.remove_temporary_versions(place, rule, now)
             state.kept.remove_at(place, now)

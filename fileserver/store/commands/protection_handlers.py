@@ -7,7 +7,14 @@ from typing import Final
 from fileserver.model import commands
 from fileserver.model.errors import NOT_FOUND, Denied, Invalid, Reason
 from fileserver.model.files import DATE_US_MAX, Name
-from fileserver.model.keeping.kept import RETENTION_DAYS_MAX, UNLOCKED, RetentionMode, RuleLock, RuleState, VersionLock
+from fileserver.model.keeping.kept import (
+    NO_RULE_PROTECTION,
+    RETENTION_DAYS_MAX,
+    Protection,
+    RetentionMode,
+    RuleProtection,
+    RuleState,
+)
 from fileserver.model.lock_marks import was_written_as_lock
 from fileserver.model.s3.buckets import bucket_of, is_bucket
 from fileserver.model.users import BY_SERVER
@@ -33,8 +40,8 @@ def lock_rule(command: commands.LockRule, changes: Changes) -> None:
         raise Refused(Invalid(Reason.LOCK_NEEDS_DAYS))
     _require_narrower_rules_to_keep(prefix, state)
     set_rule(commands.SetRule(prefix, int(RuleState.KEEPING), command.age_us, 0), changes)
-    lock = state.kept.rules.by_prefix[prefix].lock
-    _set_lock(prefix, lock._replace(is_locked=True, unlocked=()), state)
+    protection = state.kept.rules.by_prefix[prefix].protection
+    _set_protection(prefix, protection._replace(is_locked=True, unlocked=()), state)
 
 
 def set_object_lock(command: commands.SetObjectLock, changes: Changes) -> None:
@@ -48,10 +55,10 @@ def set_object_lock(command: commands.SetObjectLock, changes: Changes) -> None:
     if rule is None or not rule.keeps_every_version:
         raise Refused(Invalid(Reason.LOCK_NEEDS_RULE, (quoted(bucket),)))
     _require_narrower_rules_to_keep(bucket, state)
-    lock = rule.lock._replace(
+    protection = rule.protection._replace(
         has_object_lock=True, default_mode=mode, default_days=command.days, is_in_years=command.is_in_years
     )
-    _set_lock(bucket, lock, state)
+    _set_protection(bucket, protection, state)
 
 
 def unlock(command: commands.Unlock, changes: Changes) -> Work[int]:
@@ -65,14 +72,14 @@ def unlock(command: commands.Unlock, changes: Changes) -> Work[int]:
     if not protecting:
         raise Refused(NOT_FOUND)
     for rule in protecting:
-        lock = rule.lock
+        protection = rule.protection
         if rule.prefix.startswith(prefix):
-            lock = UNLOCKED
-        elif lock.locks(prefix):
-            lock = lock._replace(unlocked=(*lock.unlocked, prefix))
-        _set_lock(rule.prefix, lock, state)
-    if any(rule.lock.has_object_lock for rule in protecting):
-        yield from state.kept.index.clear_locks(prefix)
+            protection = NO_RULE_PROTECTION
+        elif protection.is_locked_for(prefix):
+            protection = protection._replace(unlocked=(*protection.unlocked, prefix))
+        _set_protection(rule.prefix, protection, state)
+    if any(rule.protection.has_object_lock for rule in protecting):
+        yield from state.kept.index.clear_protections(prefix)
     return 0
 
 
@@ -82,8 +89,8 @@ def _require_narrower_rules_to_keep(prefix: Name, state: State) -> None:
             raise Refused(Invalid(Reason.LOCK_NEEDS_RULE, (quoted(rule.prefix),)))
 
 
-def _set_lock(prefix: Name, lock: RuleLock, state: State) -> None:
-    state.kept.rules.set_lock(prefix, lock)
+def _set_protection(prefix: Name, protection: RuleProtection, state: State) -> None:
+    state.kept.rules.set_protection(prefix, protection)
     state.on_rules_changed()
 
 
@@ -94,30 +101,30 @@ def protect_new(command: commands.ProtectNew, changes: Changes) -> None:
     """Note the lock for the version that the transaction writes."""
     _state_with_object_lock(command.name, changes)
     mode = _mode_of(command.mode, command.until_us, DATE_US_MAX)
-    changes.new_locks[command.name] = VersionLock(mode, command.until_us, command.is_held)
+    changes.new_protections[command.name] = Protection(mode, command.until_us, command.is_held)
 
 
-def check_new_locks(changes: Changes) -> None:
+def check_new_protections(changes: Changes) -> None:
     """Refuse a proposal unless it writes each file that it protects."""
     written = {effect.name: effect.new for effect in changes.effects if effect.kind is not None}
-    for name in changes.new_locks:
+    for name in changes.new_protections:
         file = written.get(name)
         if file is None or was_written_as_lock(file):
             raise Refused(Invalid(Reason.NOTHING_TO_PROTECT))
 
 
-def set_new_locks(state: State, changes: Changes) -> Work[None]:
+def set_new_protections(state: State, changes: Changes) -> Work[None]:
     """Lock the versions that a transaction has just committed."""
 
     def protect(name: Name) -> None:
-        lock = changes.new_locks[name]
+        protection = changes.new_protections[name]
         row = state.kept.index.last_of(name)
         assert row is not None, "Object Lock gives each new version a row"
-        if lock.mode is RetentionMode.NONE:
-            lock = row.lock._replace(is_held=lock.is_held)
-        state.kept.put(row._replace(lock=lock))
+        if protection.mode is RetentionMode.NONE:
+            protection = row.protection._replace(is_held=protection.is_held)
+        state.kept.put(row._replace(protection=protection))
 
-    return state.meter.for_each(changes.new_locks, protect)
+    return state.meter.for_each(changes.new_protections, protect)
 
 
 def set_retention(command: commands.SetRetention, changes: Changes) -> None:
@@ -125,7 +132,7 @@ def set_retention(command: commands.SetRetention, changes: Changes) -> None:
     state = _state_with_object_lock(command.name, changes)
     mode = _mode_of(command.mode, command.until_us, DATE_US_MAX)
     row = _version_named(command, state)
-    old = row.lock
+    old = row.protection
     is_extension = mode is old.mode and command.until_us >= old.until_us
     has_ended = old.until_us <= state.guarded_time().date_us
     if is_extension or has_ended:
@@ -135,19 +142,19 @@ def set_retention(command: commands.SetRetention, changes: Changes) -> None:
         state.kept.rules.revision += 1
     else:
         raise Refused(Invalid(Reason.RETENTION_LOCKED))
-    state.kept.put(row._replace(lock=VersionLock(mode, command.until_us, old.is_held)))
+    state.kept.put(row._replace(protection=Protection(mode, command.until_us, old.is_held)))
 
 
 def set_legal_hold(command: commands.SetLegalHold, changes: Changes) -> None:
     """Place or release the legal hold of a version."""
     state = _state_with_object_lock(command.name, changes)
     row = _version_named(command, state)
-    if row.lock.is_held and not command.is_held:
+    if row.protection.is_held and not command.is_held:
         changes.state_as(Role.ADMIN, command.name)
         state.kept.rules.revision += 1
     else:
         changes.is_routine = True
-    state.kept.put(row._replace(lock=row.lock._replace(is_held=command.is_held)))
+    state.kept.put(row._replace(protection=row.protection._replace(is_held=command.is_held)))
 
 
 def _state_with_object_lock(name: Name, changes: Changes) -> State:
@@ -156,7 +163,7 @@ def _state_with_object_lock(name: Name, changes: Changes) -> State:
     changes.meter.charge(_STEPS_PER_VERSION)
     state = changes.state_as(Role.USER)
     rule = state.kept.rules.by_prefix.get(bucket_of(name))
-    if rule is None or not rule.lock.has_object_lock:
+    if rule is None or not rule.protection.has_object_lock:
         raise Refused(Invalid(Reason.NO_OBJECT_LOCK))
     return state
 

@@ -28,7 +28,7 @@ def encode_columns(schema: Schema[Any], columns: Mapping[str, Sequence[Any]]) ->
         column = columns[name]
         has_only_defaults = field.default is not attrs.NOTHING and column.count(field.default) == len(column)
         if not has_only_defaults:
-            encoded[name] = _encode_column(field, column)
+            encoded[field.stored_name] = _encode_column(field, column)
     return encoded
 
 
@@ -36,7 +36,10 @@ def decode_columns(schema: Schema[Any], encoded: Any, count: int) -> dict[str, S
     """Return what `encode_columns` was given for ``count`` records. Raises ValueError."""
     if type(encoded) is not dict:
         raise ValueError("the columns aren't a map")
-    columns = {name: _decode_column(schema.field_named(name), column, count) for name, column in encoded.items()}
+    columns = {}
+    for stored_name, column in encoded.items():
+        field = schema.field_named(stored_name)
+        columns[field.name] = _decode_column(field, column, count)
     for name, field in schema.fields.items():
         if name in columns:
             continue

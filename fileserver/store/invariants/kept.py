@@ -91,10 +91,12 @@ def _check_rules(rules: RuleTable) -> None:
     prefixes = sorted(rules.by_prefix)
     require_same_order("the rules' prefixes", rules._prefixes, prefixes)
     require(set(map(len, prefixes)) <= set(rules._lengths), "the length of a rule's prefix isn't indexed")
-    locks = {prefix: rule.lock for prefix, rule in rules.by_prefix.items()}
-    locked = {prefix for prefix, lock in locks.items() if lock.is_locked or lock.has_object_lock}
-    require_equal("the locked rules", rules.locked, locked)
-    require_equal("the default retentions", rules.with_defaults, {it for it in locked if locks[it].default_days})
+    protections = {prefix: rule.protection for prefix, rule in rules.by_prefix.items()}
+    locked = {
+        prefix for prefix, protection in protections.items() if protection.is_locked or protection.has_object_lock
+    }
+    require_equal("the locked rules", rules.protected, locked)
+    require_equal("the default retentions", rules.with_defaults, {it for it in locked if protections[it].default_days})
     roots: list[Name] = []
     for prefix in prefixes:
         if not roots or not prefix.startswith(roots[-1]):

@@ -104,7 +104,7 @@ class Due:
     def removes(self, row: Row, *, is_first: bool) -> bool:
         """Return whether a row is due. ``is_first`` says that its name has no older row, and matters for tombstones."""
         rules = self._state.kept.rules
-        if rules.locked and not may_destroy(rules, row, self.guarded_time()):
+        if rules.protected and not may_destroy(rules, row, self.guarded_time()):
             return False
         if self.exceeds_limits(row, is_first=is_first):
             return True
@@ -278,7 +278,7 @@ class Due:
         staying = None  # The last name with a row that stays.
         finished: list[Name] = []
         rules = kept.rules
-        has_locks = bool(rules.protecting(prefix) or rules.protecting_within(prefix))
+        has_protection = bool(rules.protecting(prefix) or rules.protecting_within(prefix))
 
         def can_pass(leaves: Sequence[Leaf]) -> bool:
             nonlocal staying
@@ -291,8 +291,8 @@ class Due:
             return True
 
         for low, high in path_ranges(prefix):
-            for row in kept.index.scan(low, high, PAST, finished, can_pass if has_locks else None):
-                if has_locks and row is not None:
+            for row in kept.index.scan(low, high, PAST, finished, can_pass if has_protection else None):
+                if has_protection and row is not None:
                     left_us = protection_left_us(rules.protecting(row.name), row, self.guarded_time())
                     if self._waits(bucket or prefix, row, left_us):
                         staying = row.name  # Newer versions of this file may be due all the same.

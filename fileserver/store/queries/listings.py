@@ -55,7 +55,7 @@ def _version_of(row: Row, current: File | None = None) -> Version:
         row.until_us,
         since_us=since_us,
         ttl_seconds=row.ttl_seconds if row.flags & KEPT else UNRECORDED,
-        lock=row.lock,
+        protection=row.protection,
     )
 
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from os.path import commonprefix
 
 from fileserver.model.files import Name
-from fileserver.model.keeping.kept import VersionLock
+from fileserver.model.keeping.kept import Protection
 from fileserver.store.meter import Work
 from fileserver.store.state import State
 from fileserver.store.tables.kept.leaf import Leaf
@@ -18,8 +18,10 @@ from fileserver.store.tables.kept.rule_table import RuleTable
 
 def _stand_in(prefix: Name, ends: Ends) -> Row:
     """Return a kept version that represents many."""
-    lock = VersionLock(until_us=ends.retained_until_us)
-    return Row(prefix, KEPT, 0, 0, 0, 0, until_us=ends.until_us, until_clock_us=ends.until_clock_us, lock=lock)
+    protection = Protection(until_us=ends.retained_until_us)
+    return Row(
+        prefix, KEPT, 0, 0, 0, 0, until_us=ends.until_us, until_clock_us=ends.until_clock_us, protection=protection
+    )
 
 
 def least_protected(leaves: Sequence[Leaf]) -> Row:
@@ -33,7 +35,9 @@ def least_protected(leaves: Sequence[Leaf]) -> Row:
 def shared_protection_us(rules: RuleTable, stand_in: Row, now: GuardedTime) -> int:
     """Return how much longer all the versions behind `least_protected` are certain to be protected."""
     prefix = stand_in.name
-    whole = [rule for rule in rules.protecting(prefix) if not any(it.startswith(prefix) for it in rule.lock.unlocked)]
+    whole = [
+        rule for rule in rules.protecting(prefix) if not any(it.startswith(prefix) for it in rule.protection.unlocked)
+    ]
     return protection_left_us(whole, stand_in, now)
 
 

@@ -9,7 +9,7 @@ from typing import Final
 from fileserver.model.commands import SAME_LIMIT, SetRule
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason
 from fileserver.model.files import Name
-from fileserver.model.keeping.kept import AGE_US_MAX, UNLOCKED, KeepRule, RuleState, abbreviated
+from fileserver.model.keeping.kept import AGE_US_MAX, NO_RULE_PROTECTION, KeepRule, RuleState, abbreviated
 from fileserver.model.names import path_ranges
 from fileserver.store.queries.due import Due
 from fileserver.store.refused import Refused
@@ -45,11 +45,11 @@ def rule_after(command: SetRule, state: State) -> KeepRule:
         old = KeepRule(prefix, old.state)  # Nobody expects the limits of an ended rule to come back.
     age_us = old.age_us if command.age_us == SAME_LIMIT else command.age_us
     versions = old.versions if command.versions == SAME_LIMIT else command.versions
-    new = KeepRule(prefix, RuleState(command.state), age_us, versions, lock=old.lock)
+    new = KeepRule(prefix, RuleState(command.state), age_us, versions, protection=old.protection)
     for protecting in state.kept.rules.protecting(prefix):
         _refuse_weakening(protecting, new, state)
     if new.state is RuleState.ENDED:
-        return new._replace(ended=state.version, lock=UNLOCKED)
+        return new._replace(ended=state.version, protection=NO_RULE_PROTECTION)
     return new
 
 
@@ -59,7 +59,7 @@ def _refuse_weakening(protecting: KeepRule, new: KeepRule, state: State) -> None
     if ends and new.prefix != prefix:
         return  # This rule's files fall back to the protecting rule.
     is_shorter = 0 < new.age_us < (protecting.age_us or AGE_US_MAX)
-    if protecting.lock.locks(new.prefix) and (is_shorter or not new.keeps_every_version):
+    if protecting.protection.is_locked_for(new.prefix) and (is_shorter or not new.keeps_every_version):
         raise Refused(Invalid(Reason.RULE_LOCKED, (quoted(prefix),)))
     if new.keeps_every_version:
         return

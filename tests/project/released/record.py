@@ -49,7 +49,8 @@ def stored_fields():
     yield from (f"stored kind {word}" for word in KINDS)
     for kind in (*KINDS.values(), Origin, Row, OldSecret, LifecycleRule, BucketSettings, Gap, Instant):
         for field in Schema(kind, without=("content", "origin")).fields.values():
-            yield f"stored field {kind.__name__}.{field.name} since {field.since}"
+            name = getattr(field, "stored_name", field.name)  # Release 0.9.0 has only one name for a field.
+            yield f"stored field {kind.__name__}.{name} since {field.since}"
 
 
 def requests():

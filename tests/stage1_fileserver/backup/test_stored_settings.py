@@ -28,7 +28,7 @@ from fileserver.model.formats.record_kinds import (
     rule_set_among,
 )
 from fileserver.model.formats.settings import settings_lines
-from fileserver.model.keeping.kept import UNLOCKED, Gap, Instant, KeepRule, RuleState
+from fileserver.model.keeping.kept import NO_RULE_PROTECTION, Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
@@ -140,7 +140,9 @@ def test_a_backup_has_every_field(place, tmp_path):
 
 
 def test_a_released_program_gets_a_backup_in_its_own_format():
-    unlocked = [each._replace(lock=UNLOCKED) if isinstance(each, KeepRule) else each for each in IN_BACKUPS]
+    unlocked = [
+        each._replace(protection=NO_RULE_PROTECTION) if isinstance(each, KeepRule) else each for each in IN_BACKUPS
+    ]
     with standalone_server() as address:
         load(address, unlocked)
         with socket.create_connection((address.host, address.port), 30) as connection:

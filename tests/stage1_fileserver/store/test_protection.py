@@ -8,13 +8,13 @@ from fileserver.model import commands as c
 from fileserver.model.errors import NOT_FOUND, Reason, WrongVersion
 from fileserver.model.keeping.kept import (
     DAY_US,
-    NO_LOCK,
     PURGED_AT_ONCE,
+    UNPROTECTED,
     KeepRule,
+    Protection,
     RetentionMode,
-    RuleLock,
+    RuleProtection,
     RuleState,
-    VersionLock,
 )
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
 from fileserver.model.lock_marks import LOCK_MARK
@@ -85,8 +85,8 @@ class Vault:
             self.do(*found)
         return self.store.kept.versions
 
-    def lock_of(self, version: int, name: bytes = NAME) -> VersionLock:
-        return find_version(self.store, name, version).lock
+    def protection_of(self, version: int, name: bytes = NAME) -> Protection:
+        return find_version(self.store, name, version).protection
 
 
 def many_writes(count: int, folder: bytes = b"b/") -> list[c.Write]:
@@ -182,7 +182,9 @@ def test_removing_a_delete_marker_keeps_the_protection(vault: Vault) -> None:
 @pytest.mark.parametrize("weak", [KeepRule(NAME, RuleState.SUSPENDED), KeepRule(NAME, RuleState.KEEPING, 1, 1)])
 def test_contradictory_rules_of_an_import_destroy_nothing(weak: KeepRule) -> None:
     vault = Vault(KEEP)
-    vault.store.load_rules(RuleSet([KeepRule(b"b/", RuleState.KEEPING, DAY_US, lock=RuleLock(is_locked=True)), weak]))
+    vault.store.load_rules(
+        RuleSet([KeepRule(b"b/", RuleState.KEEPING, DAY_US, protection=RuleProtection(is_locked=True)), weak])
+    )
     vault.do(*[WRITE] * 4)
     assert vault.prune(0.5) == 3
 
@@ -198,7 +200,7 @@ def test_a_held_temporary_file_outlasts_its_save() -> None:
     assert sorted(row.id for row in previewed if row) == [1, 2, 3]
     vault.do(limit, *OBJECT_LOCK, c.SetLegalHold(b"b/f~", 2, is_held=True))
     assert vault.prune() == 2
-    assert vault.lock_of(2, b"b/f~").is_held
+    assert vault.protection_of(2, b"b/f~").is_held
 
 
 def test_a_preview_leaves_out_protected_versions() -> None:
@@ -255,10 +257,10 @@ def test_each_version_has_its_own_lock_or_the_default_of_its_time() -> None:
     own = c.ProtectNew(NAME, GOVERNANCE, 5, is_held=False)
     held = c.ProtectNew(NAME, 0, 0, is_held=True)
     vault = Vault(WRITE, *WITH_DEFAULT, [own, WRITE], [WRITE, held], *OBJECT_LOCK, c.Append(NAME, b"x", 99))
-    assert vault.lock_of(1) == NO_LOCK
-    assert vault.lock_of(2) == VersionLock(RetentionMode.GOVERNANCE, 5)
-    assert vault.lock_of(3) == VersionLock(RetentionMode.COMPLIANCE, TOMORROW_US, is_held=True)
-    assert vault.lock_of(4) == NO_LOCK
+    assert vault.protection_of(1) == UNPROTECTED
+    assert vault.protection_of(2) == Protection(RetentionMode.GOVERNANCE, 5)
+    assert vault.protection_of(3) == Protection(RetentionMode.COMPLIANCE, TOMORROW_US, is_held=True)
+    assert vault.protection_of(4) == UNPROTECTED
 
 
 def test_only_governance_can_be_bypassed() -> None:

@@ -11,7 +11,7 @@ from typing import Any
 from unittest.mock import patch
 
 from fileserver.model.commands import SetRule
-from fileserver.model.keeping.kept import NO_LOCK, RuleState
+from fileserver.model.keeping.kept import UNPROTECTED, RuleState
 from fileserver.store.commands import kept_handlers, shortcut
 from fileserver.store.commands.commit import Commit
 from fileserver.store.formats import dumped_rows
@@ -140,10 +140,12 @@ class ProtectedRuleCanBeSuspended(_ProtectionBug):
         return _accepting_rules(lambda command: command.state != RuleState.KEEPING)
 
 
-class RestoreUnlocksProtectedVersions(_ProtectionBug):
+class RestoreDropsProtection(_ProtectionBug):
     """Retentions and legal holds don't survive a restore."""
 
     def mistake(self) -> AbstractContextManager[object]:
         """Import rows without their locks."""
         row_from = dumped_rows.row_from
-        return patch.object(dumped_rows, "row_from", lambda *arguments: row_from(*arguments)._replace(lock=NO_LOCK))
+        return patch.object(
+            dumped_rows, "row_from", lambda *arguments: row_from(*arguments)._replace(protection=UNPROTECTED)
+        )

@@ -130,4 +130,4 @@ def _is_tighter(new: SetRule, old: KeepRule) -> bool:
 
 def _extends_lock(new: SetRule, old: KeepRule) -> bool:
     is_longer = 0 < old.age_us < (new.age_us or math.inf)
-    return old.prefix == new.name and old.lock.is_locked and is_longer
+    return old.prefix == new.name and old.protection.is_locked and is_longer

@@ -49,9 +49,9 @@ def _item(rule: KeepRule, prefix: Prefix) -> dict[str, Any]:
         "known_since": None if rule.state is RuleState.ENDED else describe(rule.known_since),
         "kept_versions": rule.kept_versions if is_counted else None,
         "kept_bytes": rule.kept_bytes if is_counted else None,
-        "locked": rule.lock.is_locked,
-        "object_lock": rule.lock.has_object_lock,
-        "unlocked": [path_of(each).decode() for each in rule.lock.unlocked],
+        "locked": rule.protection.is_locked,
+        "object_lock": rule.protection.has_object_lock,
+        "unlocked": [path_of(each).decode() for each in rule.protection.unlocked],
     }
 
 

@@ -20,7 +20,7 @@ from fileserver.client.errors import (
 )
 from fileserver.client.session import expect, versions_in
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3 import lock_formats, minio_extensions, tags, xml
+from fileserver.gateway.s3 import minio_extensions, protection_formats, tags, xml
 from fileserver.gateway.s3.api.call import OWNER, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.api.listings import key_in_token, list_page, token_for
@@ -139,7 +139,7 @@ async def create_bucket(call: S3Call) -> Response:
     with suppress(BadRequestError, VersionError):  # Another protocol may have removed such a bucket.
         await _discard_uploads(call)
     if needs_lock:  # Before the marker, so that a failure leaves no unprotected bucket.
-        await object_lock.enable(call, lock_formats.DefaultRetention())
+        await object_lock.enable(call, protection_formats.DefaultRetention())
     try:
         await call.commit(Cas(target.marker, b"", 0))
     except VersionError:
@@ -150,12 +150,12 @@ async def create_bucket(call: S3Call) -> Response:
 
 async def _needs_object_lock(call: S3Call) -> bool:
     """Return whether CreateBucket has to enable Object Lock. That can't be undone, so the bucket must be new."""
-    if not lock_formats.is_true(call.request.headers, lock_formats.BUCKET_HEADER):
+    if not protection_formats.is_true(call.request.headers, protection_formats.BUCKET_HEADER):
         return False
     await object_lock.require_may_enable(call)
     if not await _exists(call):
         return True
-    if (await object_lock.lock_of_bucket(call)).has_object_lock:
+    if (await object_lock.protection_of_bucket(call)).has_object_lock:
         return False
     raise _exists_already(call).with_remark("Use PutObjectLockConfiguration to enable Object Lock for it.")
 

@@ -22,7 +22,7 @@ from fileserver.gateway.s3.api.subresources import object_lock
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import Cas, Check, CheckPrefix, ProtectNew
 from fileserver.model.files import DATE_US_MAX, File, Name
-from fileserver.model.keeping.kept import Version, VersionKind, VersionLock
+from fileserver.model.keeping.kept import Protection, Version, VersionKind
 
 T = TypeVar("T")
 Checks: TypeAlias = tuple[Check | CheckPrefix | ProtectNew, ...]
@@ -108,7 +108,7 @@ _ONLY_IF_NEW: Final = Conditions(none_match=http.ANY)
 
 
 async def write_conditionally(
-    call: S3Call, write: Callable[[Checks], Awaitable[T]], lock: VersionLock | None = None
+    call: S3Call, write: Callable[[Checks], Awaitable[T]], protection: Protection | None = None
 ) -> T:
     """Create or replace the target if its bucket exists and the request's conditions are met. Raises S3Error.
 
@@ -118,8 +118,8 @@ async def write_conditionally(
     target = call.target
     conditions = Conditions.of(call.request.headers)
     fixed_checks: Checks = (CheckPrefix(target.marker, has_files=True),)
-    if lock is not None:
-        fixed_checks += (await object_lock.protection_for(call, lock),)
+    if protection is not None:
+        fixed_checks += (await object_lock.protection_for(call, protection),)
     for _ in attempts():
         checks = fixed_checks
         if conditions is not None:

@@ -24,7 +24,7 @@ from fileserver.client.errors import (
 )
 from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3 import lock_formats, xml
+from fileserver.gateway.s3 import protection_formats, xml
 from fileserver.gateway.s3.api import versions
 from fileserver.gateway.s3.api.call import Location, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed, required_date, tags_in
@@ -44,7 +44,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import Reason
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File
-from fileserver.model.keeping.kept import NULL_ID, RetentionMode, RuleState, VersionLock
+from fileserver.model.keeping.kept import NULL_ID, Protection, RetentionMode, RuleState
 
 _Step: TypeAlias = Check | Delete | MarkDeleted
 IF_SIZE: Final = "x-amz-if-match-size"
@@ -226,17 +226,17 @@ async def _remove_version(call: S3Call, deletion: _Deletion) -> None:
         pass  # A missing version is no error, but only an admin is told that it is gone.
     except BadRequestError as error:
         if version is not None and error.reason is Reason.PROTECTED:
-            raise _protected(error, version.lock, bypasses=bypasses) from None
+            raise _protected(error, version.protection, bypasses=bypasses) from None
         raise
     if version is not None and version.is_deletion:
         deletion.marker_id = deletion.version_id
 
 
-def _protected(error: BadRequestError, lock: VersionLock, *, bypasses: bool) -> S3Error:
+def _protected(error: BadRequestError, protection: Protection, *, bypasses: bool) -> S3Error:
     """Name the narrowest way out. The server's advice to unlock would lift the protection of a whole prefix."""
-    if bypasses and lock.mode is RetentionMode.GOVERNANCE:
-        lock = VersionLock(is_held=lock.is_held)
-    if description := lock_formats.describe_protection(lock):
+    if bypasses and protection.mode is RetentionMode.GOVERNANCE:
+        protection = Protection(is_held=protection.is_held)
+    if description := protection_formats.describe_protection(protection):
         return S3Error("AccessDenied", f"The version is protected by Object Lock. {description}")
     return translated(error)
 

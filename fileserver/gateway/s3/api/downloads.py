@@ -11,7 +11,7 @@ from fileserver.gateway.direct_reads import open_range
 from fileserver.gateway.http import content_types
 from fileserver.gateway.http.conditions import match_range, requested_range
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3 import lock_formats
+from fileserver.gateway.s3 import protection_formats
 from fileserver.gateway.s3.api import metadata, versions
 from fileserver.gateway.s3.api.call import S3Call, number
 from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed
@@ -88,7 +88,7 @@ async def _get(call: S3Call) -> Response:
     policy = content_types.policy_for(headers["Content-Type"])
     if version is not None:
         headers |= await versions.version_headers(call, version)
-        headers |= lock_formats.headers_for(version.lock)
+        headers |= protection_formats.headers_for(version.protection)
     if (conditions := Conditions.of(request.headers, is_read=True)) is not None:
         conditions = await conditions.for_object(call, target.name, file, version)
         tag = headers["ETag"].strip('"')

@@ -20,7 +20,7 @@ from xml.etree.ElementTree import Element
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, VersionError
 from fileserver.client.session import Reply, expect
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3 import checksums, lock_formats, xml
+from fileserver.gateway.s3 import checksums, protection_formats, xml
 from fileserver.gateway.s3.api import metadata, versions
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.conditions import Checks, attempts, copy_source, write_conditionally
@@ -40,7 +40,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import Reason
 from fileserver.model.files import CHECKSUM_PREFIX, ETAG_ATTRIBUTE, Attributes, File, merged_attributes
-from fileserver.model.keeping.kept import VersionLock
+from fileserver.model.keeping.kept import Protection
 from fileserver.model.multipart import (
     LISTED_MAX,
     PART_BYTES_MIN,
@@ -55,7 +55,7 @@ from fileserver.protocol.requests import Request
 
 _ALGORITHM_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}algorithm"
 _TYPE_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}type"
-_UNTIL_COMPLETION: Final = (_ALGORITHM_ATTRIBUTE, _TYPE_ATTRIBUTE, lock_formats.UPLOAD_ATTRIBUTE)
+_UNTIL_COMPLETION: Final = (_ALGORITHM_ATTRIBUTE, _TYPE_ATTRIBUTE, protection_formats.UPLOAD_ATTRIBUTE)
 """The attributes of an upload that its object doesn't get."""
 _UPLOAD_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}upload"
 """The id of the upload that has made an object, by which a repeated completion is recognised."""
@@ -158,9 +158,9 @@ async def create_upload(call: S3Call) -> Response:
     attributes = metadata.attributes_from(call.request.headers)
     if scheme := _requested_scheme(call.request.headers):
         attributes |= {_ALGORITHM_ATTRIBUTE: scheme.algorithm, _TYPE_ATTRIBUTE: scheme.type}
-    if lock := lock_formats.from_headers(call.request.headers):
+    if protection := protection_formats.from_headers(call.request.headers):
         await object_lock.require_may_protect(call)
-        attributes |= lock_formats.upload_attributes(lock)
+        attributes |= protection_formats.upload_attributes(protection)
     upload_id = f"{time.time_ns():016x}{secrets.token_hex(16)}"  # S3 lists the uploads of one key by their age.
     begin = BeginUpload(target.name, upload_id.encode(), tuple(sorted(attributes.items())))
     await write_conditionally(call, lambda checks: call.commit(*checks, begin))
@@ -335,22 +335,24 @@ async def _complete(call: S3Call, choices: Sequence[_Choice]) -> tuple[Attribute
         attributes = _object_attributes(call, upload, choices)
         command = CompleteUpload(upload.name, upload.id, upload.revision, numbers, size_max, attributes)
         parts = [upload.parts[each.number] for each in choices]
-        lock = _lock_of(call, upload)
+        protection = _protection_of(call, upload)
         try:
             with _requiring_upload(call):
-                return attributes, await write_conditionally(call, partial(_commit_parts, call, command, parts), lock)
+                return attributes, await write_conditionally(
+                    call, partial(_commit_parts, call, command, parts), protection
+                )
         except BadRequestError as error:
             if error.reason is not Reason.PART_CHANGED:
                 raise
     raise AssertionError("the last attempt raises an error")
 
 
-def _lock_of(call: S3Call, upload: MultipartUpload) -> VersionLock | None:
+def _protection_of(call: S3Call, upload: MultipartUpload) -> Protection | None:
     """Return the lock with which an upload began. A client may repeat its headers when it completes the upload."""
-    lock = lock_formats.from_upload(upload.attributes)
-    if lock_formats.from_headers(call.request.headers) not in (None, lock):
+    protection = protection_formats.from_upload(upload.attributes)
+    if protection_formats.from_headers(call.request.headers) not in (None, protection):
         raise S3Error("InvalidRequest", "Send the Object Lock headers when you create the upload.")
-    return lock
+    return protection
 
 
 async def _commit_parts(call: S3Call, command: CompleteUpload, parts: Sequence[UploadedPart], checks: Checks) -> Reply:

@@ -13,7 +13,7 @@ from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
 from fileserver.client.selection.kinds import LOCK, kind_of
 from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3 import checksums, lock_formats, tags, xml
+from fileserver.gateway.s3 import checksums, protection_formats, tags, xml
 from fileserver.gateway.s3.api import metadata, versions
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.conditions import Checks, copy_source, write_conditionally
@@ -46,7 +46,7 @@ _HASHED_BYTES_MAX: Final = 5 << 30
 async def put_object(call: S3Call) -> Response:
     """Answer PutObject."""
     attributes = metadata.attributes_from(call.request.headers)
-    lock = lock_formats.from_headers(call.request.headers)
+    protection = protection_formats.from_headers(call.request.headers)
 
     def describe() -> Attributes:
         return tuple(sorted((attributes | metadata.digest_attributes(payload.md5, payload.checksum)).items()))
@@ -54,7 +54,9 @@ async def put_object(call: S3Call) -> Response:
     payload = call.content()
     if algorithm := _requested_algorithm(call):
         payload.verifier.ensure_checksum(algorithm)
-    result = await write_conditionally(call, partial(payload.send, partial(Write, call.target.name), describe), lock)
+    result = await write_conditionally(
+        call, partial(payload.send, partial(Write, call.target.name), describe), protection
+    )
     headers = {"ETag": f'"{payload.md5.hex()}"'}
     if payload.checksum:
         headers |= metadata.checksum_headers(dict([payload.checksum]))
@@ -81,13 +83,13 @@ async def copy_object(call: S3Call) -> Response:
     replacement = metadata.attributes_from(headers) if _replaces(call, _DIRECTIVE) else None
     new_tags = tags.from_header(headers.get(tags.HEADER, "")) if _replaces(call, TAGGING_DIRECTIVE) else None
     algorithm = _requested_algorithm(call)
-    lock = lock_formats.from_headers(headers)
+    protection = protection_formats.from_headers(headers)
     names_storage = "x-amz-storage-class" in headers or encryption.HEADER in headers
     await call.refuse_body()
 
     async def copy(checks: Checks) -> tuple[File, dict[str, str]]:
         source, file, is_kept, is_named_version, source_headers = await copy_source(call)
-        changes_metadata = (replacement, new_tags, algorithm, lock) != (None, None, None, None) or names_storage
+        changes_metadata = (replacement, new_tags, algorithm, protection) != (None, None, None, None) or names_storage
         if source == target and not (changes_metadata or is_named_version):
             raise S3Error("InvalidRequest", f"To copy an object to itself, change its metadata: {_DIRECTIVE}: REPLACE.")
         if source != target:  # The source may date from a time with a higher limit.
@@ -127,7 +129,7 @@ async def copy_object(call: S3Call) -> Response:
         made = file._replace(version=expect(int, reply), attributes=attributes, modified_us=time.time_ns() // 1000)
         return made, source_headers
 
-    result, source_headers = await write_conditionally(call, copy, lock)
+    result, source_headers = await write_conditionally(call, copy, protection)
     return await _copy_result(call, result, source_headers)
 
 

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.gateway.http.conditions import HEADERS as CONDITION_HEADERS
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.s3 import lock_formats, minio_extensions, tags
+from fileserver.gateway.s3 import minio_extensions, protection_formats, tags
 from fileserver.gateway.s3.api import (
     buckets,
     deletions,
@@ -58,12 +58,12 @@ async def _refuse_other_than_form(_call: S3Call) -> Response:
 _ON_WRITE: Final = ("if-match", "if-none-match", "if-unmodified-since")
 _ON_READ: Final = (*CONDITION_HEADERS, "if-range")
 _ON_SOURCE: Final = tuple(f"{COPY_SOURCE}-{each}" for each in CONDITION_HEADERS)
-_ON_CREATION: Final = (tags.HEADER, encryption.HEADER, *lock_formats.HEADERS)
+_ON_CREATION: Final = (tags.HEADER, encryption.HEADER, *protection_formats.HEADERS)
 _ROUTES: Final = {
     # The method, what the path names, and the subresources in alphabetical order. COPY is a PUT with a source.
     "GET service": _Route(buckets.list_buckets),
     **{f"{each} service {PATH_PARAMETER}": _Route(links.get_file, _ON_READ) for each in ("GET", "HEAD")},
-    "PUT bucket": _Route(buckets.create_bucket, (lock_formats.BUCKET_HEADER,)),
+    "PUT bucket": _Route(buckets.create_bucket, (protection_formats.BUCKET_HEADER,)),
     "HEAD bucket": _Route(buckets.head_bucket),
     "DELETE bucket": _Route(buckets.delete_bucket, (minio_extensions.FORCE_DELETE,)),
     "GET bucket": _Route(listings.list_objects),
@@ -71,7 +71,7 @@ _ROUTES: Final = {
     "GET bucket versioning": _Route(versioning.get_versioning),
     "PUT bucket versioning": _Route(versioning.put_versioning),
     "GET bucket object-lock": _Route(object_lock.get_configuration),
-    "PUT bucket object-lock": _Route(object_lock.put_configuration, (lock_formats.TOKEN_HEADER,)),
+    "PUT bucket object-lock": _Route(object_lock.put_configuration, (protection_formats.TOKEN_HEADER,)),
     "GET bucket cors": _Route(cors.get_cors),
     "PUT bucket cors": _Route(cors.put_cors),
     "DELETE bucket cors": _Route(cors.delete_cors),
@@ -117,7 +117,9 @@ _ROUTES: Final = {
     "COPY object partNumber uploadId": _Route(
         multipart.copy_part, (*_ON_SOURCE, f"{COPY_SOURCE}-range", encryption.HEADER)
     ),
-    "POST object uploadId": _Route(multipart.complete_upload, (*_ON_WRITE, encryption.HEADER, *lock_formats.HEADERS)),
+    "POST object uploadId": _Route(
+        multipart.complete_upload, (*_ON_WRITE, encryption.HEADER, *protection_formats.HEADERS)
+    ),
     "DELETE object uploadId": _Route(multipart.abort_upload),
     "GET object uploadId": _Route(multipart_listings.list_parts),
     "GET bucket uploads": _Route(multipart_listings.list_uploads),

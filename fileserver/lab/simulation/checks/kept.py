@@ -13,10 +13,10 @@ from typing import NamedTuple
 import attrs
 
 from fileserver.lab.simulation.checks.file_state import FileState
-from fileserver.lab.simulation.checks.protection import Locks, Times
+from fileserver.lab.simulation.checks.protection import Protections, Times
 from fileserver.lab.simulation.checks.requests import Violation, unescaped
 from fileserver.model.commands import SAME_LIMIT, SetRule
-from fileserver.model.keeping.kept import NO_LOCK, PURGED_AT_ONCE, RuleState, VersionKind, VersionLock
+from fileserver.model.keeping.kept import PURGED_AT_ONCE, UNPROTECTED, Protection, RuleState, VersionKind
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.versions import PROTECTION_SINCE
 
@@ -65,7 +65,7 @@ class Entry(NamedTuple):
     """Whether the file was deleted with the content that a rename had brought."""
     began_expiring: bool = False
     """Whether it is on record that the version had a deadline from its start."""
-    lock: VersionLock = NO_LOCK
+    protection: Protection = UNPROTECTED
     until_us: int = 0
     """The date at which a kept version was replaced."""
 
@@ -143,7 +143,7 @@ class KeptModel:
     """The versions that the past lacks without any gap, because they were locks."""
     omitted: frozenset[tuple[bytes, int, int]] = frozenset()
     """Like `gaps`, for the times in which the past has no file in place of a temporary one."""
-    locks: Locks = attrs.Factory(Locks)
+    protections: Protections = attrs.Factory(Protections)
     times: Times = attrs.field(factory=Times, eq=False)
 
     def copy(self) -> KeptModel:
@@ -232,13 +232,13 @@ class KeptModel:
             return False
         date_us = self.times.guarded_us + later_us
         clock_us = self.times.clock_us + later_us
-        for prefix in self.locks.locked_rules(name):
+        for prefix in self.protections.locked_rules(name):
             age_us = self.rules[prefix].age_us
             if entry.kind is VersionKind.CURRENT or not age_us:
                 return True
             if date_us < entry.until_us + age_us or clock_us < entry.until_clock_us + age_us:
                 return True
-        return entry.lock.is_held or date_us < entry.lock.until_us
+        return entry.protection.is_held or date_us < entry.protection.until_us
 
     def is_due(self, name: bytes, entry: Entry, clock_us: float) -> bool:
         """Return whether the limits of its rule allow removing an entry."""
@@ -342,7 +342,7 @@ class KeptModel:
                     lock.version,
                     is_null=False,
                     began_expiring=True,
-                    lock=self.locks.default_for(name, lock.content, date_us),
+                    protection=self.protections.default_for(name, lock.content, date_us),
                 ),
             )
 
@@ -394,7 +394,7 @@ class KeptModel:
             is_null = state is RuleState.SUSPENDED
             entry = Entry(kind, version, version, since, is_null, client, is_bare=effect.is_bare)
             if new.version:
-                entry = entry._replace(lock=self.locks.default_for(name, new.content, self.times.date_us))
+                entry = entry._replace(protection=self.protections.default_for(name, new.content, self.times.date_us))
             entries.append(entry._replace(began_expiring=bool(new.deadline_us) and effect.ttl is not None))
         self.entries[name] = tuple(entries)
         self._remove_surplus(name)
@@ -552,11 +552,13 @@ class KeptModel:
         """Make the last entry of a file the latest again. A kept version becomes current as ``version``."""
         *earlier, last = self.of(name)
         if file := last.file:
-            if self.locks.locked_rules(name):
+            if self.protections.locked_rules(name):
                 raise Violation(f"the past of {name!r} gets a gap, although its rule is locked")
             stays_known = last.id == last.version or cluster_version >= PROTECTION_SINCE
             self.add_gap(name, last.until if stays_known else last.since, version)
-            last = Entry(VersionKind.CURRENT, last.id, version, last.since, last.is_null, last.client, lock=last.lock)
+            last = Entry(
+                VersionKind.CURRENT, last.id, version, last.since, last.is_null, last.client, protection=last.protection
+            )
         self.entries[name] = *earlier, last._replace(until=0, until_clock_us=0)
         if file:
             self.charge_old_name(file)

@@ -31,8 +31,8 @@ def check_rules(server_id: int, store: Store, model: KeptModel) -> None:
     if rules != model.rules:
         raise Violation(f"server {server_id} has the rules {rules}, and they should be {model.rules}")
     for rule in rule_set.rules:
-        if rule.lock != (lock := model.locks.of(rule.prefix)):
-            raise Violation(f"server {server_id} has the rule {rule}, whose lock should be {lock}")
+        if rule.protection != (protection := model.protections.of(rule.prefix)):
+            raise Violation(f"server {server_id} has the rule {rule}, whose protection should be {protection}")
     gaps = [(name, start.version, end.version) for name, (start, end) in rule_set.gaps]
     if joined_gaps(gaps) != joined_gaps(model.gaps):
         raise Violation(f"server {server_id} has the gaps {gaps}, and they should be {sorted(model.gaps)}")
@@ -52,7 +52,17 @@ def _found(row: Row, store: Store, blob_bytes: BlobBytes) -> tuple[object, ...]:
     kind = {KEPT: VersionKind.KEPT, TOMBSTONE: VersionKind.TOMBSTONE}.get(row.flags & PAST, VersionKind.CURRENT)
     is_null = bool(row.flags & NULL)
     is_bare = bool(row.flags & BARE)
-    numbers = row.id, row.version, row.since, is_null, row.client, row.until, row.until_clock_us, is_bare, row.lock
+    numbers = (
+        row.id,
+        row.version,
+        row.since,
+        is_null,
+        row.client,
+        row.until,
+        row.until_clock_us,
+        is_bare,
+        row.protection,
+    )
     if kind is not VersionKind.KEPT:
         return row.name, kind, *numbers
     file = store.kept.file_of(row)
@@ -67,7 +77,7 @@ def _found(row: Row, store: Store, blob_bytes: BlobBytes) -> tuple[object, ...]:
 
 
 def _expected(name: bytes, entry: Entry) -> tuple[object, ...]:
-    head = (name, *entry[: Entry._fields.index("file")], entry.lock)
+    head = (name, *entry[: Entry._fields.index("file")], entry.protection)
     file = entry.file
     if file is None:
         return head

@@ -795,7 +795,7 @@ class FilesModel:
             return 0 if file.identity == command.identity else WrongVersion(file.version)
         new = attrs.evolve(file, attributes=_merged(file.attributes, command.attributes), made_by=file.identity)
         version = self._link(index, command.name, new, is_moved=True)
-        is_locked = self.kept.locks.applying_to(command.name)
+        is_locked = self.kept.protections.applying_to(command.name)
         only_times = all(key in ("atime", "ctime", "mtime") for key, _ in {*file.attributes} ^ {*new.attributes})
         self._effects[-1] = self._effects[-1]._replace(is_append=True, only_times=only_times and not is_locked)
         return version
@@ -856,7 +856,7 @@ class FilesModel:
             del merged[TAGS]
         attributes = tuple(sorted(merged.items()))
         entry = self.kept.find(name, file.version)
-        is_locked = self.kept.locks.locked_rules(name)
+        is_locked = self.kept.protections.locked_rules(name)
         if is_locked and file is current and not self.kept.is_unkept_lock(name, file):
             return self._use_identity(index, c.SetAttributes(name, ((TAGS, tags),)))
         if is_locked and file is not current and entry and (error := self._protecting.refusal([(name, entry)])):
@@ -1188,7 +1188,7 @@ class FilesModel:
                 return 0
         elif not file.version or file.version != command.id:
             return NOT_FOUND
-        is_locked = kept.locks.locked_rules(name)
+        is_locked = kept.protections.locked_rules(name)
         if not is_locked:
             kept.charge_old_name(file)
         remaining = kept.of(name)

@@ -13,12 +13,12 @@ from fileserver.lab.simulation.checks.requests import ProtectingCommand
 from fileserver.model import commands as c
 from fileserver.model.errors import DENIED, NOT_FOUND, Denied, Error, Invalid, Reason
 from fileserver.model.keeping.kept import (
-    NO_LOCK,
-    UNLOCKED,
+    NO_RULE_PROTECTION,
+    UNPROTECTED,
+    Protection,
     RetentionMode,
     RuleState,
     VersionKind,
-    VersionLock,
     abbreviated,
 )
 
@@ -46,14 +46,14 @@ class Protecting:
                 return self._set_object_lock(command)
             case c.Unlock():
                 return self._unlock(command.name)
-        if self._kept.locks.bucket(command.name) is None:
+        if self._kept.protections.bucket(command.name) is None:
             return Invalid(Reason.NO_OBJECT_LOCK)
-        return None if isinstance(command, c.ProtectNew) else self._lock_version(command)
+        return None if isinstance(command, c.ProtectNew) else self._protect_version(command)
 
     def protect_new(self, command: c.ProtectNew) -> None:
         """Lock the version that a transaction has written."""
         entry = self._kept.of(command.name)[-1]
-        retention = VersionLock(RetentionMode(command.mode), command.until_us) if command.mode else entry.lock
+        retention = Protection(RetentionMode(command.mode), command.until_us) if command.mode else entry.protection
         self._put(command.name, entry, retention._replace(is_held=command.is_held))
 
     def set_rule(self, command: c.SetRule) -> Error | None:
@@ -69,17 +69,17 @@ class Protecting:
             versions = old.versions if old and old.state else 0
         ends = command.state == RuleState.ENDED
         drops_versions = command.state != RuleState.KEEPING or versions
-        for prefix in kept.locks.applying_to(name):
+        for prefix in kept.protections.applying_to(name):
             if ends and prefix != name:
                 continue
             is_shorter = (age_us or math.inf) < (kept.rules[prefix].age_us or math.inf)
-            if prefix in kept.locks.locked_rules(name) and (drops_versions or is_shorter):
+            if prefix in kept.protections.locked_rules(name) and (drops_versions or is_shorter):
                 return _about_rule(Reason.RULE_LOCKED, prefix)
             has_content = kept.usage(prefix)[1] or any(each.startswith(prefix) for each in self._files())
             if drops_versions and (has_content or not ends):
                 return _about_rule(Reason.LOCK_NEEDS_RULE, name)
         if ends:
-            kept.locks = kept.locks.replaced(name, UNLOCKED)
+            kept.protections = kept.protections.replaced(name, NO_RULE_PROTECTION)
         return None if kept.set_rule(command, self._version) else NOT_FOUND
 
     def clear_for_deletion(self, command: c.DeleteVersion) -> Error | None:
@@ -89,11 +89,11 @@ class Protecting:
         entry = self.entry_of(name, command.id)
         if entry is None or not kept.is_protected(name, entry):
             return None
-        if isinstance(command, c.DeleteGovernedVersion) and entry.lock.mode is RetentionMode.GOVERNANCE:
-            entry = entry._replace(lock=NO_LOCK._replace(is_held=entry.lock.is_held))
+        if isinstance(command, c.DeleteGovernedVersion) and entry.protection.mode is RetentionMode.GOVERNANCE:
+            entry = entry._replace(protection=UNPROTECTED._replace(is_held=entry.protection.is_held))
         if error := self.refusal([(name, entry)]):
             return error
-        self._put(name, entry, entry.lock)
+        self._put(name, entry, entry.protection)
         return None
 
     def refusal(self, doomed: Iterable[tuple[bytes, Entry]]) -> Error | None:
@@ -117,7 +117,9 @@ class Protecting:
             c.SetRule(name, RuleState.KEEPING, command.age_us, 0)
         ):
             return error
-        kept.locks = kept.locks.replaced(name, kept.locks.of(name)._replace(is_locked=True, unlocked=()))
+        kept.protections = kept.protections.replaced(
+            name, kept.protections.of(name)._replace(is_locked=True, unlocked=())
+        )
         return None
 
     def _set_object_lock(self, command: c.SetObjectLock) -> Error | None:
@@ -128,8 +130,10 @@ class Protecting:
             return _about_rule(Reason.LOCK_NEEDS_RULE, name)
         if error := self._weak_rule_within(name):
             return error
-        lock = kept.locks.of(name)._replace(default_mode=RetentionMode(command.mode), default_days=command.days)
-        kept.locks = kept.locks.replaced(name, lock._replace(has_object_lock=True))
+        protection = kept.protections.of(name)._replace(
+            default_mode=RetentionMode(command.mode), default_days=command.days
+        )
+        kept.protections = kept.protections.replaced(name, protection._replace(has_object_lock=True))
         return None
 
     def _weak_rule_within(self, outer: bytes) -> Error | None:
@@ -143,24 +147,26 @@ class Protecting:
         kept = self._kept
         if not self._is_operator:
             return Denied(Reason.OPERATOR_ONLY)
-        within = [prefix for prefix in kept.locks.by_prefix if prefix.startswith(name)]
-        if not within and not kept.locks.applying_to(name):
+        within = [prefix for prefix in kept.protections.by_prefix if prefix.startswith(name)]
+        if not within and not kept.protections.applying_to(name):
             return NOT_FOUND
         for prefix in within:
-            kept.locks = kept.locks.replaced(prefix, UNLOCKED)
-        for prefix in kept.locks.locked_rules(name):
-            lock = kept.locks.of(prefix)
-            kept.locks = kept.locks.replaced(prefix, lock._replace(unlocked=(*lock.unlocked, name)))
+            kept.protections = kept.protections.replaced(prefix, NO_RULE_PROTECTION)
+        for prefix in kept.protections.locked_rules(name):
+            protection = kept.protections.of(prefix)
+            kept.protections = kept.protections.replaced(
+                prefix, protection._replace(unlocked=(*protection.unlocked, name))
+            )
         for owner, entry in kept.under(name):
-            if entry.lock != NO_LOCK:
-                self._put(owner, entry, NO_LOCK)
+            if entry.protection != UNPROTECTED:
+                self._put(owner, entry, UNPROTECTED)
         return None
 
-    def _lock_version(self, command: c.SetRetention | c.SetLegalHold) -> Error | None:
+    def _protect_version(self, command: c.SetRetention | c.SetLegalHold) -> Error | None:
         entry = self.entry_of(command.name, command.id)
         if entry is None or entry.kind is VersionKind.TOMBSTONE:
             return NOT_FOUND
-        old = entry.lock
+        old = entry.protection
         if isinstance(command, c.SetLegalHold):
             new = old._replace(is_held=command.is_held)
             weakens = old.is_held and not new.is_held
@@ -175,7 +181,7 @@ class Protecting:
         self._put(command.name, entry, new)
         return None
 
-    def _put(self, name: bytes, entry: Entry, lock: VersionLock) -> None:
+    def _put(self, name: bytes, entry: Entry, protection: Protection) -> None:
         by_id = {it.id: it for it in self._kept.of(name)}
-        by_id[entry.id] = entry._replace(lock=lock)
+        by_id[entry.id] = entry._replace(protection=protection)
         self._kept.entries[name] = tuple(by_id.values())

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 import attrs
 
-from fileserver.model.keeping.kept import DAY_US, NO_LOCK, UNLOCKED, RuleLock, VersionLock
+from fileserver.model.keeping.kept import DAY_US, NO_RULE_PROTECTION, UNPROTECTED, Protection, RuleProtection
 from fileserver.model.skew import TOLERANCE_US
 
 
@@ -35,18 +35,20 @@ class Times:
 
 
 @attrs.frozen
-class Locks:
+class Protections:
     """The locks of all rules."""
 
-    by_prefix: Mapping[bytes, RuleLock] = attrs.Factory(dict)
+    by_prefix: Mapping[bytes, RuleProtection] = attrs.Factory(dict)
 
-    def of(self, prefix: bytes) -> RuleLock:
+    def of(self, prefix: bytes) -> RuleProtection:
         """Return the lock of a rule."""
-        return self.by_prefix.get(prefix, UNLOCKED)
+        return self.by_prefix.get(prefix, NO_RULE_PROTECTION)
 
-    def replaced(self, prefix: bytes, lock: RuleLock) -> Locks:
+    def replaced(self, prefix: bytes, protection: RuleProtection) -> Protections:
         """Return the locks after one has changed."""
-        return Locks({each: it for each, it in {**self.by_prefix, prefix: lock}.items() if it != UNLOCKED})
+        return Protections(
+            {each: it for each, it in {**self.by_prefix, prefix: protection}.items() if it != NO_RULE_PROTECTION}
+        )
 
     def locked_rules(self, name: bytes) -> list[bytes]:
         """Return the prefixes of the locked rules that apply to a name."""
@@ -62,9 +64,9 @@ class Locks:
         prefixes = {*self.locked_rules(name), self.bucket(name)}
         return sorted((each for each in prefixes if each is not None), reverse=True)
 
-    def default_for(self, name: bytes, content: bytes, date_us: int) -> VersionLock:
+    def default_for(self, name: bytes, content: bytes, date_us: int) -> Protection:
         """Return the retention of a new version."""
         bucket = self.bucket(name)
         if bucket is None or not self.of(bucket).default_days or (name == bucket and not content):
-            return NO_LOCK
-        return VersionLock(self.of(bucket).default_mode, date_us + self.of(bucket).default_days * DAY_US)
+            return UNPROTECTED
+        return Protection(self.of(bucket).default_mode, date_us + self.of(bucket).default_days * DAY_US)

@@ -37,8 +37,8 @@ class ProtectingClient(KeepingClient):
         if self._model.cluster_version < PROTECTION_SINCE:
             return
         rng = self._rng
-        locks = self._model.kept.locks
-        in_buckets = [name for name in self._model.past if locks.bucket(name)]
+        protections = self._model.kept.protections
+        in_buckets = [name for name in self._model.past if protections.bucket(name)]
         name = rng.choice(in_buckets) if in_buckets else self._any_name()
         version = b"%b %d" % (name, self._any_version(name))
         bucket = b"file-%d/" % rng.randrange(2)

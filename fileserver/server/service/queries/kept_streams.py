@@ -13,7 +13,7 @@ from fileserver.model.answers import FilePage, FoundInstant, Removals, RulePage,
 from fileserver.model.commands import SetRule
 from fileserver.model.errors import NOT_FOUND, Error, Gone
 from fileserver.model.files import VERSION_MAX, Name
-from fileserver.model.keeping.kept import BEGINNING, UNLOCKED, Instant, KeepRule, Partly, Version, VersionKind
+from fileserver.model.keeping.kept import BEGINNING, NO_RULE_PROTECTION, Instant, KeepRule, Partly, Version, VersionKind
 from fileserver.model.names import path_of
 from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListRules, ListVersions, PreviewRule
 from fileserver.model.rule_set import RuleSet
@@ -183,8 +183,8 @@ class KeptStreams:
         )
         while some := self._scheduler.take(rules, _STEPS):
             self._charge(2 * len(some))
-            if not query.with_locks:
-                some = [rule._replace(lock=UNLOCKED) for rule in some]
+            if not query.with_protection:
+                some = [rule._replace(protection=NO_RULE_PROTECTION) for rule in some]
             yield RulePage(RuleSet(some))
         for bucket, own in lifecycles:
             self._charge(len(own))

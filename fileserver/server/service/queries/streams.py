@@ -284,7 +284,7 @@ class Streams:
         store = self._store
         clock_us = self._backend.clock_us()
         dump_format = agreed_format(query.dump_format, store.cluster_version)
-        if query.with_kept and store.kept.rules.locked and dump_format < PROTECTION_SINCE:
+        if query.with_kept and store.kept.rules.protected and dump_format < PROTECTION_SINCE:
             yield Invalid(Reason.BACKUP_LACKS_LOCKS, (FIRST_RELEASES[PROTECTION_SINCE],))
             return
         settings = self._settings_for(query, clock_us)

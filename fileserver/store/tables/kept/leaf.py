@@ -19,7 +19,7 @@ import attrs
 
 from fileserver.model.contents import Content
 from fileserver.model.files import Name
-from fileserver.model.keeping.kept import NO_LOCK, Instant, VersionLock
+from fileserver.model.keeping.kept import UNPROTECTED, Instant, Protection
 from fileserver.model.schema import INT64_MAX
 from fileserver.store.tables.kept.file_change import FileChange
 from fileserver.store.tables.kept.outline import Ends, Outline
@@ -70,7 +70,7 @@ class Leaf:
     numbers: array[int] = attrs.Factory(lambda: array("q"))
     others: list[Any] = attrs.Factory(list)
     """The content, attributes, client and origin of one row after the other."""
-    locks: list[VersionLock] = attrs.Factory(list)
+    protections: list[Protection] = attrs.Factory(list)
     """The lock of each row. The list stays empty until a row has one."""
     kept: int = 0
     """How many of the rows are kept versions."""
@@ -84,10 +84,10 @@ class Leaf:
 
     @classmethod
     def of(
-        cls, names: list[Name], flags: bytearray, numbers: array[int], others: list[Any], locks: list[VersionLock]
+        cls, names: list[Name], flags: bytearray, numbers: array[int], others: list[Any], protections: list[Protection]
     ) -> Leaf:
         """Return a leaf with these columns."""
-        leaf = cls(names, flags, numbers, others, locks)
+        leaf = cls(names, flags, numbers, others, protections)
         leaf.is_plain = PERCENT not in b"".join(names)
         leaf.kept = leaf.count_with(KEPT)
         leaf.charged_bytes = sum(leaf.column("charged_bytes"))
@@ -98,14 +98,14 @@ class Leaf:
         """Return a copy of some of the rows."""
         numbers = self.numbers[start * WIDTH : end * WIDTH]
         others = self.others[start * OTHERS_WIDTH : end * OTHERS_WIDTH]
-        return Leaf.of(self.names[start:end], self.flags[start:end], numbers, others, self.locks[start:end])
+        return Leaf.of(self.names[start:end], self.flags[start:end], numbers, others, self.protections[start:end])
 
     def joined(self, right: Leaf) -> Leaf:
         """Return a copy of the rows, followed by those of the next leaf."""
         numbers = self.numbers + right.numbers
         others = self.others + right.others
-        locks = self.all_locks() + right.all_locks() if self.locks or right.locks else []
-        return Leaf.of(self.names + right.names, self.flags + right.flags, numbers, others, locks)
+        protections = self.all_protections() + right.all_protections() if self.protections or right.protections else []
+        return Leaf.of(self.names + right.names, self.flags + right.flags, numbers, others, protections)
 
     # Reading
 
@@ -113,12 +113,12 @@ class Leaf:
         """Return a row."""
         numbers = _ALL_NUMBERS.unpack_from(self.numbers, at * _ROW_BYTES)
         others = self.others[at * OTHERS_WIDTH : (at + 1) * OTHERS_WIDTH]
-        lock = self.locks[at] if self.locks else NO_LOCK
-        return as_row((self.names[at], self.flags[at], *numbers, *others, lock))
+        protection = self.protections[at] if self.protections else UNPROTECTED
+        return as_row((self.names[at], self.flags[at], *numbers, *others, protection))
 
-    def all_locks(self) -> list[VersionLock]:
+    def all_protections(self) -> list[Protection]:
         """Return the lock of each row."""
-        return self.locks or [NO_LOCK] * len(self.names)
+        return self.protections or [UNPROTECTED] * len(self.names)
 
     def numbers_of(self, at: int) -> tuple[int, ...]:
         """Return the `NUMBERS` of a row."""
@@ -155,8 +155,10 @@ class Leaf:
         if 1 in are_kept:
             dates = sorted(compress(self.column("until_us"), are_kept))
             clocks = sorted(compress(self.column("until_clock_us"), are_kept))
-            locks = compress(self.locks, are_kept) if self.locks else [NO_LOCK]
-            retentions = sorted([INT64_MAX if lock.is_held else lock.until_us for lock in locks])
+            protections = compress(self.protections, are_kept) if self.protections else [UNPROTECTED]
+            retentions = sorted(
+                [INT64_MAX if protection.is_held else protection.until_us for protection in protections]
+            )
             earliest = Ends(dates[0], clocks[0], retentions[0])
             latest = Ends(dates[-1], clocks[-1], retentions[-1])
         outer_names = names[:1] + names[-1:] if self.is_plain else names  # Only plain names are sorted.
@@ -203,12 +205,12 @@ class Leaf:
     # Changes. Only the owner of the leaf may make them.
 
     def insert(
-        self, at: int, name: Name, flags: int, numbers: tuple[int, ...], others: tuple[Any, ...], lock: VersionLock
+        self, at: int, name: Name, flags: int, numbers: tuple[int, ...], others: tuple[Any, ...], protection: Protection
     ) -> None:
         """Insert a row, given its `NUMBERS` and its `OTHERS`."""
-        if self.locks or lock is not NO_LOCK:
-            self.locks = self.all_locks()
-            self.locks.insert(at, lock)
+        if self.protections or protection is not UNPROTECTED:
+            self.protections = self.all_protections()
+            self.protections.insert(at, protection)
         self.names.insert(at, name)
         self.flags.insert(at, flags)
         start = at * WIDTH
@@ -246,8 +248,8 @@ class Leaf:
     def delete(self, at: int) -> None:
         """Remove a row."""
         del self.names[at]
-        if self.locks:
-            del self.locks[at]
+        if self.protections:
+            del self.protections[at]
         start = at * WIDTH
         if self.flags.pop(at) & KEPT:
             self.kept -= 1

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from fileserver.model.files import DATE_US_MAX, File, Name
-from fileserver.model.keeping.kept import DAY_US, NO_LOCK, KeepRule, VersionLock
+from fileserver.model.keeping.kept import DAY_US, UNPROTECTED, KeepRule, Protection
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.schema import INT64_MAX
 from fileserver.store.tables.kept.row import CURRENT, TOMBSTONE, Row
@@ -32,7 +32,7 @@ UNKNOWN_TIME: Final = GuardedTime(0, 0)
 
 def may_destroy(rules: RuleTable, row: Row, now: GuardedTime) -> bool:
     """Return whether a version may be removed or altered."""
-    return not rules.locked or not protection_left_us(rules.protecting(row.name), row, now)
+    return not rules.protected or not protection_left_us(rules.protecting(row.name), row, now)
 
 
 def protection_left_us(rules: Iterable[KeepRule], row: Row, now: GuardedTime) -> int:
@@ -41,11 +41,11 @@ def protection_left_us(rules: Iterable[KeepRule], row: Row, now: GuardedTime) ->
         return 0
     left_us = 0
     for rule in rules:
-        if rule.lock.has_object_lock:
-            if row.lock.is_held:
+        if rule.protection.has_object_lock:
+            if row.protection.is_held:
                 return INDEFINITE_US
-            left_us = max(left_us, row.lock.until_us - now.date_us)
-        if rule.lock.locks(row.name):
+            left_us = max(left_us, row.protection.until_us - now.date_us)
+        if rule.protection.is_locked_for(row.name):
             if row.flags & CURRENT or not rule.age_us:
                 return INDEFINITE_US
             # The date alone would overstate the age of a version that was replaced while the clocks were behind.
@@ -54,11 +54,11 @@ def protection_left_us(rules: Iterable[KeepRule], row: Row, now: GuardedTime) ->
     return left_us
 
 
-def default_lock(rules: RuleTable, name: Name, file: File, date_us: int) -> VersionLock:
+def default_protection(rules: RuleTable, name: Name, file: File, date_us: int) -> Protection:
     """Return the retention that a new version gets from its bucket. An empty bucket must remain deletable."""
     bucket = bucket_of(name)
     is_marker = name == bucket and not file.size
     if bucket not in rules.with_defaults or is_marker:
-        return NO_LOCK
-    lock = rules.by_prefix[bucket].lock
-    return VersionLock(lock.default_mode, min(date_us + lock.default_days * DAY_US, DATE_US_MAX))
+        return UNPROTECTED
+    protection = rules.by_prefix[bucket].protection
+    return Protection(protection.default_mode, min(date_us + protection.default_days * DAY_US, DATE_US_MAX))

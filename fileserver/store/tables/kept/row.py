@@ -8,8 +8,8 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from fileserver.model.contents import Content
 from fileserver.model.files import Attributes, File, Name, PackedOrigin
-from fileserver.model.keeping.kept import NO_LOCK, Instant, VersionLock
-from fileserver.model.schema import ClockUs, Since
+from fileserver.model.keeping.kept import UNPROTECTED, Instant, Protection
+from fileserver.model.schema import ClockUs, Since, StoredAs
 from fileserver.model.versions import KEPT_DEADLINES_SINCE, PROTECTION_SINCE, RENAMES_FOLLOWED_SINCE
 
 # A row has exactly one of the first three flags.
@@ -67,7 +67,7 @@ class Row(NamedTuple):
     attributes: Attributes = ()
     client: bytes = b""
     origin: PackedOrigin = ()
-    lock: Annotated[VersionLock, Since(PROTECTION_SINCE)] = NO_LOCK
+    protection: Annotated[Protection, Since(PROTECTION_SINCE), StoredAs("lock")] = UNPROTECTED
 
     def file(self, content: Content = b"") -> File:
         """Return the kept version as a file, which never expires."""
@@ -90,7 +90,7 @@ class Row(NamedTuple):
 
 NUMBERS: Final = slice(Row._fields.index("id"), Row._fields.index("content"))
 """The fields of a row that take eight bytes each."""
-OTHERS: Final = slice(NUMBERS.stop, Row._fields.index("lock"))
+OTHERS: Final = slice(NUMBERS.stop, Row._fields.index("protection"))
 """The fields after them, which are objects. The lock comes last, and has its own column, since few rows have one."""
 as_row: Final[Callable[[tuple[Any, ...]], Row]] = partial(tuple.__new__, Row)
 """Make a row of all its fields, twice as fast as ``Row(*fields)``."""

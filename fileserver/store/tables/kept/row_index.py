@@ -23,7 +23,7 @@ from typing import Final, TypeAlias
 
 from fileserver.model.contents import Content
 from fileserver.model.files import VERSION_MAX, File, Name
-from fileserver.model.keeping.kept import NO_LOCK
+from fileserver.model.keeping.kept import UNPROTECTED
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges, stem_of
 from fileserver.store.tables.kept.leaf import ID, PERCENT, WIDTH, Leaf, selector
 from fileserver.store.tables.kept.row import ANY_ROW, CURRENT, KEPT, NULL, TOMBSTONE, Row
@@ -77,7 +77,7 @@ class RowIndex:
         leaf.cached_outline = None
         return leaf
 
-    def clear_locks(self, prefix: Name) -> Iterator[None]:
+    def clear_protections(self, prefix: Name) -> Iterator[None]:
         """Remove the retentions and legal holds of all rows with a prefix, with pauses."""
         for low, high in path_ranges(prefix):
             first, _ = self.place_of(b"", 0, low)
@@ -85,8 +85,8 @@ class RowIndex:
             for count, number in enumerate(range(first, last + 1), 1):
                 leaf = self.writable(number)
                 for at, name in enumerate(leaf.names):
-                    if leaf.locks and name.startswith(prefix):
-                        leaf.locks[at] = NO_LOCK
+                    if leaf.protections and name.startswith(prefix):
+                        leaf.protections[at] = UNPROTECTED
                 if not count % _LEAVES_AT_ONCE:
                     yield
 

@@ -22,7 +22,7 @@ import attrs
 from sortedcontainers import SortedList
 
 from fileserver.model.files import Name
-from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, KeepRule, RuleLock, rule_in_force
+from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, KeepRule, RuleProtection, rule_in_force
 from fileserver.model.keeping.lifecycle import LifecycleIndex, LifecycleRule, key_of
 from fileserver.model.rule_set import SKIPPED, RuleSet
 from fileserver.model.s3.buckets import bucket_of
@@ -88,7 +88,7 @@ class RuleTable:
     by_prefix: dict[Name, KeepRule] = attrs.field(factory=dict, init=False)
     lifecycles: dict[Name, Sequence[LifecycleRule]] = attrs.field(factory=dict, init=False)
     """By the prefix of the bucket."""
-    locked: set[Name] = attrs.field(factory=set, init=False)
+    protected: set[Name] = attrs.field(factory=set, init=False)
     """The prefixes of the rules that are locked or have Object Lock."""
     with_defaults: set[Name] = attrs.field(factory=set, init=False)
     """The buckets that have a default retention."""
@@ -152,17 +152,21 @@ class RuleTable:
 
     def protecting(self, name: Name) -> list[KeepRule]:
         """Return the rules whose locks apply to a name or prefix."""
-        return [rule for rule in self.covering(name) if rule.lock.has_object_lock or rule.lock.locks(name)]
+        return [
+            rule
+            for rule in self.covering(name)
+            if rule.protection.has_object_lock or rule.protection.is_locked_for(name)
+        ]
 
     def protecting_within(self, prefix: Name) -> list[KeepRule]:
         """Return the rules with longer prefixes that have a lock."""
-        if not self.locked:
+        if not self.protected:
             return []
-        return [rule for rule in self.within(prefix) if rule.prefix in self.locked]
+        return [rule for rule in self.within(prefix) if rule.prefix in self.protected]
 
     def is_locked(self, name: Name) -> bool:
         """Return whether a locked rule applies to a name. Object Lock doesn't count."""
-        return any(rule.lock.locks(name) for rule in self.covering(name))
+        return any(rule.protection.is_locked_for(name) for rule in self.covering(name))
 
     def in_force(self, name: Name) -> KeepRule | None:
         """Return the rule for the next change of a file."""
@@ -199,18 +203,18 @@ class RuleTable:
             self._add_root(prefix)
             self._lengths = sorted({*self._lengths, len(prefix)}, reverse=True)
         self.by_prefix[prefix] = rule
-        self.locked.discard(prefix)
+        self.protected.discard(prefix)
         self.with_defaults.discard(prefix)
-        if rule.lock.is_locked or rule.lock.has_object_lock:
-            self.locked.add(prefix)
-            if rule.lock.default_days:
+        if rule.protection.is_locked or rule.protection.has_object_lock:
+            self.protected.add(prefix)
+            if rule.protection.default_days:
                 self.with_defaults.add(prefix)
 
-    def set_lock(self, prefix: Name, lock: RuleLock) -> None:
+    def set_protection(self, prefix: Name, protection: RuleProtection) -> None:
         """Replace the lock of a rule, which takes over the gaps that it has inherited so far."""
-        if prefix not in self.locked:
-            self._add_to_rule(prefix, tuple(self._spans_up_to_lock(self.covering(prefix))))
-        self.put(self.by_prefix[prefix]._replace(lock=lock))
+        if prefix not in self.protected:
+            self._add_to_rule(prefix, tuple(self._spans_up_to_protection(self.covering(prefix))))
+        self.put(self.by_prefix[prefix]._replace(protection=protection))
 
     def remove(self, rule: KeepRule) -> None:
         """Remove a rule that has no others within it, or is within another one."""
@@ -267,12 +271,12 @@ class RuleTable:
     def _inherited_gaps(self, name: Name) -> list[Gap]:
         covering = [*self.covering(name)]
         gaps = [Gap(BEGINNING, rule.known_since) for rule in covering[:1]]
-        return gaps + _as_gaps(self._spans_up_to_lock(covering))
+        return gaps + _as_gaps(self._spans_up_to_protection(covering))
 
-    def _spans_up_to_lock(self, covering: Iterable[KeepRule]) -> Iterator[_Span]:
+    def _spans_up_to_protection(self, covering: Iterable[KeepRule]) -> Iterator[_Span]:
         for rule in covering:
             yield from self._rule_gaps.get(rule.prefix, ())
-            if rule.prefix in self.locked:
+            if rule.prefix in self.protected:
                 return
 
     def add_gap(self, name: Name, span: _Span) -> None:

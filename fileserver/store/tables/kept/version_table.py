@@ -39,8 +39,8 @@ from fileserver.model.files import VERSION_MAX, Attributes, File, Name
 from fileserver.model.keeping.kept import (
     BEGINNING,
     FOREVER,
-    NO_LOCK,
     PURGED_AT_ONCE,
+    UNPROTECTED,
     UNRECORDED,
     Instant,
     KeepRule,
@@ -78,7 +78,7 @@ from fileserver.store.tables.kept.leaf import (
     Leaf,
 )
 from fileserver.store.tables.kept.locks import is_unkept_lock, without_locks
-from fileserver.store.tables.kept.protection import UNKNOWN_TIME, GuardedTime, default_lock, may_destroy
+from fileserver.store.tables.kept.protection import UNKNOWN_TIME, GuardedTime, default_protection, may_destroy
 from fileserver.store.tables.kept.renamed import RenamedVersions
 from fileserver.store.tables.kept.row import (
     BARE,
@@ -304,7 +304,7 @@ class VersionTable:
         name = change.name
         old = change.old
         state = rule.state
-        if state is not _KEEPING and self.rules.locked and self.rules.protecting(name):
+        if state is not _KEEPING and self.rules.protected and self.rules.protecting(name):
             state = _KEEPING  # Commands can't weaken a lock with such a rule, but an import can bring any rules.
         number, leaf, end, has_row = self._open_end(change)
         missing_row = None
@@ -396,7 +396,7 @@ class VersionTable:
         size = 0
         content: Content = b""
         attributes: Attributes = ()
-        lock = NO_LOCK
+        protection = UNPROTECTED
         if new is None:
             flags = TOMBSTONE
             attributes = change.tombstone_attributes
@@ -406,7 +406,7 @@ class VersionTable:
         else:
             flags = CURRENT
             if self.rules.with_defaults:
-                lock = default_lock(self.rules, name, new, change.date_us)
+                protection = default_protection(self.rules, name, new, change.date_us)
             if (change.is_append or change.undo is not None) and ended_flags & KEPT:
                 flags |= HAS_CONTENT  # The version before is read from this content.
                 size = new.size
@@ -414,7 +414,7 @@ class VersionTable:
         if state is not _KEEPING:
             flags |= NULL
         numbers = (version, version, change.since, change.date_us, 0, 0, 0, size) + LATER_NUMBERS  # noqa: RUF005 - faster
-        leaf.insert(at, name, flags, numbers, (content, attributes, change.client, ()), lock)
+        leaf.insert(at, name, flags, numbers, (content, attributes, change.client, ()), protection)
         if new is not None and new.deadline_us and self.records_ttls:
             leaf.numbers[at * WIDTH + TTL_SECONDS] = new.exptime(change.clock_us)
         self.rows += 1
@@ -453,7 +453,7 @@ class VersionTable:
         if rule.state is _ENDED:
             return None
         oldest = self.index.oldest_beyond(name, count, likely_leaf)
-        if oldest and self.rules.locked and not may_destroy(self.rules, self.index.row_at(oldest), UNKNOWN_TIME):
+        if oldest and self.rules.protected and not may_destroy(self.rules, self.index.row_at(oldest), UNKNOWN_TIME):
             return None
         if oldest is None or len(self.rules.by_prefix) == 1:
             return oldest
@@ -490,7 +490,7 @@ class VersionTable:
 
         Any protection must have ended by ``now``. None is for a row whose version is already lost.
         """
-        if self.rules.locked and now is not None:
+        if self.rules.protected and now is not None:
             assert may_destroy(self.rules, self.index.row_at(place), now), "a protected version must stay"
         number, at = place
         leaf = self.index.writable(number)
@@ -541,7 +541,7 @@ class VersionTable:
     def temporary_files(self, saved: Row, rule: KeepRule, now: GuardedTime) -> list[list[Row]]:
         """Return the versions of each temporary file that goes with a saved version."""
         files = self.former_names.temporary_files(saved, rule)
-        if not self.rules.locked:
+        if not self.rules.protected:
             return files
         return [rows for rows in files if all(may_destroy(self.rules, row, now) for row in rows)]
 
@@ -591,7 +591,7 @@ class VersionTable:
     def _insert(self, leaf: Leaf, at: int, row: Row) -> None:
         fields: tuple[Any, ...] = row
         numbers = fields[NUMBERS]
-        leaf.insert(at, row.name, row.flags, numbers, fields[OTHERS], row.lock)
+        leaf.insert(at, row.name, row.flags, numbers, fields[OTHERS], row.protection)
         self._count(leaf, at, numbers, 1)
 
     def _replace(self, leaf: Leaf, at: int, row: Row) -> None:
@@ -646,7 +646,7 @@ class VersionTable:
 
     def can_dissolve(self, rule: KeepRule) -> bool:
         """Return whether a rule has ended, and neither a kept version nor another rule needs it."""
-        if rule.state is not RuleState.ENDED or rule.prefix in self.rules.locked or self.usage(rule.prefix)[0]:
+        if rule.state is not RuleState.ENDED or rule.prefix in self.rules.protected or self.usage(rule.prefix)[0]:
             return False
         return self._has_parent(rule) or next(self.rules.within(rule.prefix), None) is None
 

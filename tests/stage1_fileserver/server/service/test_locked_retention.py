@@ -6,7 +6,7 @@ import pytest
 
 from fileserver.model.formats.listed_rules import parse_listed_lines
 from fileserver.model.formats.released.rule_lines import parse_rule_lines
-from fileserver.model.keeping.kept import UNLOCKED, RetentionMode, RuleLock, VersionLock
+from fileserver.model.keeping.kept import NO_RULE_PROTECTION, Protection, RetentionMode, RuleProtection
 from fileserver.protocol.details import parse_version
 from tests.stage1_fileserver.server.service import test_permissions
 from tests.stage1_fileserver.server.service.test_permissions import DENIED, OK, ask
@@ -32,7 +32,7 @@ def test_writers_add_protection_and_only_audited_admins_remove_it(anna: Client, 
     assert ask(anna, b"retain conf/b/c 3 1 %d 1" % FUTURE_US) == OK
     assert ask(anna, b"legal-hold conf/b/c 3 1") == OK
     version = parse_version(content_of(ask(anna, b"version conf/b/c 3")))
-    assert version.lock == VersionLock(RetentionMode.GOVERNANCE, FUTURE_US, is_held=True)
+    assert version.protection == Protection(RetentionMode.GOVERNANCE, FUTURE_US, is_held=True)
     shortening = b"retain conf/b/c 3 1 %d 1" % (FUTURE_US - 1)
     for request in (b"legal-hold conf/b/c 3 0", shortening, b"delete-governed conf/b/c 3", b"delete-governed conf/a 2"):
         assert ask(anna, request) == DENIED
@@ -55,7 +55,7 @@ def test_released_programs_get_rules_but_no_backup_without_locks(root: Client) -
     ask(root, b"lock-rule 1000000000 conf/")
     assert len(parse_rule_lines(content_of(ask(root, b"rules"))).rules) == 2
     rules = parse_listed_lines(content_of(ask(root, b"rules-and-locks"))).rules
-    assert [rule.lock for rule in rules] == [UNLOCKED, RuleLock(is_locked=True)]
+    assert [rule.protection for rule in rules] == [NO_RULE_PROTECTION, RuleProtection(is_locked=True)]
     assert b"would lose the cluster's locked retention" in ask(root, b"salvage-all 1")
     assert b'"is_locked":true' in ask(root, b"salvage-all 8")
 

@@ -10,12 +10,12 @@ from typing import Final
 from fileserver.client.errors import DeniedError, NoSuchFileError
 from fileserver.client.selection.kinds import LOCK, kind_of
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3 import lock_formats, xml
+from fileserver.gateway.s3 import protection_formats, xml
 from fileserver.gateway.s3.api import versions
 from fileserver.gateway.s3.api.call import S3Call, xml_response
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import ProtectNew, SetLegalHold, SetObjectLock, SetRetention, SetRule
-from fileserver.model.keeping.kept import UNLOCKED, RuleLock, RuleState, Version, VersionLock
+from fileserver.model.keeping.kept import NO_RULE_PROTECTION, Protection, RuleProtection, RuleState, Version
 from fileserver.model.queries import MayWrite
 from fileserver.model.versions import PROTECTION_SINCE
 
@@ -24,10 +24,10 @@ _CONFIGURATION: Final = "ObjectLockConfiguration"
 # Buckets
 
 
-async def lock_of_bucket(call: S3Call) -> RuleLock:
+async def protection_of_bucket(call: S3Call) -> RuleProtection:
     """Return the configuration of the target's bucket. See `S3Call.rules` for when to call this."""
     rule = (await call.rules(call.target)).by_prefix.get(call.target.marker)
-    return UNLOCKED if rule is None else rule.lock
+    return NO_RULE_PROTECTION if rule is None else rule.protection
 
 
 async def _require_support(call: S3Call) -> None:
@@ -49,12 +49,12 @@ async def require_may_protect(call: S3Call) -> None:
     """Raise an error unless the sender may write the target, and its bucket has Object Lock."""
     await call.sender.upstream.call(MayWrite(call.target.name))
     await call.require_bucket(call.target)
-    if not (await lock_of_bucket(call)).has_object_lock:
+    if not (await protection_of_bucket(call)).has_object_lock:
         await _require_support(call)
         raise _not_enabled()
 
 
-async def enable(call: S3Call, default: lock_formats.DefaultRetention) -> None:
+async def enable(call: S3Call, default: protection_formats.DefaultRetention) -> None:
     """Enable versioning and Object Lock. The age limit that applies to the bucket stays as it is."""
     marker = call.target.marker
     upstream = call.sender.upstream
@@ -69,16 +69,16 @@ async def enable(call: S3Call, default: lock_formats.DefaultRetention) -> None:
 async def get_configuration(call: S3Call) -> Response:
     """Answer GetObjectLockConfiguration."""
     await call.require_readable_bucket()
-    lock = await lock_of_bucket(call)
-    if not lock.has_object_lock:
+    protection = await protection_of_bucket(call)
+    if not protection.has_object_lock:
         why = "Object Lock configuration does not exist for this bucket"
         raise S3Error("ObjectLockConfigurationNotFoundError", why, BucketName=call.target.bucket)
-    return xml_response(_CONFIGURATION, lock_formats.configuration_fields(lock))
+    return xml_response(_CONFIGURATION, protection_formats.configuration_fields(protection))
 
 
 async def put_configuration(call: S3Call) -> Response:
     """Answer PutObjectLockConfiguration."""
-    default = lock_formats.default_in(await call.document(_CONFIGURATION))
+    default = protection_formats.default_in(await call.document(_CONFIGURATION))
     await require_may_enable(call)
     await call.require_bucket(call.target)
     rule = (await call.rules(call.target)).rule_for(call.target.marker)
@@ -93,21 +93,21 @@ async def put_configuration(call: S3Call) -> Response:
 # Versions
 
 
-async def protection_for(call: S3Call, lock: VersionLock) -> ProtectNew:
+async def protection_for(call: S3Call, protection: Protection) -> ProtectNew:
     """Return the command that locks the target's next version, in the transaction that writes it."""
     await require_may_protect(call)
-    return ProtectNew(call.target.name, int(lock.mode), lock.until_us, lock.is_held)
+    return ProtectNew(call.target.name, int(protection.mode), protection.until_us, protection.is_held)
 
 
 async def asks_for_bypass(call: S3Call) -> bool:
     """Return whether a request bypasses governance mode. Some clients send the header to every bucket."""
-    is_asked = call.request.headers.get(lock_formats.BYPASS_HEADER, "").lower() == "true"
-    return is_asked and (await lock_of_bucket(call)).has_object_lock
+    is_asked = call.request.headers.get(protection_formats.BYPASS_HEADER, "").lower() == "true"
+    return is_asked and (await protection_of_bucket(call)).has_object_lock
 
 
 async def _version_to_read(call: S3Call) -> Version:
     version = await versions.require_readable_version(call)
-    if not (await lock_of_bucket(call)).has_object_lock:
+    if not (await protection_of_bucket(call)).has_object_lock:
         raise _not_enabled()
     return version
 
@@ -134,14 +134,14 @@ async def _change(call: S3Call, command: SetRetention | SetLegalHold) -> Respons
 async def get_retention(call: S3Call) -> Response:
     """Answer GetObjectRetention."""
     version = await _version_to_read(call)
-    if not version.lock.mode:
+    if not version.protection.mode:
         raise S3Error("NoSuchObjectLockConfiguration", "This version has no retention.")
-    return xml_response("Retention", lock_formats.retention_fields(version.lock))
+    return xml_response("Retention", protection_formats.retention_fields(version.protection))
 
 
 async def put_retention(call: S3Call) -> Response:
     """Answer PutObjectRetention."""
-    new = lock_formats.retention_in(await call.document("Retention"))
+    new = protection_formats.retention_in(await call.document("Retention"))
     version = await _version_to_change(call)
     bypasses = await asks_for_bypass(call)
     if bypasses:
@@ -155,14 +155,14 @@ async def put_retention(call: S3Call) -> Response:
 async def get_legal_hold(call: S3Call) -> Response:
     """Answer GetObjectLegalHold."""
     version = await _version_to_read(call)
-    return xml_response("LegalHold", xml.field("Status", "ON" if version.lock.is_held else "OFF"))
+    return xml_response("LegalHold", xml.field("Status", "ON" if version.protection.is_held else "OFF"))
 
 
 async def put_legal_hold(call: S3Call) -> Response:
     """Answer PutObjectLegalHold."""
-    is_held = lock_formats.is_held_in(await call.document("LegalHold"))
+    is_held = protection_formats.is_held_in(await call.document("LegalHold"))
     version = await _version_to_change(call)
-    if is_held == version.lock.is_held:
+    if is_held == version.protection.is_held:
         return Response(200)
     if not is_held:
         await call.require_bucket_admin()

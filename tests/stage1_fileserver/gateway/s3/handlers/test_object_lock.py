@@ -45,7 +45,7 @@ class Locked(Versioned):
         assert configuration["ObjectLockEnabled"] == "Enabled"
         return configuration.get("Rule", {}).get("DefaultRetention")
 
-    def lock_of(self, key="k", **more):
+    def protection_of(self, key="k", **more):
         return {name: it for name, it in self.head_object(Key=key, **more).items() if name.startswith("ObjectLock")}
 
     def retain(self, mode, date, key="k", **more):
@@ -117,7 +117,7 @@ def test_an_existing_bucket_needs_versioning(plain, files):
     assert error_of(plain.configure) == "InvalidBucketState"
     files.keep(f"{plain.name}/")
     plain.configure(Mode="COMPLIANCE", Days=1)
-    assert plain.lock_of() == {}
+    assert plain.protection_of() == {}
     plain.hold("ON", VersionId="null")
     plain.add("k")
     assert error_of(plain.destroy, "null") == "AccessDenied"
@@ -201,10 +201,10 @@ def test_an_upload_gets_its_own_retention_or_else_the_default(bucket, how):
     bucket.configure(Mode="COMPLIANCE", Days=3)
     now = datetime.now(UTC).replace(microsecond=0)
     shorter = GOVERNANCE | {"ObjectLockRetainUntilDate": now + DAY} | HOLD
-    assert bucket.lock_of(VersionId=bucket.upload(how, **shorter)) == shorter
+    assert bucket.protection_of(VersionId=bucket.upload(how, **shorter)) == shorter
     for hold in ({}, HOLD):
         version = bucket.upload(how, **hold)
-        lock = bucket.lock_of()
+        lock = bucket.protection_of()
         assert abs(lock.pop("ObjectLockRetainUntilDate") - now - 3 * DAY) < DAY / 24
         assert lock == {"ObjectLockMode": "COMPLIANCE", **hold}
         assert error_of(bucket.destroy, version, **BYPASS) == "AccessDenied"
@@ -219,7 +219,7 @@ def test_forms_and_presigned_urls_need_no_checksum(server, bucket):
     with closing(test_api.s3_client(server)) as version_2:  # Its links have the headers in their query.
         raw(server, "PUT", upload_link(version_2, bucket.name, "query", **COMPLIANCE, **HOLD), body=b"1")
     for key in ("form", "bare", "link", "query"):
-        assert bucket.lock_of(key) == COMPLIANCE | HOLD, key
+        assert bucket.protection_of(key) == COMPLIANCE | HOLD, key
 
 
 def upload_link(s3, bucket, key, **more):
@@ -271,11 +271,11 @@ def test_a_lock_belongs_to_one_version(bucket, files, ttl_seconds):
     locked = bucket.copy_object(Key="k", CopySource=name, **COMPLIANCE, **HOLD)["VersionId"]
     bucket.copy_object(Key="k", CopySource=f"{name}?versionId={locked}", **GOVERNANCE)
     bucket.put_object_tagging(Key="k", Tagging={"TagSet": [{"Key": "a", "Value": "1"}]})
-    assert bucket.lock_of() == GOVERNANCE
+    assert bucket.protection_of() == GOVERNANCE
     bucket.copy_object(Key="copy", CopySource=name)
     files.append(name, "2")
-    assert bucket.lock_of() == bucket.lock_of("copy") == {}
-    assert bucket.lock_of(VersionId=locked) == COMPLIANCE | HOLD
+    assert bucket.protection_of() == bucket.protection_of("copy") == {}
+    assert bucket.protection_of(VersionId=locked) == COMPLIANCE | HOLD
 
 
 # Protection
@@ -292,7 +292,7 @@ def test_no_way_of_deleting_destroys_a_version(server, bucket, files, lock):
         with pytest.raises(BadRequestError):
             request(f"{bucket.name}/")
     assert bucket.get("k", VersionId=version) == b"1"
-    assert bucket.lock_of(VersionId=version) == lock
+    assert bucket.protection_of(VersionId=version) == lock
 
 
 def test_delete_objects_judges_each_version(bucket):
@@ -334,7 +334,7 @@ def test_xml_without_a_namespace_and_other_forms_of_date(server, bucket, date):
     bucket.add("k")
     body = f"<Retention><Mode>COMPLIANCE</Mode><RetainUntilDate> {date} </RetainUntilDate></Retention>"
     assert raw(server, "PUT", f"/{bucket.name}/k?retention", body=body.encode())[0] == 200
-    assert bucket.lock_of() == COMPLIANCE
+    assert bucket.protection_of() == COMPLIANCE
 
 
 def test_pruning_skips_protected_versions_until_their_protection_ends(bucket, files):
@@ -421,11 +421,11 @@ def test_mc(server, s3, tmp_path):
     mc("rm --versions --force --bypass q/vault/k", succeeds=False)
     mc("legalhold clear q/vault/k")
     mc("retention clear q/vault/k")
-    assert bucket.lock_of() == {}
+    assert bucket.protection_of() == {}
     mc("retention clear --default q/vault")
     mc("cp --retention-mode compliance --retention-duration 1d --legal-hold on k q/vault/k")
     mc("rb --force q/vault", succeeds=False)
-    assert bucket.lock_of()["ObjectLockMode"] == "COMPLIANCE"
+    assert bucket.protection_of()["ObjectLockMode"] == "COMPLIANCE"
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from fileserver.gateway.http.conditions import parse_date
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.files import CHECKSUM_PREFIX, DATE_US_MAX, MICROSECONDS, Attributes
-from fileserver.model.keeping.kept import NO_LOCK, RETENTION_DAYS_MAX, RetentionMode, RuleLock, VersionLock
+from fileserver.model.keeping.kept import RETENTION_DAYS_MAX, UNPROTECTED, Protection, RetentionMode, RuleProtection
 
 BUCKET_HEADER: Final = "x-amz-bucket-object-lock-enabled"
 BYPASS_HEADER: Final = "x-amz-bypass-governance-retention"
@@ -72,14 +72,15 @@ def _format_date(date_us: int) -> str:
     return date.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-def describe_protection(lock: VersionLock) -> str:
+def describe_protection(protection: Protection) -> str:
     """Say what protects a version now, and how that ends. The text is empty if its own lock doesn't."""
     sentences = []
-    if lock.is_held:
+    if protection.is_held:
         sentences.append("It has a legal hold, which an admin of the bucket can release.")
-    if lock.until_us > time.time_ns() // 1000:
-        sentences.append(f"It has a {lock.mode.name} retention until {_format_date(lock.until_us)}.")
-        if lock.mode is RetentionMode.GOVERNANCE:
+    if protection.until_us > time.time_ns() // 1000:
+        until = _format_date(protection.until_us)
+        sentences.append(f"It has a {protection.mode.name} retention until {until}.")
+        if protection.mode is RetentionMode.GOVERNANCE:
             sentences.append(f"An admin of the bucket can bypass that with {BYPASS_HEADER}: true.")
         else:
             sentences.append("Only the operator can lift that, with bin/fs keep --unlock.")
@@ -97,7 +98,7 @@ def is_true(headers: Mapping[str, str], name: str) -> bool:
     return value.lower() == "true"
 
 
-def from_headers(headers: Mapping[str, str]) -> VersionLock | None:
+def from_headers(headers: Mapping[str, str]) -> Protection | None:
     """Return the lock that an upload or a copy asks for, if any."""
     if _MODE_HEADER not in headers and _UNTIL_HEADER not in headers and _HOLD_HEADER not in headers:
         return None
@@ -106,32 +107,32 @@ def from_headers(headers: Mapping[str, str]) -> VersionLock | None:
         raise _invalid(_HOLD_HEADER, hold, "ON or OFF")
     is_held = hold.upper() == "ON"
     if not mode and not until:
-        return VersionLock(is_held=True) if is_held else None
+        return Protection(is_held=True) if is_held else None
     if mode.upper() not in _MODES:
         raise _invalid(_MODE_HEADER, mode, "GOVERNANCE or COMPLIANCE")
-    return VersionLock(_MODES[mode.upper()], _future_date_us(_UNTIL_HEADER, until), is_held)
+    return Protection(_MODES[mode.upper()], _future_date_us(_UNTIL_HEADER, until), is_held)
 
 
-def headers_for(lock: VersionLock) -> dict[str, str]:
+def headers_for(protection: Protection) -> dict[str, str]:
     """Return the headers that describe the lock of a version."""
-    headers = {_HOLD_HEADER: "ON"} if lock.is_held else {}
-    if lock.mode:
-        headers |= {_MODE_HEADER: lock.mode.name, _UNTIL_HEADER: _format_date(lock.until_us)}
+    headers = {_HOLD_HEADER: "ON"} if protection.is_held else {}
+    if protection.mode:
+        headers |= {_MODE_HEADER: protection.mode.name, _UNTIL_HEADER: _format_date(protection.until_us)}
     return headers
 
 
-def upload_attributes(lock: VersionLock) -> dict[str, str]:
+def upload_attributes(protection: Protection) -> dict[str, str]:
     """Return the attributes in which a multipart upload carries a lock."""
-    return {UPLOAD_ATTRIBUTE: f"{lock.mode:d} {lock.until_us} {lock.is_held:d}"}
+    return {UPLOAD_ATTRIBUTE: f"{protection.mode:d} {protection.until_us} {protection.is_held:d}"}
 
 
-def from_upload(attributes: Attributes) -> VersionLock | None:
+def from_upload(attributes: Attributes) -> Protection | None:
     """Read what `upload_attributes` returned. Its date may have passed since."""
     match = _match_attribute(dict(attributes).get(UPLOAD_ATTRIBUTE, ""))
     if match is None:
         return None
     mode, until_us, is_held = map(int, match.groups())
-    return VersionLock(RetentionMode(mode), until_us, bool(is_held))
+    return Protection(RetentionMode(mode), until_us, bool(is_held))
 
 
 # Documents
@@ -176,32 +177,32 @@ def default_in(configuration: Element | None) -> DefaultRetention:
     return DefaultRetention(mode, days, is_in_years)
 
 
-def configuration_fields(lock: RuleLock) -> str:
+def configuration_fields(protection: RuleProtection) -> str:
     """Return the content of an ObjectLockConfiguration."""
     status = xml.field("ObjectLockEnabled", "Enabled")
-    if not lock.default_days:
+    if not protection.default_days:
         return status
-    years, other_days = divmod(lock.default_days, _DAYS_PER_YEAR)
-    is_in_years = lock.is_in_years and not other_days
-    period = xml.field("Years", years) if is_in_years else xml.field("Days", lock.default_days)
-    default = xml.element("DefaultRetention", xml.field("Mode", lock.default_mode.name), period)
+    years, other_days = divmod(protection.default_days, _DAYS_PER_YEAR)
+    is_in_years = protection.is_in_years and not other_days
+    period = xml.field("Years", years) if is_in_years else xml.field("Days", protection.default_days)
+    default = xml.element("DefaultRetention", xml.field("Mode", protection.default_mode.name), period)
     return status + xml.element("Rule", default)
 
 
-def retention_in(document: Element | None) -> VersionLock:
+def retention_in(document: Element | None) -> Protection:
     """Read a Retention. An empty one asks for its removal."""
     fields = _fields_of(document, "Mode", "RetainUntilDate")
     if not any(fields.values()):
-        return NO_LOCK
+        return UNPROTECTED
     until = fields.get("RetainUntilDate", "")
     if _parse_date_us(until) is None:
         raise S3Error("MalformedXML", "A Retention needs a RetainUntilDate such as 2040-01-31T00:00:00Z.")
-    return VersionLock(_mode_in(fields), _future_date_us("RetainUntilDate", until))
+    return Protection(_mode_in(fields), _future_date_us("RetainUntilDate", until))
 
 
-def retention_fields(lock: VersionLock) -> str:
+def retention_fields(protection: Protection) -> str:
     """Return the content of a Retention."""
-    return xml.fields(Mode=lock.mode.name, RetainUntilDate=_format_date(lock.until_us))
+    return xml.fields(Mode=protection.mode.name, RetainUntilDate=_format_date(protection.until_us))
 
 
 def is_held_in(document: Element | None) -> bool:
