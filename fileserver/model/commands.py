@@ -16,7 +16,7 @@ from fileserver.model.errors import Error
 from fileserver.model.files import COUNTER_BYTES_MAX, FLAGS_MAX, Attributes, Exptime, File, Name
 from fileserver.model.users import Author
 from fileserver.model.values import value
-from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE, PREVIOUS_VERSION
+from fileserver.model.versions import PREVIOUS_VERSION
 
 T = TypeVar("T")
 
@@ -1138,8 +1138,7 @@ class Proposal:
     @property
     def needed_version(self) -> int:
         """The lowest cluster version that supports all the commands."""
-        needed = max((DECLARATIONS[type(each)].since for each in self.commands), default=1)
-        return max(needed, IDEMPOTENCY_KEYS_SINCE) if type(self.once) is KeyedId else needed
+        return max((DECLARATIONS[type(each)].since for each in self.commands), default=1)
 
     def is_too_new_for(self, cluster_version: int) -> bool:
         """Return whether a cluster may still have servers of an earlier release, which can't execute this."""
@@ -1147,7 +1146,7 @@ class Proposal:
             since = DECLARATIONS[type(each)].since
             if since > cluster_version and since > PREVIOUS_VERSION:
                 return True
-        return type(self.once) is KeyedId and cluster_version < IDEMPOTENCY_KEYS_SINCE
+        return False
 
 
 @value

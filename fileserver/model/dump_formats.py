@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from fileserver.model.versions import NAMED_FIELDS_SINCE
+from fileserver.model.versions import NAMED_FIELDS_SINCE, PROTECTION_SINCE
 
 WITHOUT_ORIGINS: Final = 0
 WITH_ORIGINS: Final = 1
 """The format of releases 0.5.0 to 0.8.0. Files have their identities and the dates of their renames."""
+WITH_PROTECTION: Final = PROTECTION_SINCE
+"""The first format that has locked rules, retentions and legal holds."""
 
 
 def has_named_fields(dump_format: int) -> bool:

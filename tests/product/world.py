@@ -17,7 +17,6 @@ from typing import Any, NamedTuple
 from unittest.mock import patch
 
 from fileserver.client import Client, ClientError
-from fileserver.model.versions import LOCKS_NOT_KEPT_SINCE
 from tests.product import audit, clusters
 from tests.product.clusters import PATIENCE_SECONDS, Cluster, Login, eventually
 from tests.product.limits import PROGRAM, small_limits
@@ -429,8 +428,6 @@ class World(ExitStack):
     def _rule_skipping_locks(self, name: str) -> bytes | None:
         """Return the prefix of the rule that keeps a file's versions unless they are locks."""
         admin = self.admin(self.here)
-        if admin.status()["cluster_version"] < LOCKS_NOT_KEPT_SINCE:
-            return None
         path = (self.top + name).encode()
         rules = [rule for rule in admin.rules(self.top) if rule.state != "ended" and path.startswith(rule.prefix)]
         longest = max(rules, key=lambda rule: len(rule.prefix), default=None)

@@ -1,4 +1,4 @@
-"""Version checks are named after what they guard, and only the store knows the versions that no longer serve."""
+"""Version checks are named after what they guard, and only readers of old data know the retired versions."""
 
 import ast
 import re
@@ -17,7 +17,13 @@ SOURCES = {
     for path in (ROOT / package).rglob("*.py")
 }
 GATES = {name: version for name, version in vars(versions).items() if name.endswith("_SINCE")}
-READERS_OF_OLD_DATA = ("fileserver/store/", "fileserver/model/formats/")
+READERS_OF_OLD_DATA = (
+    "fileserver/store/",
+    "fileserver/model/formats/",
+    "fileserver/model/dump_formats.py",
+    "fileserver/server/blobs/directory.py",  # Replaying an old log writes blobs, which the old release must still find.
+    "fileserver/lab/simulation/checks/",  # The model of the store.
+)
 
 
 def unnamed_checks(source: str) -> list[str]:
@@ -54,7 +60,21 @@ def test_every_gate_is_used() -> None:
     assert set(GATES) <= set(re.findall(r"\w+_SINCE", users))
 
 
-def test_only_the_store_knows_older_versions() -> None:
-    old = [name for name, it in GATES.items() if it <= versions.PREVIOUS_VERSION]
-    knowing = {path for path, source in SOURCES.items() if any(name in source for name in old)}
-    assert {path for path in knowing if not path.startswith(READERS_OF_OLD_DATA)} == {"fileserver/model/versions.py"}
+def gates_checked_in(source: str) -> set[str]:
+    """Return the gates that a module uses, other than to declare since when a stored field exists."""
+    nodes = [*ast.walk(ast.parse(source))]
+    declarations = [node.args[0] for node in nodes if isinstance(node, ast.Call) and ast.unparse(node.func) == "Since"]
+    uses = [node for node in nodes if isinstance(node, ast.Name | ast.Attribute) and node not in declarations]
+    return {ast.unparse(node).rpartition(".")[2] for node in uses} & GATES.keys()
+
+
+def test_a_check_is_told_from_a_declaration() -> None:
+    source = "a: Annotated[int, Since(HOLES_SINCE)] = version > BLOBS_SINCE or version > versions.EDITS_SINCE"
+    assert gates_checked_in(source) == {"BLOBS_SINCE", "EDITS_SINCE"}
+
+
+def test_only_the_readers_of_old_data_know_older_versions() -> None:
+    old = {name for name, it in GATES.items() if it <= versions.PREVIOUS_VERSION}
+    others = {path: it for path, it in SOURCES.items() if "_SINCE" in it and not path.startswith(READERS_OF_OLD_DATA)}
+    knowing = {path for path, source in others.items() if gates_checked_in(source) & old}
+    assert knowing == {"fileserver/model/versions.py"}

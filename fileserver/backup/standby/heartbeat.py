@@ -12,16 +12,14 @@ from fileserver.config import Address
 from fileserver.model.commands import NoteStandby
 from fileserver.model.files import MICROSECONDS
 from fileserver.model.queries import GetStatus
-from fileserver.model.versions import STANDBYS_SINCE
 
 
 async def send_heartbeat(pair: Pair, standby: Standby, address: Address) -> None:
-    """Report the progress, unless the source has no place for it yet. Raises ClientError."""
+    """Report the progress to the source. Raises ClientError."""
     session = pair.source.session
     status = status_in(await session.call(GetStatus()))
-    is_supported = status.cluster_version >= STANDBYS_SINCE
     is_same_source = status.cluster_id == pair.source.status.cluster_id and not session.servers.replacements
-    if not (is_supported and is_same_source and pair.has_followed and status.date):
+    if not (is_same_source and pair.has_followed and status.date):
         return
     target_id = pair.target.cluster_id or str(address)  # A standalone server has no id.
     # The source's clocks were read before the lag, so a slow reply can only overstate it.

@@ -23,7 +23,6 @@ from fileserver.model.files import Name
 from fileserver.model.keeping.kept import NO_RULE_PROTECTION, RuleProtection, RuleState
 from fileserver.model.queries import ListRules
 from fileserver.model.values import replace
-from fileserver.model.versions import PROTECTION_SINCE
 
 _TOLERATED: Final = (Reason.TOO_MANY_RULES, Reason.SETTINGS_FULL, Reason.RULE_LOCKED, Reason.LOCK_NEEDS_RULE)
 
@@ -106,10 +105,7 @@ class RuleCopier:
 
     async def _rules_of(self, side: Side) -> dict[Name, SetRule]:
         """Return the rules in force. The one that covers the whole prefix is narrowed to that."""
-        may_have_protection = side.status.cluster_version >= PROTECTION_SINCE
-        rule_set = rule_set_in(
-            await side.session.call(ListRules(self._pair.prefix, with_protection=may_have_protection))
-        )
+        rule_set = rule_set_in(await side.session.call(ListRules(self._pair.prefix, with_protection=True)))
         self._protections[side] = {
             rule.prefix: rule.protection for rule in rule_set.rules if rule.protection != NO_RULE_PROTECTION
         }

@@ -426,14 +426,12 @@ class Sender:
         if has_changed or any(spared_kind(name, file) for name, file in found.items()):
             return False
         self._inventory = None
-        plan = list[Command]()
-        if self._target.status.cluster_version >= commands.DECLARATIONS[commands.CheckUnchanged].since:
-            plan.append(_check_unchanged(old, leftovers))
-            if written:
-                present = await self._target.listed(new, commands.BY_PREFIX_FILES_MAX + 1)
-                if len(present) > commands.BY_PREFIX_FILES_MAX:
-                    return False
-                plan.append(_check_unchanged(new, present))
+        plan = [_check_unchanged(old, leftovers)]
+        if written:
+            present = await self._target.listed(new, commands.BY_PREFIX_FILES_MAX + 1)
+            if len(present) > commands.BY_PREFIX_FILES_MAX:
+                return False
+            plan.append(_check_unchanged(new, present))
         plan.append(commands.RenameAll(old, new) if written else commands.DeleteAll(old))
         steps = [FilePlan(name, self.wanted[name], []) for name in (*written, *leftovers)]
         await self._commit([steps[0]._replace(commands=plan), *steps[1:]])

@@ -6,7 +6,7 @@ from fileserver.client.errors import NotAppliedError, UnsupportedError
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import status_in
 from fileserver.model.queries import GetStatus, ListFiles, Query
-from fileserver.model.versions import FIRST_RELEASES, KEPT_DEADLINES_SINCE, PREVIOUS_VERSION
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
 
 
 async def require_upgraded(session: AnySession) -> None:
@@ -31,8 +31,3 @@ async def cluster_version_of(session: AnySession, wanted: int, read: Query) -> i
     if status.cluster_version < wanted and may_be_behind:
         raise NotAppliedError(f"server {status.id} is still catching up with its cluster")
     return status.cluster_version
-
-
-async def records_deadlines(session: AnySession) -> bool:
-    """Return whether a deleted file comes back with only its own TTL. Read first, so that the server has caught up."""
-    return status_in(await session.call(GetStatus())).cluster_version >= KEPT_DEADLINES_SINCE

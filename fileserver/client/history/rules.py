@@ -1,11 +1,10 @@
-"""Listing retention rules with their locks, on servers of any release, and previewing their changes."""
+"""Listing retention rules with their locks, and previewing their changes."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from fileserver.client.errors import BadRequestError, NoSuchFileError, UnsupportedError
-from fileserver.client.history.cluster_version import cluster_version_of
+from fileserver.client.errors import BadRequestError, NoSuchFileError
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import expect, rule_set_in
 from fileserver.model.answers import Removals
@@ -14,7 +13,6 @@ from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.queries import ListRules, PreviewRule
-from fileserver.model.versions import FIRST_RELEASES, PROTECTION_SINCE
 
 if TYPE_CHECKING:
     from fileserver.model.rule_set import RuleSet
@@ -22,16 +20,12 @@ if TYPE_CHECKING:
 
 async def list_rules(session: AnySession, prefix: Name = b"") -> RuleSet:
     """Return the rules that apply to any name with a prefix."""
-    try:
-        return rule_set_in(await session.call(ListRules(prefix, with_protection=True)))
-    except UnsupportedError:  # A cluster with such a server can't have locks.
-        return rule_set_in(await session.call(ListRules(prefix)))
+    return rule_set_in(await session.call(ListRules(prefix, with_protection=True)))
 
 
 async def preview_rule(session: AnySession, change: SetRule, *, locks: bool = False) -> Removals:
     """Return what a change of a rule would remove, or raise the error that it would get."""
     if locks:
-        await _check_cluster_version(session, change.name)
         await _check_narrower_rules(session, change.name)
     query = PreviewRule(change.name, change.state, change.age_us, change.versions)
     try:
@@ -44,15 +38,6 @@ async def preview_rule(session: AnySession, change: SetRule, *, locks: bool = Fa
 def blame_rule(error: NoSuchFileError) -> None:
     """Make an error say that a rule is missing, rather than a file."""
     error.args = (f"there is no rule for the prefix {error.name!r}",)
-
-
-async def _check_cluster_version(session: AnySession, prefix: Name) -> None:
-    """Raise BadRequestError if the cluster can't lock rules yet."""
-    version = await cluster_version_of(session, PROTECTION_SINCE, ListRules(prefix))
-    if version >= PROTECTION_SINCE:
-        return
-    details = (PROTECTION_SINCE, version, "all servers", FIRST_RELEASES[PROTECTION_SINCE])
-    raise _refusal(Invalid(Reason.NEEDS_UPGRADE, details))
 
 
 async def _check_narrower_rules(session: AnySession, prefix: Name) -> None:

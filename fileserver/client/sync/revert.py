@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from fileserver.client.arguments import When
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError, OutcomeUnknownError, VersionError
-from fileserver.client.history.cluster_version import records_deadlines, require_upgraded
+from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import patiently, refuse_locked
 from fileserver.client.history.past import AnySession, cluster_date_us, explaining_gaps, find_instant
 from fileserver.client.history.removals import Removals, find_removals
@@ -202,7 +202,6 @@ async def _unexpected_expiries(
     """Return the files that may lose an expiry that they had at an instant, and those that may gain one."""
     permanent = []
     expiring = []
-    takes_later_ttls = not await records_deadlines(session)
     for each in changed:
         name = each.name
         if each.old is None:
@@ -214,7 +213,7 @@ async def _unexpected_expiries(
             elif removals.lost_deadline_after(name, at):
                 permanent.append(name)
         elif each.new is None:
-            if removals.had_ttl(name, at) or (takes_later_ttls and removals.was_removed_with_ttl(name)):
+            if removals.had_ttl(name, at):
                 expiring.append(name)  # The deadline may have been set after the instant.
             else:
                 permanent.append(name)

@@ -51,7 +51,6 @@ _MEANINGFUL_HEADERS: Final = frozenset(
     ("if-match", "if-none-match", "if-unmodified-since", "expires-in", "overwrite", "file-mode", "keep-attributes")
 )
 _TEMPORARY: Final = (HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
-_OLD_CLUSTER: Final = (Reason.UNRELEASED, Reason.NEEDS_UPGRADE)
 
 
 class UnsupportedKey(Problem):
@@ -223,10 +222,8 @@ class KeyedUpstream(Upstream):
         try:
             reply = await send()
         except BadRequestError as error:
-            if error.reason is Reason.UPGRADING:  # All servers support keys, so the next attempt may well succeed.
+            if error.reason is Reason.UPGRADING:  # The next attempt may well succeed, so this must get no receipt.
                 raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, str(error), {"Retry-After": "1"}) from None
-            if error.reason in _OLD_CLUSTER:
-                raise UnsupportedKey(str(error)) from None
             raise
         self.has_receipt = True
         if type(reply) is not Replayed:

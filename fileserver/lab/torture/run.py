@@ -24,7 +24,6 @@ import attrs
 import trio
 
 from fileserver.config import Address
-from fileserver.host.process.unreleased import enabled_version
 from fileserver.lab.linearizability import checker
 from fileserver.lab.linearizability.history import GetObject, Read
 from fileserver.lab.linearizability.history_json import dump_operation
@@ -46,7 +45,6 @@ from fileserver.lab.torture.s3_wire import S3Wire
 from fileserver.lab.torture.servers import Servers
 from fileserver.lab.torture.workload import BUCKET, Workload
 from fileserver.local_cluster.launcher import READY_SECONDS, NotReady
-from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE
 
 AGREEMENT_SECONDS = 90.0
 """How long the servers may take to agree after the last fault. It allows for the longest pause between two attempts to
@@ -188,7 +186,7 @@ async def _under_faults(
                 client: Client | RepeatingClient
                 if number % S3_CLIENT_EVERY == S3_CLIENT_EVERY - 1:
                     client = Client(record, s3_addresses, number, s3)
-                elif number == HTTP_CLIENT and enabled_version() >= IDEMPOTENCY_KEYS_SINCE:
+                elif number == HTTP_CLIENT:
                     client = RepeatingClient(record, http_addresses, f"http {options.plan.seed}")
                 else:
                     client = Client(record, addresses, number)

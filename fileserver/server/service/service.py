@@ -53,7 +53,7 @@ from fileserver.model.errors import OVERLOADED, Busy, Error, NotApplied, Reason
 from fileserver.model.files import SHORT_NAME_BYTES_MAX
 from fileserver.model.queries import GetStatus, Query, SignIn
 from fileserver.model.users import ANONYMOUS, OPERATOR
-from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE, PREVIOUS_VERSION
+from fileserver.model.versions import PREVIOUS_VERSION
 from fileserver.server.service.access import AccessControl, is_operator
 from fileserver.server.service.accounting.activity import Activity
 from fileserver.server.service.accounting.slow_turns import SUSPECT_US, SlowTurns
@@ -237,7 +237,7 @@ class Service:
 
     def may_refuse_keys(self) -> bool:
         """Return whether proposals with an idempotency key have to pass `refusal`, whatever their commands are."""
-        return self._rations_keys or self.store.cluster_version < IDEMPOTENCY_KEYS_SINCE
+        return self._rations_keys
 
     def refusal(self, caller: Caller, proposal: Proposal) -> Error | None:
         """Return why a proposal can't be accepted now, if so."""

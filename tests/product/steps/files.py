@@ -2,7 +2,6 @@
 
 import json
 
-from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE
 from tests.product.clusters import eventually
 from tests.product.model import DAY_SECONDS, FOLDERS, MAX_FILE_BYTES, NAMES, SIZES, File, Intent, have_clash, require
 from tests.product.steps import step
@@ -84,7 +83,6 @@ def append(world, way, name, size):
 
 @step(name=NAMES, size=(9, 70_000))
 def append_twice_with_one_key(world, name, size):
-    assume(world.admin(world.here).status()["cluster_version"] >= IDEMPOTENCY_KEYS_SINCE)
     data = world.data(size)
     key = f"{world.top}{world.number()}"
     new = lambda old: world.edited(name, old, old.content + data.content)  # noqa: E731

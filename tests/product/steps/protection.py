@@ -4,7 +4,6 @@ import os
 from unittest.mock import patch
 
 from fileserver.gateway.s3.api.versions import id_of
-from fileserver.model.versions import PROTECTION_SINCE
 from tests.product.clusters import await_servers, eventually
 from tests.product.model import FOLDERS, NAMES, require
 from tests.product.protection import stored_versions
@@ -20,7 +19,7 @@ _LAST_KEY = "zz"
 def _keep_every_version(world):
     """Remove the limits that rule out a lock."""
     admin = world.admin(world.here)
-    assume(not world.model.lacks_room and admin.status()["cluster_version"] >= PROTECTION_SINCE)
+    assume(not world.model.lacks_room)
     for rule in admin.rules(world.top):
         if rule.versions or rule.state == "suspended":
             world.manage("keep", rule.prefix.decode())

@@ -3,7 +3,6 @@
 import json
 import shlex
 
-from fileserver.model.versions import PUBLIC_FILES_SINCE
 from tests.product.clusters import eventually
 from tests.product.model import FOLDERS, NAMES, SIZES, File, Intent, require
 from tests.product.steps import step
@@ -163,10 +162,9 @@ def publish(world, folder, name, way):
     """A policy gives everybody what it says, in every protocol, and only while it lasts."""
     resource = f"arn:aws:s3:::{world.top}{folder}*"
     _check_policy(world, resource, world.model.tree.under(folder), name, way)
-    if world.admin(world.here).status()["cluster_version"] >= PUBLIC_FILES_SINCE:
-        for key in filter(None, (name, name[:-1])):  # A single key opens no longer one.
-            opened = {each: file for each, file in world.model.tree.files.items() if each == key}
-            _check_policy(world, f"arn:aws:s3:::{world.top}{key}", opened, name, way)
+    for key in filter(None, (name, name[:-1])):  # A single key opens no longer one.
+        opened = {each: file for each, file in world.model.tree.files.items() if each == key}
+        _check_policy(world, f"arn:aws:s3:::{world.top}{key}", opened, name, way)
 
 
 def _check_policy(world, resource, opened, name, way):

@@ -30,6 +30,7 @@ from fileserver.model.formats.record_kinds import (
 from fileserver.model.formats.settings import settings_lines
 from fileserver.model.keeping.kept import NO_RULE_PROTECTION, Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
+from fileserver.model.metadata_table import Origin
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.schema import Schema, schema_of
@@ -266,35 +267,30 @@ def test_a_backup_with_an_unknown_field_is_refused_before_anything_is_restored(i
         assert client.status()["version"] == 0
 
 
-@pytest.mark.usefixtures("unfinished_upgrade")
-def test_a_cluster_at_the_previous_version_is_saved_in_its_format(tmp_path):
-    with standalone_server() as address:
-        assert fs(address, "backup", tmp_path / "backup").returncode == 0
-        assert fs(address, "backup", "--into", tmp_path / "backups").returncode == 0
-    assert (tmp_path / "backup").read_bytes().startswith(b"quintet backup 4\n")
-    assert (tmp_path / "backups/latest" / MANIFEST).read_bytes().startswith(b"quintet manifest 1\n")
-
-
 def test_an_older_cluster_takes_a_newer_backup_only_if_nothing_is_lost(tmp_path, request):
+    """Old fields stand in for new ones, because a release may add none."""
     with standalone_server() as address, Client([address]) as client:
         client.users.set_quota("s/", files_max=9)
         client.keep("s/")
-        client.write("s/a", "x")
-        client.write("s/a", "y")
-        assert fs(address, "backup", tmp_path / "later fields").returncode == 0
-        client.purge("s/a")
-        expected = client.info("s/a"), client.users.quotas(), client.versions("s/a")[0]
-        assert fs(address, "backup", tmp_path / "plain").returncode == 0
+        client.write("s/b", "x")
+        client.rename("s/b", "s/a")
+        client.write("s/b", "y")
+        expected = client.info("s/a"), client.users.quotas(), client.versions("s/b")
+        assert fs(address, "backup", tmp_path / "backup").returncode == 0
+    backup = check(tmp_path / "backup")
     request.getfixturevalue("unfinished_upgrade")
     with standalone_server() as address, Client([address]) as client:
-        refused = fs(address, "restore", tmp_path / "later fields")
-        assert (refused.returncode, client.status()["version"]) == (2, 0)
-        assert f"release {RELEASE} or later".encode() in refused.stderr
-        assert (b"and with QUINTET_UNRELEASED=1" in refused.stderr) == (SUPPORTED_VERSION > RELEASED_VERSION)
-        backup = check(tmp_path / "plain")
+        for kind, name in (Quota, "files_max"), (Origin, "renamed_us"):
+            fields = schema_of(kind).fields
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setitem(fields, name, fields[name]._replace(since=SUPPORTED_VERSION))
+                refused = fs(address, "restore", tmp_path / "backup")
+            assert (refused.returncode, client.status()["version"]) == (2, 0)
+            assert f"release {RELEASE} or later".encode() in refused.stderr
+            assert (b"and with QUINTET_UNRELEASED=1" in refused.stderr) == (SUPPORTED_VERSION > RELEASED_VERSION)
         run_call(client.session.call_idempotent([BeginImport(backup.checksum.encode(), 5)]))  # It was interrupted.
-        assert fs(address, "restore", tmp_path / "plain").returncode == 0
-        assert (client.info("s/a"), client.users.quotas(), client.versions("s/a")[0]) == expected
+        assert fs(address, "restore", tmp_path / "backup").returncode == 0
+        assert (client.info("s/a"), client.users.quotas(), client.versions("s/b")) == expected
 
 
 def test_a_backup_without_keys_has_no_trace_of_them():

@@ -5,8 +5,7 @@ import json
 import pytest
 
 from fileserver.client import Client
-from fileserver.testing import cluster
-from tests.support.programs import invoke, one_line, typed
+from tests.support.programs import one_line, typed
 
 
 @pytest.fixture
@@ -69,16 +68,6 @@ def test_a_dry_run_says_that_it_would_lengthen_a_lock(fs, client):
     client.keep("shop/", days=30, lock=True)
     assert b"would protect" not in fs("keep", "shop/", "--days=30", "--dry-run").stdout
     assert fs("keep", "shop/", "--dry-run").stdout.endswith(b"in shop/ for ever\n")
-
-
-@pytest.mark.full
-def test_a_dry_run_promises_no_lock_that_the_cluster_lacks(unfinished_upgrade):
-    with cluster(1) as servers:
-        preview = "fs", "--servers", str(servers.address()), "keep", "shop/", "--days=1", "--dry-run"
-        assert invoke(*preview).returncode == 0
-        refused = invoke(*preview, "--lock")
-    assert refused.returncode == 2
-    assert "needs cluster version 8" in one_line(refused)
 
 
 def test_every_refusal_names_the_way_out(fs, client):

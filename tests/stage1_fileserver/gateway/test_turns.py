@@ -42,7 +42,7 @@ def test_a_revert_spends_little_on_unchanged_files() -> None:
 
         async def call(request):
             if isinstance(request, GetStatus):
-                return Status({"cluster_version": 7})
+                return Status({"cluster_version": 8})
             return [page] if isinstance(request, ListFiles) else FoundInstant(Instant(1, 1))
 
         comparison = compare(SimpleNamespace(call=call), b"a/", Chosen(1), Exclusions(["*.tmp"]), skips_unknown=False)

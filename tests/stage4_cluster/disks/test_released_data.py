@@ -14,6 +14,12 @@ import pytest
 import trio
 
 from fileserver.client import Client, ClientError, DeniedError
+from fileserver.client.results import ruled
+from fileserver.client.session import rule_set_in, run
+from fileserver.model.commands import Command, Proposal, SetLegalHold, SetObjectLock, SetRetention
+from fileserver.model.keeping.kept import RetentionMode
+from fileserver.model.queries import ListRules
+from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION
 from fileserver.store.tables.files.packing_limits import PackingLimits
 from tests.support.accounts import set_user, signed_in
 from tests.support.clusters import (
@@ -35,7 +41,8 @@ pytestmark = pytest.mark.in_every_sample
 
 RELEASED_ONLY = {"QUINTET_UNRELEASED": "0"}
 BUILDS_OF_0_8 = ["release_0_8", "release_0_8_with_fixes"]
-SINCE_0_8 = [*BUILDS_OF_0_8, "release_0_9"]
+BUILDS_OF_0_9 = ["release_0_9", "main_after_0_9"]
+SINCE_0_8 = [*BUILDS_OF_0_8, *BUILDS_OF_0_9]
 with_and_without_the_open_version = pytest.mark.parametrize(
     "variables", [RELEASED_ONLY, {"QUINTET_UNRELEASED": "1"}], ids=["by default", "with the open version"]
 )
@@ -211,7 +218,7 @@ def without_identities(replies: list[bytes]) -> list[dict[str, object]]:
     [
         ("release_0_4", 3),
         *((each, 4) for each in ("release_0_5", "release_0_6", "release_0_7", *BUILDS_OF_0_8)),
-        ("release_0_9", 5),
+        *((each, 5) for each in BUILDS_OF_0_9),
     ],
 )
 async def test_the_kept_versions_of_an_earlier_release_open(
@@ -224,7 +231,9 @@ async def test_the_kept_versions_of_an_earlier_release_open(
 ) -> None:
     def past_of(cluster: Cluster) -> list[object]:
         with Client(f"127.0.0.1:{cluster.port(1)}") as client:
-            return [client.rules(), *(kept_versions_in(client, folder) for folder in ("before/", "after/"))]
+            rule_set = rule_set_in(run(client.session.call(ListRules(b""))))  # `Client.rules` needs 0.9.0.
+            rules = [*map(ruled, rule_set.rules)]
+            return [rules, *(kept_versions_in(client, folder) for folder in ("before/", "after/"))]
 
     cluster = make_cluster(1, snapshot_log_bytes=300_000)
     cluster.checkout = checkout = request.getfixturevalue(release)
@@ -365,51 +374,113 @@ async def test_sealed_files_old_tokens_and_backup_directories_of_an_earlier_rele
             client.write("medium/0", b"")
 
 
-def append_once(cluster: Cluster, name: str) -> tuple[int, str]:
-    """Append to a file with an idempotency key, and return the response's status and ETag."""
+def ask_http(cluster: Cluster, method: str, target: str, headers: dict[str, str]) -> tuple[int, str]:
+    """Send a request with a small body, and return the response's status and ETag."""
     with closing(HTTPConnection("127.0.0.1", cluster.port(1) + 100, timeout=30)) as http:
-        http.request("POST", f"/files/{name}?append", b"once", {"Idempotency-Key": name})
+        http.request(method, target, b"once", headers)
         response = http.getresponse()
         return response.status, response.getheader("ETag")
 
 
+def append_once(cluster: Cluster, name: str) -> tuple[int, str]:
+    return ask_http(cluster, "POST", f"/files/{name}?append", {"Idempotency-Key": name})
+
+
+def lock_over_http(cluster: Cluster, name: str) -> tuple[int, str]:
+    return ask_http(cluster, "PUT", f"/files/{name}?lock", {"Expires-In": str(TTL_SECONDS)})
+
+
+def use_object_lock(client: Client, bucket: str) -> None:
+    """Protect one kept version in each way, and leave one unprotected."""
+
+    def change(command: Command) -> None:
+        run(client.session.call(Proposal((command,))))
+
+    client.keep(bucket)
+    change(SetObjectLock(bucket.encode()))
+    tomorrow_us = (int(time.time()) + 24 * 3600) * 10**6
+    for key in ("governance", "compliance", "held", "free"):
+        name = f"{bucket}{key}".encode()
+        version = client.write(name, b"first")
+        if key == "held":
+            change(SetLegalHold(name, version, is_held=True))
+        elif key != "free":
+            change(SetRetention(name, version, int(RetentionMode[key.upper()]), tomorrow_us))
+        client.write(name, b"second")
+
+
+def check_object_lock(client: Client, bucket: str) -> None:
+    for key in ("governance", "compliance", "held"):
+        with pytest.raises(ClientError, match=r"protect|hold"):
+            client.purge(bucket + key)
+        assert len(client.versions(bucket + key)) == 2
+    client.purge(f"{bucket}free")
+    assert len(client.versions(f"{bucket}free")) == 1
+
+
+def use_deadlines(client: Client, folder: str) -> int:
+    """Delete a file that had a TTL, and one that got it later. Return a version at which the second was permanent."""
+    client.keep(folder)
+    client.write(f"{folder}expiring", b"", expires_in_seconds=TTL_SECONDS)
+    version = client.write(f"{folder}touched", b"")
+    client.write(f"{folder}later", b"")
+    client.touch(f"{folder}touched", TTL_SECONDS)
+    client.delete(f"{folder}expiring")
+    client.delete(f"{folder}touched")
+    return version
+
+
+def check_deadlines(client: Client, folder: str, version: int) -> None:
+    client.revert_all(folder, at=version)
+    assert client.stat(f"{folder}expiring").expires_in_seconds == pytest.approx(TTL_SECONDS, rel=0.1)
+    assert not client.stat(f"{folder}touched").expires_in_seconds
+
+
 @pytest.mark.slow
 @with_and_without_the_open_version
-async def test_packed_files_locked_rules_and_receipts_of_an_earlier_release_open(
-    make_cluster: MakeCluster, release_0_9: Path, variables: dict[str, str], tmp_path: Path
+async def test_packed_files_protection_receipts_locks_and_deadlines_of_an_earlier_release_open(
+    make_cluster: MakeCluster, main_after_0_9: Path, variables: dict[str, str], tmp_path: Path
 ) -> None:
     cluster = make_cluster(1, snapshot_log_bytes=300_000)
-    cluster.checkout = release_0_9
+    cluster.checkout = main_after_0_9
     cluster.variables = RELEASED_ONLY
     await cluster.start()
     address = f"127.0.0.1:{cluster.port(1)}"
     thousands = range(PackingLimits().unpacked_min // 1000 + 1)
     folders = {f"many/{each}/": [b"%d %d" % (each, number) for number in range(1000)] for each in thousands}
     responses = {}
+    lock_tags = {}
+    instants = {}
 
-    def protect_and_append(folder: str) -> None:
+    def use_features(folder: str) -> None:
         client.keep(folder, days=1, lock=True)
         client.write(f"{folder}file", b"protected")
         client.write(f"{folder}file", b"current")
         responses[folder] = append_once(cluster, f"{folder}log")
+        use_object_lock(client, f"bucket-{folder}")
+        instants[folder] = use_deadlines(client, f"deadlines-{folder}")
+        status, lock_tags[folder] = lock_over_http(cluster, f"deadlines-{folder}lock")
+        assert status == 201
 
     with Client(address) as client:
         for folder, contents in folders.items():
             with client.transaction() as transaction:
                 for number, content in enumerate(contents):
                     transaction.write(f"{folder}{number:03}", content)
-        protect_and_append("in-snapshot/")
+        use_features("in-snapshot/")
         snapshots = cluster.log(1).count("snapshot made")
         while cluster.log(1).count("snapshot made") < snapshots + 2:  # One may have begun already.
             client.write("filler", noise(2, 50_000))
-        protect_and_append("in-log/")
+        use_features("in-log/")
     command = program_command("fs", "--servers", address, "backup", tmp_path / "backup")
-    await trio.run_process(command, env=program_environment(release_0_9), capture_stdout=True)
+    await trio.run_process(command, env=program_environment(main_after_0_9), capture_stdout=True)
     await cluster.stop(1)
     cluster.checkout = ROOT
     cluster.variables = variables
     await cluster.start(1)
     assert {folder: append_once(cluster, f"{folder}log") for folder in responses} == responses
+    status = await eventually("a status", lambda: cluster.status(1))
+    assert status["cluster_version"] == (RELEASED_VERSION if variables == RELEASED_ONLY else SUPPORTED_VERSION)
 
     restored = make_cluster(1)
     restored.variables = variables
@@ -424,6 +495,10 @@ async def test_packed_files_locked_rules_and_receipts_of_an_earlier_release_open
                 assert client.read(f"{folder}log").content == b"once"
                 with pytest.raises(ClientError, match="protect"):
                     client.purge(f"{folder}file")
+                check_object_lock(client, f"bucket-{folder}")
+                check_deadlines(client, f"deadlines-{folder}", instants[folder])
+    for folder, tag in lock_tags.items():  # The reverts have left the locks alone.
+        assert lock_over_http(cluster, f"deadlines-{folder}lock") == (412, tag)
 
 
 async def test_rules_are_not_restored_into_a_cluster_of_an_older_release(
@@ -433,7 +508,8 @@ async def test_rules_are_not_restored_into_a_cluster_of_an_older_release(
     cluster.checkout = release_0_4
     await cluster.start()
     fs = "fs", "--servers", f"127.0.0.1:{cluster.port(1)}"
-    assert run_program(*fs, "keep", "a/", "--days", "1").returncode == 0
+    with Client(f"127.0.0.1:{cluster.port(1)}") as client:
+        client.keep("a/", days=1)
     assert run_program(*fs, "backup", tmp_path / "backup").returncode == 0
     done = run_program(*fs, "restore", tmp_path / "backup")
     assert (done.returncode, "this cluster is too old to restore" in done.stderr) == (2, True), done.stderr

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from fileserver.client import BadRequestError, Client
+from fileserver.model.commands import DECLARATIONS, CasKeepingExpiry
 from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, RELEASED_VERSION, SUPPORTED_VERSION
 from tests.support.clusters import QUICK_ELECTIONS, ROOT, Cluster, MakeCluster, eventually, noise, run_program
 from tests.support.kept_versions import kept_versions_in, use_kept_versions
@@ -98,24 +99,24 @@ async def test_a_server_that_has_not_caught_up_refuses_nothing_for_good(make_clu
 
 
 @pytest.mark.parametrize("unreleased", ["", "1"], ids=["by default", "with the open version"])
-@pytest.mark.parametrize(("first_release", "version"), [("release_0_8", 5), ("release_0_7", 6)])
+@pytest.mark.parametrize("first_release", ["release_0_9", "release_0_8"])
 async def test_a_cluster_that_a_missing_member_holds_back_is_upgraded(
     make_cluster: MakeCluster,
-    release_0_8: Path,
+    release_0_9: Path,
     first_release: str,
-    version: int,
     unreleased: str,
     request: pytest.FixtureRequest,
 ) -> None:
-    """A leader of 0.8.0 stays at version 5 or 6 until it has seen all members."""
+    """A leader of 0.9.0 stays at version 7 until it has seen all members."""
+    version = 7
     cluster = make_cluster(5, **QUICK_ELECTIONS)
-    if first_release != "release_0_8":
+    if first_release != "release_0_9":
         cluster.checkout = request.getfixturevalue(first_release)
         await cluster.start()
         for server in cluster.ids:
             await eventually("the old version is in use", partial(uses_version, cluster, server, version))
         await cluster.stop(*cluster.ids)
-    cluster.checkout = release_0_8
+    cluster.checkout = release_0_9
     await cluster.start(1, 2, 3, 4)
     follower = min({1, 2} - {await cluster.leader()})
     await eventually("it serves", lambda: uses_version(cluster, follower, version))
@@ -128,13 +129,15 @@ async def test_a_cluster_that_a_missing_member_holds_back_is_upgraded(
     await cluster.same_everywhere()
 
 
-@pytest.mark.parametrize(("release", "version"), [("release_0_5", 4), ("release_0_7", 6), ("release_0_8", 5)])
+@pytest.mark.parametrize(
+    ("release", "version"), [("release_0_5", 4), ("release_0_7", 6), ("release_0_8", 7), ("release_0_9", 7)]
+)
 async def test_commands_refuse_an_older_cluster_and_change_nothing(
     make_cluster: MakeCluster, release: str, version: int, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
     old_cluster = make_cluster(3, **QUICK_ELECTIONS)
     old_cluster.checkout = request.getfixturevalue(release)
-    running = (1, 2) if release == "release_0_8" else (1, 2, 3)
+    running = (1, 2) if release == "release_0_9" else (1, 2, 3)
     await old_cluster.start(*running)
     await eventually("the old version is in use", lambda: uses_version(old_cluster, 1, version))
     new_cluster = make_cluster(1, **QUICK_ELECTIONS)
@@ -161,14 +164,16 @@ async def test_commands_refuse_an_older_cluster_and_change_nothing(
             done = run_program("fs", "--servers", *command.split())
             assert done.returncode == 2, command
             assert "start all of its servers with release" in done.stderr, command
-        with pytest.raises(BadRequestError, match=f"needs cluster version 7, .* release {PREVIOUS_RELEASE} or later"):
-            client.update("docs/a", lambda _: b"third")
+        if version < DECLARATIONS[CasKeepingExpiry].since:
+            advice = f"needs cluster version {PREVIOUS_VERSION}, .* release {PREVIOUS_RELEASE} or later"
+            with pytest.raises(BadRequestError, match=advice):
+                client.update("docs/a", lambda _: b"third")
         assert client.stat("docs/a").version == second
     with Client(new) as client:
         assert not client.list()
 
 
-@pytest.mark.parametrize("release", ["release_0_5", "release_0_7"])
+@pytest.mark.parametrize("release", ["release_0_5", "release_0_7", "release_0_8"])
 async def test_an_older_release_needs_all_servers_stopped(
     make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest
 ) -> None:

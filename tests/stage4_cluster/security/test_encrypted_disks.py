@@ -7,7 +7,6 @@ import pytest
 from botocore.exceptions import ClientError
 
 from fileserver.testing import cluster
-from tests.support.clusters import ROOT, eventually
 from tests.support.mounts import until
 from tests.support.policies import for_root, policy, tls_only
 from tests.support.prepared_servers import PATIENCE_SECONDS, Site
@@ -112,23 +111,6 @@ def test_joining(tmp_path):
         second.start()
         until(lambda: refusal(s3), PATIENCE_SECONDS)
         assert [each["voter"] for each in first.status()["servers"]] == [True, False]
-
-
-@pytest.mark.slow
-async def test_an_older_release_declares_nothing(make_cluster, release_0_8_with_fixes):
-    servers = make_cluster(2)
-    servers.variables = {"QUINTET_UNRELEASED": "0"}
-    servers.checkout = release_0_8_with_fixes
-    servers.launch(2)
-    await eventually("the old server has read its configuration", lambda: servers.status(2))
-    servers.checkout = ROOT
-    configure(servers, encrypted_disks=True)
-    servers.launch(1)
-    await servers.leader()
-    status = await servers.status(1)
-    assert [each["encrypted_disks"] for each in status["servers"]] == [True, None]
-    assert "encrypted_disks_differ" in [each["kind"] for each in status["problems"]]
-    assert "unreadable" not in servers.log(2)
 
 
 def test_a_copy_to_undeclared_disks_gets_a_warning():

@@ -15,7 +15,6 @@ from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client import Client, DeniedError, Rule
-from fileserver.client.errors import UnsupportedError
 from fileserver.client.history.rules import list_rules, preview_rule
 from fileserver.client.results import ruled
 from fileserver.client.session import run
@@ -58,7 +57,7 @@ def set_rule(client: Client, change: SetRule, *, locks: bool) -> None:
         rules = run(list_rules(client.session, change.name)).rules
     looser = [rule for rule in _replaced_rules(rules, change.name) if _is_tighter(change, rule)]
     extends_lock = any(_extends_lock(change, rule) for rule in rules)
-    confirm(client, change, locks=locks, extends_lock=extends_lock, is_tighter=bool(looser))
+    confirm(client, change, locks=locks, extends_lock=extends_lock)
     command = LockRule(change.name, change.age_us) if locks else change
     run(client.session.call(Proposal((command,))))
     if looser:
@@ -70,21 +69,15 @@ def set_rule(client: Client, change: SetRule, *, locks: bool) -> None:
         warn(f"the rule is locked, and now protects {_describe_protection(change)}")
 
 
-def confirm(
-    client: Client, change: SetRule, *, locks: bool = False, extends_lock: bool = False, is_tighter: bool = False
-) -> None:
+def confirm(client: Client, change: SetRule, *, locks: bool = False, extends_lock: bool = False) -> None:
     """On a terminal, ask before removing or locking versions, and exit unless the answer is yes."""
     if not is_terminal(sys.stdin):
         return
     prefix = shown_prefix(change.name)
     effects = []
-    try:
-        removals = run(preview_rule(client.session, change, locks=locks))
-        if removals.versions:
-            effects.append(f"This permanently removes {_describe_removals(removals)} from {prefix}.")
-    except UnsupportedError:  # An older server can't count them.
-        if is_tighter:
-            effects.append(f"This permanently removes the versions in {prefix} that exceed the new limits.")
+    removals = run(preview_rule(client.session, change, locks=locks))
+    if removals.versions:
+        effects.append(f"This permanently removes {_describe_removals(removals)} from {prefix}.")
     if locks or extends_lock:
         effects.append(f"The lock protects {_describe_protection(change)}, even if the disks fill up.")
         effects.append("Only the operator, on a server's machine, can undo that.")

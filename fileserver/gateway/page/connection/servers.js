@@ -8,7 +8,6 @@ const PROBE_TIMEOUT_MS = 3000;
 const SEARCH_AGAIN_MS = 1000;
 const BUSY_TRIES = 5;
 const BUSY_MS_MAX = 5000;
-const IDEMPOTENCY_KEYS_SINCE = 8;
 const ROUTES_WITH_KEYS = /^(files|revert|versions)\b/;
 const KEY_REFUSAL = "Idempotency-Key can't be honoured";
 
@@ -39,7 +38,6 @@ export class Servers extends EventTarget {
   #givenUp = new AbortController();
   #search = null;
   #clusterId = null;
-  #clusterVersion = 0;
   #login;
 
   /** @param {Login} login signs the user in when a server asks for it */
@@ -68,10 +66,10 @@ export class Servers extends EventTarget {
     };
   }
 
-  /** Return the header that makes a change of files safe to repeat; null for other requests, or in an older cluster. */
+  /** Return the header that makes a change of files safe to repeat; null for other requests. */
   newKey(path, method = "GET") {
     const changesFiles = !["GET", "HEAD"].includes(method) && ROUTES_WITH_KEYS.test(path);
-    if (!changesFiles || this.#clusterVersion < IDEMPOTENCY_KEYS_SINCE) return null;
+    if (!changesFiles) return null;
     // `crypto.randomUUID` is missing on pages without HTTPS.
     return { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
   }
@@ -92,7 +90,6 @@ export class Servers extends EventTarget {
     own.id ??= answeringId;
     const status = servers.find(({ id }) => id === answeringId)?.status;
     this.#clusterId = status?.cluster_id ?? this.#clusterId;
-    this.#clusterVersion = status?.cluster_version ?? this.#clusterVersion;
     const others = servers.filter(({ id, http }) => id !== own.id && http !== null);
     this.#all = [own, ...others.map(({ id, http }) => ({ id, base: new URL(`${location.protocol}//${http}/`) }))];
     if (isFirst) this.dispatchEvent(new Event("change"));

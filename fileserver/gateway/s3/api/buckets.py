@@ -152,7 +152,7 @@ async def _needs_object_lock(call: S3Call) -> bool:
     """Return whether CreateBucket has to enable Object Lock. That can't be undone, so the bucket must be new."""
     if not protection_formats.is_true(call.request.headers, protection_formats.BUCKET_HEADER):
         return False
-    await object_lock.require_may_enable(call)
+    await call.require_bucket_admin()
     if not await _exists(call):
         return True
     if (await object_lock.protection_of_bucket(call)).has_object_lock:

@@ -25,7 +25,6 @@ from fileserver.model.names import name_of
 from fileserver.model.queries import GetBucket, GetStatus, ListAllVersions, ListFiles, ListUploads, MayWrite, Stat
 from fileserver.model.s3.buckets import BucketSettings, bucket_of
 from fileserver.model.status import MemberStatus
-from fileserver.model.versions import FIRST_RELEASES, RELEASED_VERSION, UNRELEASED_VARIABLE
 
 OWNER_ID: Final = "quintet"
 """Files have no owners, so everything belongs to the cluster."""
@@ -131,17 +130,6 @@ class S3Call:
     async def members(self) -> Sequence[MemberStatus]:
         """Return what this server knows of the cluster's members."""
         return status_in(await self.sender.upstream.call(GetStatus())).servers
-
-    async def require_cluster_version(self, since: int, feature: str, alternative: str) -> None:
-        """Raise S3Error unless the cluster has a feature. An earlier read must have made the status current."""
-        version = status_in(await self.sender.upstream.call(GetStatus())).cluster_version
-        if version >= since:
-            return
-        advice = f"upgrade all servers to release {FIRST_RELEASES[since]}"
-        if since > RELEASED_VERSION:
-            advice = f"try the unreleased version on disposable data: start all servers with {UNRELEASED_VARIABLE}=1"
-        why = f"{feature} needs cluster version {since}, and the cluster uses {version}."
-        raise S3Error("NotImplemented", f"{why} {alternative}, or {advice}.")
 
     def target_url(self) -> str:
         """Return the URL of the target, at the host that the request names."""

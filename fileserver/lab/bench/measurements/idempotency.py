@@ -18,7 +18,7 @@ from fileserver.lab.bench.load.noise import WrongContent
 from fileserver.lab.bench.local import children_of, local_servers, process_figure, wait_until
 from fileserver.lab.bench.results import TextTable
 from fileserver.model.commands import KeepReceipt, KeyedId, Proposal
-from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE
+from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 
@@ -82,7 +82,7 @@ def _cpu_us_per_put(connections: Sequence[HTTPConnection], pids: list[int], seco
 def _memory_bytes(keys: int) -> int:
     """Return how much this process grows while a store remembers keys. A server's log and history would blur that."""
     store = Store()
-    store.upgrade(IDEMPOTENCY_KEYS_SINCE)
+    store.upgrade(SUPPORTED_VERSION)
     before_kib = process_figure(os.getpid(), "status", "VmRSS")
     for start in range(0, keys, _KEYS_PER_BATCH):
         numbers = range(start, min(start + _KEYS_PER_BATCH, keys))

@@ -104,8 +104,7 @@ class KeyedClient(ScriptedClient):
         applied = consistency.scripted_changes.get(attempt.identity)
         if applied is None:
             is_too_large = attempt.size_bytes > min(consistency.max_file_bytes)
-            is_too_new = b"this needs cluster version" in reply.line
-            if reply.word != b"ERR_CMD_ERR" or not (is_too_large or is_too_new):
+            if reply.word != b"ERR_CMD_ERR" or not is_too_large:
                 raise Violation(f"{attempt.identity} gets {reply.line!r}, and isn't in the log")
             return
         consistency.saw_index(applied.index)

@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.clients.keeping_client import RULE_PREFIXES, KeepingClient
-from fileserver.lab.simulation.clients.line_client import gives_reason
 from fileserver.lab.simulation.clients.scripted_client import Script
-from fileserver.model.errors import Reason
-from fileserver.model.versions import PROTECTION_SINCE
 
 WEIGHTS = {
     "lock-rule": 2,
@@ -19,23 +15,13 @@ WEIGHTS = {
     "delete-governed": 3,
     "unlock-versions": 1,
 }
-_TOO_OLD = (Reason.NEEDS_UPGRADE, Reason.UNRELEASED, Reason.UPGRADING)
 PERIODS_US = (300_000, 4_000_000)
 
 
 class ProtectingClient(KeepingClient):
-    """Sends one request at a time, once the cluster has been upgraded."""
-
-    def _ask(self, requests: bytes, replies: int = 1) -> Script[Reply | None]:
-        """Ignore the refusal of a server that has yet to apply the upgrade."""
-        reply = yield from super()._ask(requests, replies)
-        if reply is not None and any(gives_reason(reply, reason) for reason in _TOO_OLD):
-            return None
-        return reply
+    """Sends one request at a time."""
 
     def _script(self) -> Script[None]:
-        if self._model.cluster_version < PROTECTION_SINCE:
-            return
         rng = self._rng
         protections = self._model.kept.protections
         in_buckets = [name for name in self._model.past if protections.bucket(name)]

@@ -14,7 +14,6 @@ from fileserver.lab.simulation.clients.keeping_client import KeepingClient
 from fileserver.lab.simulation.clients.line_client import described
 from fileserver.lab.simulation.clients.scripted_client import Script
 from fileserver.lab.simulation.cluster.server import STRANGER, AnyConnection, SimulatedServer
-from fileserver.model.versions import PUBLIC_FILES_SINCE
 
 WEIGHTS = {"set-bucket": 2, "tag": 2, "get-bucket": 1, "info": 4, "list": 2, "earlier": 2}
 _AS_STRANGER = b"act-as %b %d\r\n" % (STRANGER.name, STRANGER.credential)
@@ -58,7 +57,7 @@ class PublishingClient(KeepingClient):
         """Return settings in the form in which servers keep them."""
         public = [[level, prefix.decode()] for level in ("get", "list") if self._rng.random() < 0.6]
         values = {"documents": {"policy": str(self._count)}, "public": public}
-        can_open_file = self._model.cluster_version >= PUBLIC_FILES_SINCE and name.isascii() and b"/" in name
+        can_open_file = name.isascii() and b"/" in name
         if can_open_file and self._count % 2:
             values["public_files"] = [prefix.decode(), name.decode()]
         return json.dumps(values, separators=(",", ":")).encode() if public else b""

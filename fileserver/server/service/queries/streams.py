@@ -22,7 +22,7 @@ import attrs
 from fileserver.model.answers import Contents, DumpHead, EventPage, FilePage, Fingerprints, LostFile, StreamItem
 from fileserver.model.blobs import Extent
 from fileserver.model.contents import extents_of
-from fileserver.model.dump_formats import agreed_format, has_named_fields
+from fileserver.model.dump_formats import WITH_PROTECTION, agreed_format, has_named_fields
 from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Invalid, NotApplied, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
@@ -41,7 +41,7 @@ from fileserver.model.queries import (
 )
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import LIST, Rights, is_within
-from fileserver.model.versions import FIRST_RELEASES, PROTECTION_SINCE
+from fileserver.model.versions import FIRST_RELEASES
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller
@@ -284,8 +284,8 @@ class Streams:
         store = self._store
         clock_us = self._backend.clock_us()
         dump_format = agreed_format(query.dump_format, store.cluster_version)
-        if query.with_kept and store.kept.rules.protected and dump_format < PROTECTION_SINCE:
-            yield Invalid(Reason.BACKUP_LACKS_LOCKS, (FIRST_RELEASES[PROTECTION_SINCE],))
+        if query.with_kept and store.kept.rules.protected and dump_format < WITH_PROTECTION:
+            yield Invalid(Reason.BACKUP_LACKS_LOCKS, (FIRST_RELEASES[WITH_PROTECTION],))
             return
         settings = self._settings_for(query, clock_us)
         if query.with_settings:  # The client gets everything, and may never say that its backup is complete.

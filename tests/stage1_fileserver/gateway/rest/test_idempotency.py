@@ -180,14 +180,3 @@ def test_a_revert_in_several_transactions_refuses_a_key(web: Web, keyed) -> None
     assert answer.status == 400
     assert "several transactions" in answer.json["detail"]
     assert last_version(web) == before
-
-
-@pytest.mark.usefixtures("unfinished_upgrade")
-def test_a_cluster_that_cannot_remember_keys_refuses_them() -> None:
-    transaction = b'{"steps": [{"do": "incr", "path": "a"}]}'
-    with alone() as client_port, web_next_to(client_port) as web:
-        for request in ("PUT", "/files/a", b""), ("PUT", "/files/a", LARGE), ("POST", "/transaction", transaction):
-            answer = web(*request, Idempotency_Key="k")
-            assert answer.status == 400
-            assert answer.json["detail"].startswith("Idempotency-Key can't be honoured: this needs cluster version")
-        assert web("POST", "/transaction", transaction).json == {"version": 1}

@@ -338,6 +338,6 @@ def test_a_value_over_the_limit_does_not_reach_the_server() -> None:
 
 
 def test_a_key_can_be_sent_again_while_the_cluster_version_is_being_raised() -> None:
-    refusal = f"ERR_CMD_ERR {Reason.UPGRADING.text(8, 7)}\r\n".encode()
+    refusal = f"ERR_CMD_ERR {Reason.UPGRADING.text(9, 8)}\r\n".encode()
     with scripted(replying(refusal)) as web:
         assert web("DELETE", "/files/a", Idempotency_Key="k").status == 503

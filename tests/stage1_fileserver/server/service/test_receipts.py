@@ -122,8 +122,6 @@ def test_a_key_takes_less_than_300_bytes(store: Store) -> None:
 def test_the_log_refuses_what_a_server_could_not_replay(store: Store) -> None:
     with pytest.raises(ValueError, match="request id"):
         run(store, KeepReceipt(), KeyedId(b"key", 0, b"two words"))
-    with pytest.raises(ValueError, match="cluster version"):
-        encode_batch([Proposal((Write(b"a", b""),), KEY)], IDEMPOTENCY_KEYS_SINCE - 1)
 
 
 def test_only_the_gateway_can_send_a_key() -> None:

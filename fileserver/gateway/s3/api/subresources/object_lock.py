@@ -17,7 +17,6 @@ from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import ProtectNew, SetLegalHold, SetObjectLock, SetRetention, SetRule
 from fileserver.model.keeping.kept import NO_RULE_PROTECTION, Protection, RuleProtection, RuleState, Version
 from fileserver.model.queries import MayWrite
-from fileserver.model.versions import PROTECTION_SINCE
 
 _CONFIGURATION: Final = "ObjectLockConfiguration"
 
@@ -30,19 +29,9 @@ async def protection_of_bucket(call: S3Call) -> RuleProtection:
     return NO_RULE_PROTECTION if rule is None else rule.protection
 
 
-async def _require_support(call: S3Call) -> None:
-    await call.require_cluster_version(PROTECTION_SINCE, "Object Lock", "Use versioning alone")
-
-
 def _not_enabled() -> S3Error:
     why = "Bucket is missing Object Lock Configuration. Enable versioning, and then send PutObjectLockConfiguration."
     return S3Error("InvalidRequest", why)
-
-
-async def require_may_enable(call: S3Call) -> None:
-    """Raise an error unless the sender is an admin of the bucket, and the cluster has Object Lock."""
-    await call.require_bucket_admin()
-    await _require_support(call)
 
 
 async def require_may_protect(call: S3Call) -> None:
@@ -50,7 +39,6 @@ async def require_may_protect(call: S3Call) -> None:
     await call.sender.upstream.call(MayWrite(call.target.name))
     await call.require_bucket(call.target)
     if not (await protection_of_bucket(call)).has_object_lock:
-        await _require_support(call)
         raise _not_enabled()
 
 
@@ -79,7 +67,7 @@ async def get_configuration(call: S3Call) -> Response:
 async def put_configuration(call: S3Call) -> Response:
     """Answer PutObjectLockConfiguration."""
     default = protection_formats.default_in(await call.document(_CONFIGURATION))
-    await require_may_enable(call)
+    await call.require_bucket_admin()
     await call.require_bucket(call.target)
     rule = (await call.rules(call.target)).rule_for(call.target.marker)
     if rule is None or not rule.keeps_every_version:

@@ -16,7 +16,6 @@ from fileserver.gateway.s3.errors import S3Error, translated
 from fileserver.model.protection import why_not_tls_only
 from fileserver.model.queries import GetBucket
 from fileserver.model.s3.buckets import TLS_ONLY, BucketSettings
-from fileserver.model.versions import PUBLIC_FILES_SINCE
 
 BLOCK_ACLS: Final = "BlockPublicAcls"
 IGNORE_ACLS: Final = "IgnorePublicAcls"
@@ -86,9 +85,6 @@ async def _replace_policy(call: S3Call) -> None:
     await call.require_readable_bucket()
     text = policies.text_of(body)
     grants = policies.grants_of(text, call.target.bucket)  # A policy that is suspended must be valid too.
-    if grants.files:
-        alternative = "Name a prefix that ends in *"
-        await call.require_cluster_version(PUBLIC_FILES_SINCE, "A policy for single objects", alternative)
     if grants.requires_tls:
         await _require_tls_everywhere(call)
     await bucket_settings.change_settings(call, partial(_replaced, call, POLICY, text))

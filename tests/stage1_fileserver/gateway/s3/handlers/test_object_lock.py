@@ -176,23 +176,6 @@ def test_a_bucket_without_the_lock_promises_no_protection(plain):
     assert not plain.versions(Prefix="k")
 
 
-@pytest.mark.usefixtures("unfinished_upgrade")
-def test_an_older_cluster_version_refuses_and_changes_nothing():
-    with server_without_raft() as server, closing(test_api.s3_client(server)) as s3:
-        bucket = Locked(s3, "old")
-        assert error_of(bucket.create_bucket, ObjectLockEnabledForBucket=True) == "NotImplemented"
-        assert error_of(bucket.head_bucket) == "404"
-        bucket.create_bucket()
-        assert "Status" not in bucket.get_bucket_versioning()
-        bucket.set_status("Enabled")
-        version = bucket.add("k")
-        for request in (bucket.configure, *requests_for_protection(bucket)):
-            with pytest.raises(ClientError, match=r"NotImplemented.*Object Lock needs cluster version 8"):
-                request()
-        assert error_of(bucket.default) == "ObjectLockConfigurationNotFoundError"
-        bucket.destroy(version, **BYPASS)
-
-
 # New versions
 
 

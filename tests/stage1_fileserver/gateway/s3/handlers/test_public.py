@@ -214,15 +214,6 @@ def test_a_policy_can_be_narrowed_to_single_objects(files, bucket, status):
     assert status("/pub/a") == 200
 
 
-def test_single_objects_need_their_cluster_version(unfinished_upgrade):
-    with server_without_raft() as released, closing(s3_client(released)) as client:
-        bucket = Tagged(client, "old")
-        bucket.create_bucket()
-        bucket.allow(getting("old"), for_root("old"))
-        with pytest.raises(ClientError, match=r"NotImplemented.*cluster version 8.*still in force"):
-            bucket.allow(statement("s3:GetObject", f"{ARN}old/a"))
-
-
 def test_a_refusal_tells_readers_that_the_previous_policy_stays(files, bucket, anna):
     def is_told(sender, refused):
         with pytest.raises(ClientError) as caught:
