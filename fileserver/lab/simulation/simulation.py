@@ -17,8 +17,9 @@ from unittest.mock import patch
 
 from fileserver.lab.simulation.backup import check_backup
 from fileserver.lab.simulation.bad_links import check_bad_links
-from fileserver.lab.simulation.checks import kept, model
-from fileserver.lab.simulation.checks.model import ABANDONED_SECONDS, IDLE_SECONDS
+from fileserver.lab.simulation.checks import kept, purging
+from fileserver.lab.simulation.checks.model import IDLE_SECONDS
+from fileserver.lab.simulation.checks.multipart import ABANDONED_SECONDS
 from fileserver.lab.simulation.clients.careless_client import CarelessClient
 from fileserver.lab.simulation.clients.keeping_client import KeepingClient
 from fileserver.lab.simulation.clients.keyed_client import KeyedClient
@@ -66,7 +67,7 @@ WINDOW_BYTES = 150_000
 def _tiny_batches() -> Iterator[None]:
     """Let a few versions fill a purge, and a few deleted bytes be worth forgetting."""
     with ExitStack() as patches:
-        for module in (kept_handlers, version_table, kept, model):
+        for module in (kept_handlers, version_table, kept, purging):
             patches.enter_context(patch.object(module, "PURGED_AT_ONCE", 3))
         patches.enter_context(patch.object(reclaimer, "SMALL_BYTES_MIN", 1))
         yield

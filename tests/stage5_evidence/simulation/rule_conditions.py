@@ -47,7 +47,7 @@ CONDITIONS = (
     Conditions(
         15,
         f"{_MOUNTS} think-us=1000000 keepers=3 shared=0.1 mount-weights=2,1,2,1,8,1 cached-mounts=1",
-        ("mounts: ", "leases: ", "_in_use", "claim.is_orphan", "Lease", "Locks"),
+        ("mounts: ", "leases: ", "refusal_if_locked", "claim.is_orphan", "Lease", "Locks"),
     ),
     Conditions(
         15,
@@ -91,7 +91,7 @@ CONDITIONS = (
     Conditions(
         15,
         f"{_THREE} delay-us-max=50000 keepers=6 clients=4 folders=0.6 files=1",
-        ("_ends_lifecycle", "unless command.version == self.past"),
+        ("ends_lifecycle", "unless command.version == self.past"),
     ),
     Conditions(1, f"{_THREE} clients=20 folders=0.7 files=1", ("first_date_index",)),
     Conditions(10, "servers=3 faults=slow-disk,kill fault-pause-us=500000 clients=1", ("hard_state_is_saved",)),
@@ -111,7 +111,13 @@ CONDITIONS = (
     Conditions(
         15,
         "lockers=2 keepers=3 updaters=2 shared=0.8 files=2 weights=0,0,1,0,2,0,4 released-only=no",
-        ("began_as_lock", "is_unkept_lock", "not entries[-1].until", "self.state_for(name) is RuleState.KEEPING"),
+        (
+            "old.is_lock",
+            "version_8: ",
+            "is_unkept_lock",
+            "not entries[-1].until",
+            "self.state_for(name) is RuleState.KEEPING",
+        ),
     ),
     Conditions(5, "lockers=2 released-only=no", ("unless self._covering",)),
     Conditions(
@@ -132,12 +138,15 @@ CONDITIONS = (
     Conditions(
         15,
         "protectors=1 keepers=6 clients=1 files=10 folders=0 released-only=no",
-        ("if (error := self._protecting.refusal(found))",),
+        ("if (error := model.protecting.refusal(found))",),
     ),
     Conditions(
         15,
         "protectors=2 keepers=6 lockers=2 clients=1 files=1 folders=0 weights=1,0,0,0,0,0,0 released-only=no",
-        ("model: if is_locked",),
+        (
+            "reverting: if is_locked",
+            "writing: if is_locked",
+        ),
     ),
     Conditions(30, "users=1 keepers=1 files=2 folders=0.8", ("row.charged_bytes",)),
     Conditions(
@@ -171,18 +180,15 @@ EXCUSED = (
     # Only a tombstone can precede the versions of a temporary file.
     "kept: if earlier and earlier[-1].kind is not VersionKind.TOMBSTONE",
     # A folder revert is refused if a version that it needs has no entry.
-    "model: if not (entry and entry.file)",
+    "reverting: if not (entry and entry.file)",
     # These need several particular changes of one file in a row, some with an upgrade in between.
     # test_rare_histories.py compares the model with the store on each.
     "kept: if any((it.has_saved for _, it in sources))",
     "kept: if earlier.has_moved or earlier.is_discarded",
     "kept: if not self.is_unkept_lock(name, lock)",
     "kept: unless earlier.file.identity != last.file.identity",
-    "model: if current.is_held_lock and self.cluster_version >= KEPT_DEADLINES_SINCE",
-    "model: if entry is None and (not 0 < command.version < self.version)",
-    "model: if has_records and (entry is None or entry.since != remaining[-1].until)",
+    "purging: if entry is None and (not 0 < command.version < model.version)",
     "model: unless (tombstone := self.kept.tombstone_of(former, entry))",
-    "model: unless entry.ttl is not None",
-    "model: unless old.version < self._proposal_version",
+    "writing: unless old.version < model.draft.first_version",
 )
 """The branches that runs needn't reach."""

@@ -15,6 +15,7 @@ from fileserver.model.keeping.kept import RuleState
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.versions import KEPT_DEADLINES_SINCE, SUPPORTED_VERSION
 from fileserver.store.store import Store
+from fileserver.store.tables.kept.row import KEPT, PAST
 from tests.stage5_evidence.simulation.batches import SECOND_US, encode
 from tests.stage5_evidence.simulation.test_model import assert_same
 
@@ -81,14 +82,16 @@ HISTORIES = {
     "a probe has the temporary name": [KEEP_TWO, WRITE, c.Write(b"tmp", b""), c.Delete(b"tmp"), DRAFT, SAVE, *PUSH_OUT],
     "a future version is purged": [KEEP, WRITE, c.Purge(b"a", 9)],
 }
-ACROSS_UPGRADE = {
-    "a kept lock is made permanent": ([KEEP, LOCK], [PERSIST, WRITE]),
-    "a deleted file is reverted": ([KEEP, WRITE, DELETE], [c.Revert(b"a", 1)]),
+FROM_VERSION_7 = {
+    "a kept lock is made permanent": ([KEEP, LOCK], [PERSIST, WRITE], [b"holder"]),
+    "a deleted file is reverted": ([KEEP, WRITE, DELETE], [c.Revert(b"a", 1)], [b"data"]),
     "a file is undeleted across a gap": (
         [KEEP, WRITE, WRITE, DELETE],
         [c.Purge(b"a", 2), c.DeleteVersion(b"a", 3)],
+        [],
     ),
 }
+"""The changes before and after an upgrade, and the contents that are kept in the end."""
 
 
 def compare(changes_by_cluster_version: dict[int, list[c.Command | c.Proposal]]) -> None:
@@ -115,7 +118,18 @@ def test_the_model_keeps_what_the_store_keeps(history: str) -> None:
     compare({SUPPORTED_VERSION: HISTORIES[history]})
 
 
-@pytest.mark.parametrize("history", ACROSS_UPGRADE)
-def test_they_agree_on_versions_that_recorded_no_deadline(history: str) -> None:
-    before, after = ACROSS_UPGRADE[history]
-    compare({KEPT_DEADLINES_SINCE - 1: before, SUPPORTED_VERSION: after})
+@pytest.mark.parametrize("history", FROM_VERSION_7)
+def test_the_store_handles_versions_that_recorded_no_deadline(history: str) -> None:
+    """The model doesn't know cluster version 7, but stores still have its rows."""
+    before, after, kept = FROM_VERSION_7[history]
+    store = Store()
+    for cluster_version, changes in ((KEPT_DEADLINES_SINCE - 1, before), (SUPPORTED_VERSION, after)):
+        store.upgrade(cluster_version)
+        for change in changes:
+            payload = encode(change, cluster_version=cluster_version, date_us=SECOND_US)
+            (result,) = store.apply(SECOND_US, 1, BytesIO(payload))
+            assert isinstance(result, int)
+    file = store.lookup(b"a")
+    assert file is not None
+    assert (file.content, file.deadline_us) == (b"data", 0)
+    assert [row.content for row in store.kept.index.all_rows() if row.flags & PAST == KEPT] == kept

@@ -28,11 +28,12 @@ import attrs
 
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.blobs import BlobBytes, by_id, check_quotas
-from fileserver.lab.simulation.checks.file_state import FileState
+from fileserver.lab.simulation.checks.file_state import NEVER_WAS, FileState
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
 from fileserver.lab.simulation.checks.kept_rows import check_rows, check_rules
 from fileserver.lab.simulation.checks.leases import LeasesModel
-from fileserver.lab.simulation.checks.model import NEVER_WAS, Applied, FilesModel, Outcome, Part, UploadState, batch_in
+from fileserver.lab.simulation.checks.model import Applied, FilesModel, batch_in
+from fileserver.lab.simulation.checks.model_state import Outcome, Part, UploadState
 from fileserver.lab.simulation.checks.names import APART
 from fileserver.lab.simulation.checks.requests import (
     ANY_IDENTITY,

@@ -15,7 +15,8 @@ from typing import Final
 import attrs
 
 from fileserver.lab.simulation.checks.file_state import FileState
-from fileserver.lab.simulation.checks.model import FilesModel, Step
+from fileserver.lab.simulation.checks.model import FilesModel
+from fileserver.lab.simulation.checks.model_state import Step
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.events import EventKind
 
@@ -106,7 +107,7 @@ class DeadlineChecker:
             case Verb.UPDATE_EXISTING:
                 return bool(step.before.version)
             case Verb.REVERT_FOLDER:
-                return not step.before.is_held_lock and not self._resurrects(name, step)
+                return not step.before.is_lock and not self._resurrects(name, step)
         return True
 
     def _resurrects(self, name: bytes, step: Step) -> bool:

@@ -61,14 +61,9 @@ class FileState:
         return -((self.clock_us - self.deadline_us) // 1_000_000) if self.deadline_us else 0
 
     @property
-    def is_held_lock(self) -> bool:
-        """Whether it is a lock or a place in its queue, and no copy of one."""
-        return bool(self.deadline_us) and LOCK_MARK in self.attributes
-
-    @property
-    def began_as_lock(self) -> bool:
+    def is_lock(self) -> bool:
         """Whether it is a lock, and not merely a marked file that a touch has given a deadline."""
-        return self.is_held_lock and self.touched == (0, 0)
+        return bool(self.deadline_us) and LOCK_MARK in self.attributes and self.touched == (0, 0)
 
     @property
     def is_number(self) -> bool:
@@ -85,6 +80,10 @@ class FileState:
             return int(self.content)
         return None
 
+    def unmarked(self) -> FileState:
+        """Return the same version as ordinary data."""
+        return attrs.evolve(self, attributes=tuple(pair for pair in self.attributes if pair != LOCK_MARK))
+
     def is_like(self, other: FileState) -> bool:
         """Return whether two files have the same content, flags and attributes."""
         return (self.content, self.flags, self.attributes) == (other.content, other.flags, other.attributes)
@@ -92,3 +91,6 @@ class FileState:
     def may_have_left(self, seconds: int) -> bool:
         """Return whether the file could have that many seconds left at some time of this state."""
         return (1 if self.deadline_us else 0) <= seconds <= self.seconds_left
+
+
+NEVER_WAS = FileState(0, 0, b"", 0, 0)

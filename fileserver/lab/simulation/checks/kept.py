@@ -12,13 +12,12 @@ from typing import NamedTuple
 
 import attrs
 
-from fileserver.lab.simulation.checks.file_state import FileState
+from fileserver.lab.simulation.checks.file_state import NEVER_WAS, FileState
 from fileserver.lab.simulation.checks.protection import Protections, Times
 from fileserver.lab.simulation.checks.requests import Violation, unescaped
 from fileserver.model.commands import SAME_LIMIT, SetRule
 from fileserver.model.keeping.kept import PURGED_AT_ONCE, UNPROTECTED, Protection, RuleState, VersionKind
 from fileserver.model.lock_marks import LOCK_MARK
-from fileserver.model.versions import PROTECTION_SINCE
 
 SOON_US = 10_000_000
 """Longer than any period for which simulated clients protect a version, apart from defaults."""
@@ -55,8 +54,8 @@ class Entry(NamedTuple):
     """Whether quotas ignore its bytes, because the next entry begins with them."""
     is_renamed: bool = False
     """Whether quotas ignore its bytes, because they are charged under the file's new name."""
-    ttl: int | None = None
-    """The seconds that a kept version gets if it comes back, 0 for ever; None if it hasn't recorded them."""
+    ttl: int = 0
+    """The seconds that a kept version gets if it comes back, 0 for ever."""
     has_moved: bool = False
     """Whether a rename has ended the version."""
     has_saved: bool = False
@@ -87,7 +86,7 @@ class Effect(NamedTuple):
     """Also true of a change of attributes."""
     only_times: bool = False
     is_renamed: bool = False
-    ttl: int | None = None
+    ttl: int = 0
     has_moved: bool = False
     has_saved: bool = False
     is_discarded: bool = False
@@ -301,21 +300,20 @@ class KeptModel:
 
     def is_unkept_lock(self, name: bytes, file: FileState) -> bool:
         """Return whether a file is a lock that has no entry."""
-        return file.began_as_lock and self.find(name, file.version) is None
+        return file.is_lock and self.find(name, file.version) is None
 
     def without_locks(self, effect: Effect) -> Effect | None:
-        """Return what rules see of a change if they don't keep locks; None for nothing."""
-        nothing = FileState(0, 0, b"", 0, 0)
+        """Return what rules see of a change, since they don't keep locks; None for nothing."""
         was_lock = self.is_unkept_lock(effect.name, effect.old)
-        is_lock = effect.new.began_as_lock and (was_lock or not effect.only_times)
+        is_lock = effect.new.is_lock and (was_lock or not effect.only_times)
         if not was_lock and not is_lock:
             return effect
         seen = effect._replace(is_append=False, only_times=False, follows_lock=was_lock, has_no_entry=is_lock)
         if is_lock:
-            return seen._replace(new=nothing) if effect.old.version and not was_lock else None
+            return seen._replace(new=NEVER_WAS) if effect.old.version and not was_lock else None
         entries = self.of(effect.name)
         needs_tombstone = entries and entries[-1].file and self.state_for(effect.name) is RuleState.KEEPING
-        return seen._replace(old=nothing) if effect.new.version or needs_tombstone else None
+        return seen._replace(old=NEVER_WAS) if effect.new.version or needs_tombstone else None
 
     def note_lock_gone(self, name: bytes, version: int) -> None:
         """Note that a lock without an entry has been replaced or removed."""
@@ -395,7 +393,7 @@ class KeptModel:
             entry = Entry(kind, version, version, since, is_null, client, is_bare=effect.is_bare)
             if new.version:
                 entry = entry._replace(protection=self.protections.default_for(name, new.content, self.times.date_us))
-            entries.append(entry._replace(began_expiring=bool(new.deadline_us) and effect.ttl is not None))
+            entries.append(entry._replace(began_expiring=bool(new.deadline_us)))
         self.entries[name] = tuple(entries)
         self._remove_surplus(name)
 
@@ -548,14 +546,13 @@ class KeptModel:
         self.remove(name, entry)
         self.purged |= {entry.id, entry.version}
 
-    def uncover(self, name: bytes, version: int, cluster_version: int) -> None:
+    def uncover(self, name: bytes, version: int) -> None:
         """Make the last entry of a file the latest again. A kept version becomes current as ``version``."""
         *earlier, last = self.of(name)
         if file := last.file:
             if self.protections.locked_rules(name):
                 raise Violation(f"the past of {name!r} gets a gap, although its rule is locked")
-            stays_known = last.id == last.version or cluster_version >= PROTECTION_SINCE
-            self.add_gap(name, last.until if stays_known else last.since, version)
+            self.add_gap(name, last.until, version)
             last = Entry(
                 VersionKind.CURRENT, last.id, version, last.since, last.is_null, last.client, protection=last.protection
             )

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Final
 
 from fileserver.lab.simulation.checks.consistency import ConsistencyChecker
-from fileserver.lab.simulation.checks.model import Step
+from fileserver.lab.simulation.checks.model_state import Step
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.commands import RemoveDue, RevertAll
 from fileserver.model.events import EventKind
@@ -104,7 +104,7 @@ class LockChecker:
     def _check_displacement(self, step: Step) -> None:
         """Check a change by another client. The locks of version 0.2.0 have no mark, so nothing can spare them."""
         is_untold = isinstance(step.proposal.commands[0], RevertAll | RemoveDue)
-        if step.before.is_held_lock and is_untold:
+        if step.before.is_lock and is_untold:
             raise Violation(f"{step.proposal.commands[0]} displaces the holder with version {step.before.version}")
 
     def _check_queue(self) -> None:

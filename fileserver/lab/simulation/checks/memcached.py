@@ -11,7 +11,8 @@ from typing import Final, NamedTuple
 import attrs
 
 from fileserver.lab.simulation.checks.file_state import FileState
-from fileserver.lab.simulation.checks.model import FilesModel, Outcome
+from fileserver.lab.simulation.checks.model import FilesModel
+from fileserver.lab.simulation.checks.model_state import Outcome
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.commands import Aborted
 from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT

@@ -7,10 +7,10 @@ from collections.abc import Callable
 import attrs
 
 from fileserver.lab.simulation.checks.blobs import BlobBytes
-from fileserver.lab.simulation.checks.file_state import FileState
+from fileserver.lab.simulation.checks.file_state import NEVER_WAS, FileState
 from fileserver.lab.simulation.checks.kept import Entry
 from fileserver.lab.simulation.checks.kept_rows import check_rows, check_rules
-from fileserver.lab.simulation.checks.model import NEVER_WAS, FilesModel
+from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.contents import Content, bytes_of
 from fileserver.model.errors import Gone

@@ -6,7 +6,8 @@ from collections import deque
 from typing import Final
 
 from fileserver.lab.simulation.checks.consistency import ConsistencyChecker
-from fileserver.lab.simulation.checks.model import FilesModel, PastChange
+from fileserver.lab.simulation.checks.model import FilesModel
+from fileserver.lab.simulation.checks.model_state import PastChange
 
 
 class Timeline:

@@ -10,8 +10,10 @@ import attrs
 
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.consistency import Listed
-from fileserver.lab.simulation.checks.model import TAGS, FilesModel, Moment
+from fileserver.lab.simulation.checks.model import FilesModel
+from fileserver.lab.simulation.checks.model_state import Moment
 from fileserver.lab.simulation.checks.requests import Violation, unescaped
+from fileserver.lab.simulation.checks.writing import TAGS
 from fileserver.lab.simulation.clients.line_client import described, gives_reason
 from fileserver.lab.simulation.clients.request_source import FOLDERS
 from fileserver.lab.simulation.clients.scripted_client import Script, ScriptedClient

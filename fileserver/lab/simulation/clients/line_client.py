@@ -15,7 +15,7 @@ from random import Random
 
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.consistency import Listed
-from fileserver.lab.simulation.checks.model import FILE_ONTO_FOLDER, PATH_TOO_LONG
+from fileserver.lab.simulation.checks.renaming import FILE_ONTO_FOLDER, PATH_TOO_LONG
 from fileserver.lab.simulation.checks.requests import Request, Violation, unescaped
 from fileserver.lab.simulation.clients.connected_client import ConnectedClient
 from fileserver.lab.simulation.clients.line_protocol import encode, is_put, queued_requests

@@ -8,8 +8,10 @@ from collections.abc import Callable
 from functools import partial
 
 from fileserver.lab.replies import Reply
-from fileserver.lab.simulation.checks.model import TAGS, FilesModel, Moment
+from fileserver.lab.simulation.checks.model import FilesModel
+from fileserver.lab.simulation.checks.model_state import Moment
 from fileserver.lab.simulation.checks.requests import unescaped
+from fileserver.lab.simulation.checks.writing import TAGS
 from fileserver.lab.simulation.clients.keeping_client import KeepingClient
 from fileserver.lab.simulation.clients.line_client import described
 from fileserver.lab.simulation.clients.scripted_client import Script

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fileserver.lab.replies import Reply
-from fileserver.lab.simulation.checks.model import UploadState
+from fileserver.lab.simulation.checks.model_state import UploadState
 from fileserver.lab.simulation.checks.mounts import CELL_BYTES
 from fileserver.lab.simulation.checks.requests import Violation, bytes_in
 from fileserver.lab.simulation.clients.line_client import gives_reason
