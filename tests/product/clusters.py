@@ -207,6 +207,7 @@ class Cluster:
                 subprocess.run(["umount", "--lazy", machine.directory], check=True)
         for directory in self.directory.glob("*[0-9]"):  # Also those of machines that have failed to join.
             shutil.rmtree(directory, ignore_errors=True)
+        (self.directory / "clocks").unlink(missing_ok=True)
         self.machines, self.left_behind = [], []
 
     def save_image(self) -> None:

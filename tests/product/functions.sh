@@ -55,6 +55,8 @@ start() {
 }
 # rot FILE: change its last byte, but not its time.
 rot() { replay_command rot "$1"; }
+# shift_clocks FILE WALL_SECONDS MONOTONIC_SECONDS
+shift_clocks() { replay_command shift-clocks "$@"; }
 list_all_servers() { replay_command list-all-servers "$1"; }
 move_to_small_disk() {
     cp -a "$1" moving && mount -t tmpfs -o size=40m quintet-test "$1" && cp -a moving/. "$1" && rm -r moving

@@ -2,16 +2,19 @@
 
 ``python -m tests.product.limits fs ...`` runs a program of ``bin/`` with them. There, the variable ``ROUTES`` can
 describe the user's network: with ``7:1 1:9``, connections to port 7 arrive at port 1, and those to port 1 at port 9.
-``DAYS_AHEAD`` moves the clock from which a server takes its dates.
+``CLOCKS`` names a file in which `shift_clocks` moves the clocks of a running server.
 """
 
+import mmap
 import os
 import signal
 import socket
+import struct
 import sys
 import time
 from collections.abc import Collection, Iterator
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 from unittest.mock import patch
 
 from fileserver.cli.__main__ import main
@@ -28,6 +31,7 @@ _LIMITS = {
         "backup.standby.sending.CHUNK_FILES": 2,
         "backup.standby.following._JOINED_FILES_MAX": 2,
         "backup.standby.following._CONFIRM_SECONDS": 0.05,
+        "cli.fs_commands.backups.standby._HEARTBEAT_SECONDS": 0.5,
         "cli.fs_commands.backups.standby._LOOK_SECONDS": 0.03,
         "cli.fs_commands.backups.standby._REPORT_SECONDS": 0,
     },
@@ -45,6 +49,16 @@ _LIMITS = {
     },
 }
 """By a word of the command line, since importing every module would slow each program down."""
+_PACKING = {
+    "main/1": {"unpacked_min": 0, "unpacked_max": 0, "page_files": 1},
+    "main/3": {},
+}
+"""By machine. Clients prefer the first, which packs each file at once. The third packs none, and has to agree."""
+_USUAL_PACKING = {"unpacked_min": 2, "unpacked_max": 4, "page_files": 2}
+_PAGE_FILES = 4
+"""For all machines, since a page of one file could have no gaps."""
+_OFFSETS = struct.Struct("qq")
+"""The seconds by which the wall clock and the monotonic clock are ahead."""
 
 
 @contextmanager
@@ -67,16 +81,40 @@ def _reroute(routes: str) -> None:
     socket.socket.connect_ex = translating(socket.socket.connect_ex)
 
 
-def _advance_clock(days: int) -> None:
-    real_time_ns = time.time_ns
-    time.time_ns = lambda: real_time_ns() + days * 86_400 * 10**9
+def _pack_early(machine: Path) -> None:
+    from fileserver.store.tables.files import file_map, packing_limits  # noqa: PLC0415 - only servers need the store
+
+    limits = packing_limits.PackingLimits(**_PACKING.get("/".join(machine.parts[-2:]), _USUAL_PACKING))
+    page_list = file_map.PageList
+    patch.object(packing_limits.PackingLimits, "within", lambda _memory_bytes: limits).start()
+    patch.object(file_map, "PageList", lambda _page_files: page_list(_PAGE_FILES)).start()
+
+
+def shift_clocks(file: Path, wall_seconds: int, monotonic_seconds: int) -> None:
+    """Move the clocks of the server that has this file as ``CLOCKS``. Moving both alike lets time pass."""
+    if not file.exists():
+        file.write_bytes(_OFFSETS.pack(0, 0))
+    with file.open("r+b") as opened, mmap.mmap(opened.fileno(), 0) as offsets:
+        wall, monotonic = _OFFSETS.unpack(offsets)
+        offsets[:] = _OFFSETS.pack(wall + wall_seconds, monotonic + monotonic_seconds)
+
+
+def _follow_clocks(file: Path) -> None:
+    with file.open("r+b") as opened:
+        offsets = memoryview(mmap.mmap(opened.fileno(), 0)).cast("q")
+    real_time_ns, real_clock, real_clock_ns = time.time_ns, time.clock_gettime, time.clock_gettime_ns
+    time.time_ns = lambda: real_time_ns() + offsets[0] * 10**9
+    time.clock_gettime = lambda clock: real_clock(clock) + offsets[1]
+    time.clock_gettime_ns = lambda clock: real_clock_ns(clock) + offsets[1] * 10**9
 
 
 if __name__ == "__main__":
     signal.signal(signal.SIGHUP, signal.SIG_DFL)  # A long search may run under nohup, but steps send this signal.
     if "ROUTES" in os.environ:
         _reroute(os.environ["ROUTES"])
-    if "DAYS_AHEAD" in os.environ:
-        _advance_clock(int(os.environ["DAYS_AHEAD"]))
+    if "CLOCKS" in os.environ:
+        _follow_clocks(Path(os.environ["CLOCKS"]))
+    if sys.argv[1:3] == ["fileserver", "--dir"]:
+        _pack_early(Path(sys.argv[3]))
     with small_limits(sys.argv):
         main()

@@ -7,7 +7,7 @@
 5. Nobody gains access, unless an admin was told.
 6. No change reaches a cluster that the user didn't name.
 7. If ``health`` exits with 0, the cluster can lose a server, or says that it can't.
-8. No protected version disappears or changes, until the operator lifts its protection.
+8. No protected version disappears or changes, until its protection ends or is lifted by somebody who may do that.
 
 A step says what it has asked for (`Intent`), and `check_outcome` compares that with the files before and after.
 """
@@ -149,7 +149,7 @@ class Protected(NamedTuple):
 
 @attrs.define
 class Protection:
-    """What the steps have locked. No protection ends by itself during an example."""
+    """What the steps have protected for the rest of the example."""
 
     folders: set[str] = attrs.Factory(set)
     """Those with a locked rule."""
@@ -158,6 +158,10 @@ class Protection:
     """The version after which the bucket's default retention applies."""
     chosen: set[tuple[str, int]] = attrs.Factory(set)
     """The name and id of each version with a retention or a legal hold of its own."""
+    governed: set[tuple[str, int]] = attrs.Factory(set)
+    """Those of them whose retention an admin could bypass."""
+    challenged: set[tuple[str, int, bool]] = attrs.Factory(set)
+    """The versions that have withstood a deletion, each with whether it was current then."""
     versions: dict[tuple[str, int], Protected] = attrs.Factory(dict)
     """All protected versions, as they were first seen."""
 

@@ -80,6 +80,9 @@ _DELETE_LOCKS = """for path in self._remote.skipped.keys() - self._local.keys() 
         """
 _FILES = "store/commands/file_handlers.py"
 _VERSIONS = "store/tables/kept/version_table.py"
+_ENTRIES = "store/tables/files/packed/entries.py"
+_PAGES = "store/tables/files/packed/page_list.py"
+_FOLLOWING = "backup/standby/following.py"
 _NO_ASSERTION = _VERSIONS, "remove_at", "now = None"
 # fmt: off
 BROAD_BUGS = {
@@ -99,8 +102,57 @@ BROAD_BUGS = {
         "store/queries/rule_changes.py", "_refuse_weakening", "if new.versions: return"),
     "locked-rules-can-be-turned-off": BroadBug("locked-rule", "protection",
         "store/queries/rule_changes.py", "_refuse_weakening", "if new.state is not RuleState.KEEPING: return"),
-    "a-wrong-clock-ends-protection": BroadBug("protection-under-stress", "protection",
+    "a-wrong-clock-ends-protection": BroadBug("protection-under-stress", "clocks",
         "store/tables/date_table.py", "passed_us", "return self.date_us + clock_us - self.clock_us"),
+    "anybody-bypasses-governance": BroadBug("governance-mode", "governance",
+        "gateway/s3/api/subresources/object_lock.py", "asks_for_bypass", "return True"),
+    "a-bypass-deletes-any-version": BroadBug("governance-mode", "governance",
+        "store/commands/kept_handlers.py", "_clear_for_deletion",
+        "if type(command) is commands.DeleteGovernedVersion: return", _NO_ASSERTION),
+    "a-default-can-be-bypassed": BroadBug("object-lock", "protection",
+        "gateway/s3/api/subresources/object_lock.py", "enable",
+        "default = default._replace(mode=type(default.mode).GOVERNANCE) if default.days else default"),
+    "removing-a-marker-ends-protection": BroadBug("governance-mode", "governance",
+        _VERSIONS, "put", "if row.id != row.version: row = row._replace(protection=type(row.protection)())"),
+    "protection-never-ends": BroadBug("passing-time", "clocks",
+        "store/tables/kept/protection.py", "protection_left_us", "now = UNKNOWN_TIME"),
+    "users-share-their-keys": BroadBug("keyed-requests", "retries",
+        "store/commands/shortcut.py", "client_key", "return client"),
+    "runs-of-writes-ignore-receipts": BroadBug("keyed-requests", "retries",
+        "store/commands/receipts.py", "keep_all_receipts", "return True"),
+    "failures-leave-no-receipt": BroadBug("keyed-requests", "retries",
+        "gateway/rest/idempotency.py", "keep", "return"),
+    "keys-ignore-the-body": BroadBug("keyed-requests", "retries",
+        "gateway/rest/idempotency.py", "finish", "return b'0' * _FINGERPRINT_BYTES"),
+    "receipts-are-forgotten-early": BroadBug("passing-time", "clocks",
+        "store/tables/clients.py", "_remove_forgotten", "clock_us += REMEMBERED_US // 2"),
+    "snapshots-lose-receipts": BroadBug("packed-files", "packing",
+        "store/tables/clients.py", "restore", "clients = [each.replace(b'\\0', b'?') for each in clients]"),
+    "packing-loses-dates": BroadBug("packed-files", "packing",
+        _ENTRIES, "encode_entry", "file = (*file[:5], 1, *file[6:])"),
+    "packing-loses-attributes": BroadBug("private-file-with-tags", "files",
+        _ENTRIES, "_decode_attributes", "return ()"),
+    "quotas-overlook-packed-files": BroadBug("packed-files", "packing",
+        _PAGES, "sizes", "return iter(())"),
+    "pages-ignore-the-order-of-paths": BroadBug("packed-files", "packing",
+        _PAGES, "_fitting_both_orders", "return [*new]"),
+    "snapshots-revive-packed-files": BroadBug("packed-files", "packing",
+        _PAGES, "for_snapshot", "return self.data"),
+    "packed-files-never-expire-after-a-restart": BroadBug("packed-files", "packing",
+        "store/tables/files/file_table.py", "load_page",
+        "page = self.files.load_page(data)\n"
+        "self.content_bytes += sum(page.sizes)\n"
+        "return self.quotas.add_sorted(page.names, page.sizes)"),
+    "packed-files-lose-their-blobs": BroadBug("packed-files", "packing",
+        "store/content/blob_table.py", "pin", "return", ("store/content/blob_table.py", "unpin", "return")),
+    "a-blocked-standby-reports-progress": BroadBug("blocked-standby", "copies",
+        _FOLLOWING, "_advance_report", "self._reached = self._source.position.limited_to(self._drift.covered)"),
+    "a-standby-forgets-blocked-files": BroadBug("blocked-standby", "copies",
+        "backup/standby/sending.py", "send", "self.blocked.clear()"),
+    "a-standby-replaces-held-locks": BroadBug("blocked-standby", "copies",
+        "backup/standby/sending.py", "spares", "return False"),
+    "a-standby-drops-refused-files": BroadBug("blocked-standby", "copies",
+        _FOLLOWING, "_retry", "self.sender.wanted.clear()"),
     "no-file-is-a-lock": BroadBug("held-lock", "folders",
         "model/lock_marks.py", "is_live_lock", "return False"),
     "reverts-ignore-the-locks-of-mounts": BroadBug("open-database", "past,routes",

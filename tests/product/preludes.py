@@ -80,6 +80,8 @@ def _for_clusters(name: str) -> dict[str, list[Prelude]]:
         "switch_over": [standby],
         "fail_over_unplanned": [standby],
         "write_to_standby": [standby],
+        "block_standby_with_locks": [standby],
+        "block_standby_with_quota": [standby],
         "refill_from_standby": [standby],
         "back_up_both_clusters": [Prelude("with files in both", after=[call("copy_once", folder="")])],
         "restore_everything": [Prelude("with a quota", after=[quota, call("back_up_to_file"), write(name), opening])],

@@ -4,13 +4,17 @@ What is protected follows from the steps alone. The servers' opinion of that is 
 """
 
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 from fileserver.client import Client
 from fileserver.client.session import run, versions_in
 from fileserver.model.keeping.kept import Version, VersionKind
 from fileserver.model.names import path_of
 from fileserver.model.queries import ListAllVersions
-from tests.product.model import Model, Protected, require
+from tests.product.model import Protected, require
+
+if TYPE_CHECKING:
+    from tests.product.world import World
 
 _PAGE_VERSIONS = 1000
 
@@ -34,9 +38,20 @@ def _metadata_of(version: Version) -> tuple:
     return file.size, file.modified_us, {key: text for key, text in file.attributes if key != "x-amz-tagging"}
 
 
-def check_protected(model: Model, admin: Client, top: str, *, reads_content: bool) -> None:
-    """Check the versions that were protected before the last step, and remember those that have become so."""
-    protection, stored = model.protection, stored_versions(admin, top)
+def can_delete(world: "World", version: Version) -> bool:
+    """Try to delete a version as the admin, without bypassing governance mode."""
+    path = path_of(version.name).decode()
+    return not world.via("client", "delete_version", path, version.id, user="admin").status
+
+
+def check_protected(world: "World", *, reads_content: bool) -> None:
+    """Check the versions that were protected before the last step, and remember those that have become so.
+
+    A version that is merely kept would pass that check, so each also has to withstand a deletion, both while it is
+    current and afterwards.
+    """
+    model, admin = world.model, world.admin(world.here)
+    protection, stored = model.protection, stored_versions(admin, world.top)
 
     def content_of(version: Version) -> bytes:
         return admin.read(version.name, version=version.file.version).content
@@ -53,3 +68,8 @@ def check_protected(model: Model, admin: Client, top: str, *, reads_content: boo
         is_data = name in data or (name and version.kind is VersionKind.KEPT)
         if is_data and protection.covers(name, number) and (name, number) not in protection.versions:
             protection.versions[name, number] = Protected(content_of(version), _metadata_of(version))
+    for name, number in protection.versions:
+        version = stored[name, number]
+        if (name, number, version.is_latest) not in protection.challenged:
+            require(not can_delete(world, version), f"the protected version {number} of {name} can be deleted")
+            protection.challenged.add((name, number, version.is_latest))

@@ -13,6 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests.product.clusters import HISTORY_BYTES, PATIENCE_SECONDS, SETTINGS, Login, Machine
+from tests.product.limits import shift_clocks
 from tests.product.steps.backups import flip_last_byte
 from tests.product.ways import METHODS_WITH_CONTENT, REFUSALS, WAYS, Gateway, Http
 from tests.product.world import World
@@ -62,6 +63,8 @@ def main() -> None:
             _via(*words)
         case ["rot", file]:
             flip_last_byte(Path(file))
+        case ["shift-clocks", file, wall_seconds, monotonic_seconds]:
+            shift_clocks(Path(file), int(wall_seconds), int(monotonic_seconds))
         case ["configure", cluster]:
             Machine(Path(cluster, "1"), 0).configure(**SETTINGS, history_bytes=HISTORY_BYTES[cluster])
         case ["list-all-servers", directory]:

@@ -65,7 +65,9 @@ def random_example(random: Random, focus: Collection[str] = ()) -> list[Call]:
     ``focus`` fixes the subjects. Costly steps are then included only with the word ``costly``.
     """
     is_costly = "costly" in focus if focus else random.random() < _COSTLY_SHARE
-    affordable = {name: step for name, step in sorted(STEPS.items()) if is_costly or not step.is_costly}
+    affordable = {
+        name: step for name, step in sorted(STEPS.items()) if step.weight and (is_costly or not step.is_costly)
+    }
     subjects = focus or random.sample(sorted({step.subject for step in affordable.values()} - {"files"}), 3)
     chosen = {name: step for name, step in affordable.items() if step.subject in {"files", *subjects}}
     names = random.sample(NAMES, random.randint(2, 5))

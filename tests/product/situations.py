@@ -16,16 +16,23 @@ NEIGHBOURS = ("a/d/e", "a/db-wal", "ab", ELSEWHERE)
 
 _INDIFFERENT = {"work_as_anna", "open_to_anyone", "set_quota", "change_rule", "follow_recipe"}
 """These steps take a path, but the state of its file makes no difference."""
+_SPECIAL_SUBJECTS = {"clocks", "governance", "packing", "protection", "retries"}
+"""The steps of these subjects run only in the situations that name them."""
 _WHOLE_FOLDER = {"back_up_into_directory", "insert_row", "check_mirror", "check_followed_directory"}
-FILE_STEPS = _WHOLE_FOLDER | {
-    name
-    for name, step in STEPS.items()
-    if step.paths and not step.is_costly and step.subject not in {"mishaps", "protection"} and name not in _INDIFFERENT
-}
+FILE_STEPS = (
+    _WHOLE_FOLDER
+    | {
+        name
+        for name, step in STEPS.items()
+        if step.paths and not step.is_costly and step.subject not in {"mishaps", *_SPECIAL_SUBJECTS}
+    }
+    - _INDIFFERENT
+)
 """The steps whose outcome depends on the state of a file."""
-CLUSTER_STEPS = {name for name, step in STEPS.items() if step.subject != "protection"} - FILE_STEPS
+CLUSTER_STEPS = {name for name, step in STEPS.items() if step.subject not in _SPECIAL_SUBJECTS} - FILE_STEPS
 """The steps that configure, repair or break a cluster."""
 _CHEAP = {name for name, step in STEPS.items() if not step.is_costly}
+_BLOCKADES = {"block_standby_with_locks", "block_standby_with_quota"}
 _FIRST_RULE = {"keep_through_http", "set_versioning"}
 
 
@@ -112,7 +119,7 @@ def _in_use(steps: Collection[str], **options) -> Situation:
         write(NAME, 140_000),
     ]
     if not _CHEAP.issuperset(steps):  # A fault may have damaged a server that the clients don't use.
-        checks.append(call("inspect_servers", command="verify"))
+        checks += [call("inspect_servers", command="verify"), call("compare_servers")]
 
     def holds(world: World) -> object:
         is_healthy = all(machine.serves for machine in world.main.machines) and not world.other.model.lacks_room
@@ -247,17 +254,43 @@ SITUATIONS = {
     "locked-rule": Situation(
         [write(NAME), call("lock_rule", folder=""), write(NAME, 5000)],
         _has_protected_past,
-        steps=_DESTRUCTIVE,
-        varied=_ATTACKS | {"write", "delete"},
+        steps=_DESTRUCTIVE | {"remove_delete_marker"},
+        varied=_ATTACKS | {"write", "delete", "remove_delete_marker"},
         impossible={"purge without a rule"},
     ),
     "object-lock": Situation(
         [call("enable_object_lock"), write(NAME), write(NAME, 5000)],
         _has_only_default,
-        steps=_DESTRUCTIVE | _OBJECT_LOCK | {"lock_rule"},
+        steps=_DESTRUCTIVE | _OBJECT_LOCK | {"lock_rule", "remove_delete_marker"},
         varied=_ATTACKS | _OBJECT_LOCK | {"write", "upload"},
         impossible={"purge without a rule"},
     ),
+    "governance-mode": Situation(
+        [
+            write(NAME),
+            call("enable_object_lock", has_default=False),
+            call("protect_version", name=NAME, how="governance"),
+        ],
+        lambda world: world.model.protection.governed and _file_is(_is_ordinary)(world),
+        steps=_steps_of("governance") | _REMOVALS | {"try_to_destroy_versions", "prune_unprotected_versions"},
+        varied=_steps_of("governance"),
+        impossible={"purge without a rule"},
+    ),
+    "governance-under-a-locked-rule": Situation(
+        [write(NAME), call("enable_object_lock"), call("lock_rule", folder="a/")],
+        lambda world: world.model.protection.folders and _file_is(_is_ordinary)(world),
+        steps=_steps_of("governance"),
+        varied=(),
+    ),
+    "passing-time": Situation(
+        [call("switch_over")],
+        lambda world: world.here is world.other and not world.other.is_spoilt,
+        steps={"outlast_protection", "repeat_within_the_hour"},
+        varied=(),
+    ),
+    "keyed-requests": Situation([write(NAME)], _file_is(_is_ordinary), steps=_steps_of("retries")),
+    "packed-files": _in_use(_steps_of("packing")),
+    "blocked-standby": Situation([write(NAME)], _file_is(_is_ordinary), steps=_BLOCKADES),
     "protection-under-stress": Situation(
         [
             call("switch_over"),  # Only the other cluster's disk and clock can be changed.
@@ -267,6 +300,8 @@ SITUATIONS = {
             write(ELSEWHERE),
             call("enable_object_lock"),
             call("protect_version", name="ab", how="legal hold"),
+            write("a/d/e"),
+            call("protect_version", name="a/d/e", how="governance"),
             write(NAME, 140_000),
             write(NAME),
         ],
@@ -274,7 +309,7 @@ SITUATIONS = {
         checks=[
             write("ab"),
             call("prune_unprotected_versions"),
-            *(call("try_to_destroy_versions", name=name) for name in (NAME, ELSEWHERE, "ab")),
+            *(call("try_to_destroy_versions", name=name) for name in (NAME, ELSEWHERE, "ab", "a/d/e")),
             call("unlock"),
         ],
         steps={"fill_disk", "restart_with_clock_ahead", "restore_everything"},
@@ -296,5 +331,5 @@ SITUATIONS = {
     "faults": _in_use(CLUSTER_STEPS & _steps_of("servers") - _CHEAP),
     "mishaps": _in_use(CLUSTER_STEPS & _steps_of("mishaps")),
     "changes-of-members": _in_use(CLUSTER_STEPS & _steps_of("members")),
-    "disasters": _in_use(CLUSTER_STEPS - _CHEAP - _steps_of("servers", "mishaps", "members")),
+    "disasters": _in_use(CLUSTER_STEPS - _CHEAP - _steps_of("servers", "mishaps", "members") - _BLOCKADES),
 }

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from contextlib import ExitStack, closing, suppress
 from http.client import HTTPSConnection
 from io import BytesIO
+from itertools import product
 from pathlib import Path
 from urllib.parse import quote, urlsplit
 
@@ -21,6 +22,8 @@ from pymemcache import Client as MemcachedClient
 from pymemcache import MemcacheError
 
 from fileserver.client import AsyncClient, BadRequestError, ClientError, name_of
+from fileserver.client.session import run
+from fileserver.model.commands import DeleteVersion, Proposal
 from tests.product.clusters import PATIENCE_SECONDS, Login, eventually
 from tests.product.limits import small_limits
 from tests.product.model import DAY_SECONDS
@@ -38,6 +41,7 @@ class Refused(Exception):
 METHODS_WITH_CONTENT = {
     *("write", "write_expiring", "write_keeping_expiry", "write_if_missing"),
     *("create", "create_lock_file", "replace", "append", "prepend", "patch", "upload"),
+    *("append_with_key", "exchange"),
 }
 REFUSALS = (Refused, ClientError, S3Error, MemcacheError, OSError)
 
@@ -95,6 +99,10 @@ class Blocking(Way):
         with self.client.transaction() as transaction:
             transaction.write(path, BytesIO(content))
             transaction.check(other_path, 0)
+
+    def delete_version(self, path, number):
+        command = DeleteVersion(name_of(path.encode()).encode(), int(number))
+        run(self.client.session.call(Proposal((command,))))
 
     def append(self, path, content):
         self.call("append", path, content)
@@ -222,12 +230,47 @@ class Gateway(Way):
 
 class Http(Gateway):
     def _ask(self, method, target, content=None, **headers):
-        if self.login.token:
-            headers["Authorization"] = f"Bearer {self.login.user}.{self.login.token}"
-        return self._send(100, method, target, content, **headers)
+        return self._send(100, method, target, content, **headers, **self._credentials(self.login))
 
     def request(self, method, target):
         return self._ask(method, target)
+
+    def _connect(self, place):
+        """Return a connection to one of the servers, once its gateway works."""
+        login = self.login._replace(servers=self.login.servers[place:])
+        if place:  # The caller has waited for the first.
+            Http(Login.read(login.directory, "admin", login.servers)).await_gateway()
+        return HTTPSConnection(*login.address(100), context=self._tls, timeout=2 * PATIENCE_SECONDS)
+
+    @staticmethod
+    def _credentials(login):
+        return {"Authorization": f"Bearer {login.user}.{login.token}"} if login.token else {}
+
+    @staticmethod
+    def _answer(connection):
+        response = connection.getresponse()
+        return response.status, response.getheader("ETag"), response.read().decode()
+
+    def exchange(self, place, method, target, headers, content):
+        """Send any request to one server, with headers in JSON. Return the status, the ETag and the body in JSON."""
+        with closing(self._connect(int(place))) as connection:
+            connection.request(method, target, content, json.loads(headers) | self._credentials(self.login))
+            return json.dumps(self._answer(connection)).encode()
+
+    def race(self, method, target, users, *keys):
+        """Send two copies of each user's request with each key, before reading any answer. Return those in JSON."""
+        logins = [Login.read(self.login.directory, user, self.login.servers) for user in users.split(",")]
+        requests = [(login, key) for key, login, _ in product(keys, logins, range(2))]
+        with ExitStack() as stack:
+            connections = [stack.enter_context(closing(self._connect(0))) for _ in requests]
+            for connection, (login, _) in zip(connections, requests, strict=True):
+                connection.request("GET", "/rights", headers=self._credentials(login))  # Signing in takes a while.
+                self._answer(connection)
+            for connection, (login, key) in zip(connections, requests, strict=True):
+                headers = {"Idempotency-Key": key} | self._credentials(login)
+                connection.request(method, target, f"{login.user}:{key};", headers)
+            answers = zip(requests, map(self._answer, connections), strict=True)
+            return json.dumps([(login.user, key, answer) for (login, key), answer in answers]).encode()
 
     def await_gateway(self):
         """Wait until more than the probes work. A server starts its gateway in the background."""

@@ -223,6 +223,11 @@ class World(ExitStack):
         return self.here.model
 
     @property
+    def cluster_version(self) -> int:
+        """The present cluster's version. With ``QUINTET_UNRELEASED=0``, that is the last released one."""
+        return self.admin(self.here).status()["cluster_version"]
+
+    @property
     def visible(self) -> Tree:
         return self.model.seen_by(self.user)
 
@@ -461,7 +466,8 @@ class World(ExitStack):
                     raise Broken(f"{cluster.name} has changed unasked: {error}") from None
                 self._remember(cluster, now)
             if cluster is not self.unchecked and cluster.model.protection.is_used:
-                check_protected(cluster.model, self.admin(cluster), self.top, reads_content=reads_content)
+                with self.using(cluster):
+                    check_protected(self, reads_content=reads_content)
 
     def _has_changed(self, cluster: Cluster) -> bool:
         return {*map(_summary, self.admin(cluster).list(self.top))} != self._listings[cluster]

@@ -17,7 +17,7 @@ _FILE_BYTES = 70_000
 
 
 @contextmanager
-def _separate_folder(world):
+def separate_folder(world):
     assume(not world.model.lacks_room)
     bucket = f"{world.top[:-1]}-{world.number()}/"
     with world.using(world.here):
@@ -30,7 +30,7 @@ def _separate_folder(world):
 def exhaust_quota(world, way, unit):
     """A quota for one file admits one, refuses a second, and has room again after a deletion."""
     check_way(world, way)
-    with _separate_folder(world) as folder:
+    with separate_folder(world) as folder:
 
         def is_accepted(name):
             return not world.via(way, "write", folder + name, data=world.data(_FILE_BYTES)).status
@@ -49,7 +49,7 @@ def limit_versions(world, limit):
     """A rule keeps every version until it gets a limit, and then just the newest ones."""
     wanted_count = {"--versions": 2, "--days": 0, "--off": 3}[limit[0]]
     admin = world.admin(world.here)
-    with _separate_folder(world) as folder:
+    with separate_folder(world) as folder:
         path, written = f"{folder}file", {}
 
         def kept_count():

@@ -3,16 +3,21 @@
 import json
 import signal
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from fileserver.client import NoSuchFileError
 from tests.product.clusters import PATIENCE_SECONDS, eventually
-from tests.product.model import FOLDERS, Intent, check_outcome, require
+from tests.product.model import FOLDERS, File, Intent, check_outcome, require
 from tests.product.steps import step
 from tests.product.steps.backups import replace_cluster
 from tests.product.steps.locks import held_locks
 from tests.product.world import Computed, Result, assume
 from tests.support.processes import Process
+
+_HEARTBEAT_WAIT_SECONDS = 0.7
+"""Long enough for a standby to report to its source, with the interval in ``limits``."""
 
 
 class Standby(NamedTuple):
@@ -258,6 +263,122 @@ def write_to_standby(world, change, moment):
     world.last = Result(standby.process.poll(), errors=standby.output.with_suffix(".err").read_text())
     require(world.last.status == 2 and "order" in world.last.errors, "the copy doesn't name the file")
     _stop(world, "KILL")
+
+
+@step("copy", is_costly=True, how=("release", "expiry", "deletion in the source", "restart"))
+def block_standby_with_locks(world, how):
+    """Locks that are held in the standby stay. Until the last has gone, the standby reports no progress."""
+    first, second, bystander = _prepare_blockade(world)
+    target = world.admin(world.there)
+    with world.using(world.there):
+        for path in (first, second):
+            require(not world.via("client", "create_lock_file", path, data=world.data(9)).status, "a lock is refused")
+    locks = {path: target.stat(path).version for path in (first, second)}
+    versions = [_write_to_source(world, path) for path in (first, second, bystander)]
+    _check_blocked(world, versions[0], "order")
+    eventually(lambda: target.exists(bystander), "a lock in the standby holds up other files")
+    if how == "restart":
+        _restart_blocked(world)
+        _check_blocked(world, versions[0], "order")
+    require({path: target.stat(path).version for path in locks} == locks, "the copy has replaced a held lock")
+
+    if how == "deletion in the source":
+        world.expect(world.via("client", "delete", first), Intent({first.removeprefix(world.top): None}))
+    else:
+        with world.using(world.there):
+            world.via("client", "touch", first, 1) if how == "expiry" else world.via("client", "delete", first)
+        content = world.admin(world.here).read(first).content
+        eventually(lambda: _content_in(target, first) == content, "a file doesn't arrive once its lock has gone")
+    _check_blocked(world, versions[1], second)
+    with world.using(world.there):
+        if how == "deletion in the source":
+            require(target.stat(first).version == locks[first], "the copy has deleted a held lock")
+            world.via("client", "delete", first)
+        world.via("client", "delete", second)
+    _await_recovery(world)
+
+
+@step("copy", is_costly=True, how=("larger quota", "deletion in the source"))
+def block_standby_with_quota(world, how):
+    """A file that the standby refuses holds its report back, until the cause or the file has gone."""
+    refused, _, bystander = _prepare_blockade(world)
+    world.manage("quota", refused, "--bytes", 100, on=world.there)
+    version = _write_to_source(world, refused, 5000)
+    _write_to_source(world, bystander)
+    _check_blocked(world, version, refused)
+    if how == "deletion in the source":
+        world.expect(world.via("client", "delete", refused), Intent({refused.removeprefix(world.top): None}))
+        _await_recovery(world)
+    world.manage("quota", refused, "--none", on=world.there)
+    _await_recovery(world)
+
+
+def _prepare_blockade(world):
+    """Let the standby catch up, and return three paths that neither cluster has."""
+    assume(world.unchecked)
+    standby = world.notes["standby"]
+    assume(standby.user == world.user == "admin" and standby.deletes and not standby.locks)
+    assume(not world.model.may_refuse_content and not world.there.model.may_refuse_content)
+    check_standby(world)
+    return [f"{world.top}{standby.folder}order-{world.number()}." for _ in range(3)]
+
+
+def _write_to_source(world, path, size=9):
+    data = world.data(size)
+    world.expect(
+        world.via("client", "write", path, data=data), Intent({path.removeprefix(world.top): File(data.content)})
+    )
+    return world.admin(world.here).stat(path).version
+
+
+def _content_in(client, path):
+    with suppress(NoSuchFileError):
+        return client.read(path).content
+    return None
+
+
+def _check_blocked(world, missing_version, culprit):
+    """Check that the standby names a file that it lacks, and that neither it nor the source claims otherwise."""
+    standby, written_at = world.notes["standby"], time.monotonic()
+    world.note("sleep", 2)
+
+    def latest():
+        require(standby.process.poll() is None, "a blocked standby has ended")
+        return _reports(standby)[-1] if _reports(standby) else {"problem": None}
+
+    eventually(lambda: culprit in (latest()["problem"] or ""), f"the standby doesn't say that {culprit} is blocked")
+    time.sleep(_HEARTBEAT_WAIT_SECONDS)
+    waited_seconds, count = time.monotonic() - written_at, len(_reports(standby))
+    eventually(lambda: len(_reports(standby)) > count + 1, "a blocked standby stops reporting")
+    behind_seconds = latest()["behind_seconds"]
+    is_honest = behind_seconds is None or behind_seconds > waited_seconds - 0.1  # It is rounded.
+    require(is_honest, f"the standby has been blocked for {waited_seconds:.1f} s, but reports {latest()}")
+    prefix = world.top + standby.folder
+    listed = [each for each in world.admin(world.here).status()["standbys"] if each["prefix"] == prefix]
+    for report in (*_reports(standby), *listed):
+        require((report["version"] or 0) < missing_version, f"the standby lacks {missing_version}, but has {report}")
+
+
+def _restart_blocked(world):
+    """Check that single passes admit to the blocked files too, and start the copy again."""
+    standby = world.notes["standby"]
+    _signal(world, "TERM")
+    standby.process.wait(PATIENCE_SECONDS)
+    command = _copy(world, standby.folder)
+    require(world.fs(*command, "--check").status == 1, "--check overlooks files that locks keep out")
+    process, output = world.start_fs(*command, "--follow", "--json", "--delete")
+    world.notes["standby"] = standby._replace(process=process, output=output)
+
+
+def _await_recovery(world):
+    standby, version = world.notes["standby"], world.observe(world.here).version
+
+    def has_recovered():
+        report = _reports(standby)[-1]
+        return standby.process.poll() is not None or ((report["version"] or 0) >= version and not report["problem"])
+
+    eventually(has_recovered, "the standby stays blocked although the cause has gone")
+    check_standby(world)
 
 
 def _change_standby(world, change, name):

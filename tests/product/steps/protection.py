@@ -1,18 +1,15 @@
 """Locked rules and Object Lock, and attempts to get around them. The world checks promise 8 after every step."""
 
-import os
-from unittest.mock import patch
-
 from fileserver.gateway.s3.api.versions import id_of
-from tests.product.clusters import await_servers, eventually
+from tests.product.clusters import eventually
 from tests.product.model import FOLDERS, NAMES, require
 from tests.product.protection import stored_versions
 from tests.product.steps import step
+from tests.product.steps.files import write
 from tests.product.steps.s3 import answer, ask, id_at
-from tests.product.steps.servers import send
 from tests.product.world import assume
 
-_RETENTION = {"Mode": "COMPLIANCE", "RetainUntilDate": "2140-01-01T00:00:00Z"}
+_RETENTION = {"RetainUntilDate": "2140-01-01T00:00:00Z"}
 _LAST_KEY = "zz"
 
 
@@ -33,31 +30,55 @@ def lock_rule(world, folder):
     world.model.protection.folders.add(folder)
 
 
+def configure_object_lock(world, default_mode):
+    rule = {"Rule": {"DefaultRetention": {"Mode": default_mode, "Days": 1}}} if default_mode else {}
+    answer(world, "put_object_lock_configuration", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", **rule})
+
+
 @step(opens=True, has_default=(True, False))
 def enable_object_lock(world, has_default):
     protection = world.model.protection
     assume(world.model.tree.names())
     _keep_every_version(world)
     answer(world, "put_bucket_versioning", VersioningConfiguration={"Status": "Enabled"})
-    rule = {"Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}} if has_default else {}
-    answer(world, "put_object_lock_configuration", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", **rule})
+    configure_object_lock(world, "COMPLIANCE" if has_default else None)
     protection.has_object_lock = True
     protection.default_since = world.observe(world.here).version if has_default else None
 
 
-@step(weight=2, name=NAMES, how=("retention", "legal hold"))
+def newest_version(world, name):
+    stored = stored_versions(world.admin(world.here), world.top)
+    return stored[max(key for key in stored if key[0] == name)]
+
+
+def _write_without_default(world, name):
+    with world.using(world.here):
+        configure_object_lock(world, None)
+        write(world, "client", name, 9)
+        configure_object_lock(world, "COMPLIANCE" if world.model.protection.default_since else None)
+
+
+@step(weight=2, name=NAMES, how=("retention", "legal hold", "governance"))
 def protect_version(world, name, how):
     model = world.model
     file = model.tree.files.get(name)
-    assume(model.protection.has_object_lock and file and not file.has_lock_mark and not model.lacks_room)
-    if how == "retention":
-        result = ask(world, "put_object_retention", Key=name, Retention=_RETENTION)
-    else:
+    assume(model.protection.has_object_lock and file and not file.has_lock_mark and not model.may_refuse_content)
+    protection = model.protection
+    if how == "legal hold":
         result = ask(world, "put_object_legal_hold", Key=name, LegalHold={"Status": "ON"})
+    else:
+        if (name, newest_version(world, name).id) in protection.versions:  # It might refuse another mode.
+            _write_without_default(world, name)
+        retention = _RETENTION | {"Mode": "GOVERNANCE" if how == "governance" else "COMPLIANCE"}
+        result = ask(world, "put_object_retention", Key=name, Retention=retention)
+        if result.status:  # The model takes no version under a default for unprotected.
+            answer(world, "put_object_retention", Key=name, Retention=retention)
     require(model.may(world.user, "write", name) != bool(result.status), f"a {how} ignores the permissions")
-    if not result.status:
-        stored = stored_versions(world.admin(world.here), world.top)
-        model.protection.chosen.add(max(key for key in stored if key[0] == name))
+    newest = name, newest_version(world, name).id
+    if not result.status or how != "legal hold":
+        protection.chosen.add(newest)
+    if how == "governance":
+        protection.governed.add(newest)
 
 
 @step("purge", weight=3, name=NAMES)
@@ -70,8 +91,9 @@ def try_to_destroy_versions(world, name):
         version = stored[name, number]
         place = sum(each.version > version.file.version for each in admin.versions(path))
         options = {"Key": name, "VersionId": id_at(world, name, place, id_of(version))}
-        ask(world, "put_object_retention", "admin", **options, Retention={}, BypassGovernanceRetention=True)
-        result = ask(world, "delete_object", "admin", **options, BypassGovernanceRetention=True)
+        options["BypassGovernanceRetention"] = (name, number) not in world.model.protection.governed
+        ask(world, "put_object_retention", "admin", **options, Retention={})
+        result = ask(world, "delete_object", "admin", **options)
         require(result.status, f"a protected version of {name} can be deleted")
     if not stored[name, min(numbers)].is_latest:
         for words in ((path,), ("-r", world.top)):
@@ -111,15 +133,3 @@ def unlock(world):
     world.unlock(world.here)
     world.manage("purge", "-r", world.top)
     world.model.known_since = None
-
-
-@step(weight=0, is_costly=True)
-def restart_with_clock_ahead(world):
-    """By this clock, locked rules and defaults have ended. Random examples omit it, since other steps trust dates."""
-    (machine,) = world.other.machines
-    world.other.is_spoilt = True
-    send(world, machine, "TERM")
-    world.note("start", machine.directory, before="DAYS_AHEAD=3")
-    with patch.dict(os.environ, DAYS_AHEAD="3"):
-        machine.launch()
-    await_servers([machine])
