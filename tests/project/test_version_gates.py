@@ -22,7 +22,6 @@ READERS_OF_OLD_DATA = (
     "fileserver/model/formats/",
     "fileserver/model/dump_formats.py",
     "fileserver/server/blobs/directory.py",  # Replaying an old log writes blobs, which the old release must still find.
-    "fileserver/lab/simulation/checks/",  # The model of the store.
 )
 
 
