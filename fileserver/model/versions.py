@@ -163,3 +163,6 @@ STANDBYS_SINCE: Final = 8
 """The source records the progress of its standbys."""
 
 # Version 9 is open: no release has it yet, so it is the only one whose behaviour may change.
+
+PROTECTION_IN_CLUSTER_TIME_SINCE: Final = 9
+"""The days of locked rules and default retentions are counted on the cluster clock, and not by dates."""

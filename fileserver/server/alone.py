@@ -179,6 +179,10 @@ class AloneBackend:
         """Return the store's time at the start, plus the time since then."""
         return self._started_us + self._now_us()
 
+    def latest_date_us(self) -> int:
+        """Return the present date, or the later one if it is in doubt."""
+        return self._date.latest_us()
+
     def wait_for_clock(self, deadline_us: int, callback: ClockCallback) -> None:
         """Call back once the store's clock has reached the deadline of a file."""
         self._clock_waiters.add(deadline_us, callback)

@@ -11,11 +11,12 @@ import attrs
 from fileserver.model.admissions import Admissions
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error, Invalid, Reason
-from fileserver.model.files import Name
+from fileserver.model.files import DATE_US_MAX, Name
 from fileserver.model.keeping.kept import abbreviated
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.standbys import StandbyRecord
+from fileserver.model.versions import PROTECTION_IN_CLUSTER_TIME_SINCE
 from fileserver.store.content.blob_table import Sealer
 from fileserver.store.meter import Meter, Work, finish
 from fileserver.store.refused import Refused
@@ -111,7 +112,13 @@ class State:
 
     def guarded_time(self) -> GuardedTime:
         """Return the time by which protection ends."""
-        return GuardedTime(self.clock_us, max(self.dates.passed_us(self.clock_us), 0))
+        return self.guarded_time_at(self.clock_us)
+
+    def guarded_time_at(self, clock_us: int, latest_date_us: int = DATE_US_MAX) -> GuardedTime:
+        """Return the guarded time for a later clock, with a date that is no later than the given one."""
+        date_us = min(self.dates.passed_us(clock_us), latest_date_us)
+        ages_by_date = self.cluster_version < PROTECTION_IN_CLUSTER_TIME_SINCE
+        return GuardedTime(clock_us, max(date_us, 0), ages_by_date)
 
     def row_with_id(self, name: Name, row_id: int) -> Row | None:
         """Return the row with an id or a version. A file that is older than its rule gets the one that it lacks."""

@@ -87,6 +87,9 @@ class ManualBackend:
     def clock_us(self) -> int:
         return self.now_us
 
+    def latest_date_us(self) -> int:
+        return self.store.dates.passed_us(self.now_us)
+
     def wait_for_clock(self, deadline_us: int, callback: ClockCallback) -> None:
         self.waiting.append((deadline_us, callback))
 

@@ -14,6 +14,7 @@ from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.files import CHECKSUM_PREFIX, DATE_US_MAX, MICROSECONDS, Attributes
 from fileserver.model.keeping.kept import RETENTION_DAYS_MAX, UNPROTECTED, Protection, RetentionMode, RuleProtection
+from fileserver.model.skew import TOLERANCE_US
 
 BUCKET_HEADER: Final = "x-amz-bucket-object-lock-enabled"
 BYPASS_HEADER: Final = "x-amz-bypass-governance-retention"
@@ -198,6 +199,11 @@ def retention_in(document: Element | None) -> Protection:
     if _parse_date_us(until) is None:
         raise S3Error("MalformedXML", "A Retention needs a RetainUntilDate such as 2040-01-31T00:00:00Z.")
     return Protection(_mode_in(fields), _future_date_us("RetainUntilDate", until))
+
+
+def shortens(old: Protection, new: Protection) -> bool:
+    """Return whether a new retention has a date that is clearly before that of the old one."""
+    return 0 < new.until_us < old.until_us - TOLERANCE_US
 
 
 def retention_fields(protection: Protection) -> str:

@@ -98,7 +98,9 @@ class Environment:
         self.config = config_of(options)
         self.loop = Loop()
         self.clocks = Clocks(self.loop)
-        self.wall_clocks = WallClocks(self.loop, seed, options.servers)
+        # `recover` derives versions from the date, which therefore has to be right.
+        may_all_err = load.protectors > 0 and FaultKind.RECOVERY not in options.faults
+        self.wall_clocks = WallClocks(self.loop, seed, options.servers, may_all_err=may_all_err)
         self.network = network_class(
             self.loop, Random(f"network {seed}"), attrs.evolve(options.link_quality), deliver, watcher
         )

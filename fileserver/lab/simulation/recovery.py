@@ -201,7 +201,7 @@ class _Recovery:
 
     def _awaits_removal(self) -> bool:
         environment = self._environment
-        return environment.consistency.model.kept.awaits_removal(environment.wall_clocks.true_us())
+        return environment.consistency.model.kept.awaits_removal(environment.wall_clocks.earliest_us())
 
     def _describe(self) -> str:
         return "; ".join(f"server {server.server_id}: {_describe(server)}" for server in self._servers)

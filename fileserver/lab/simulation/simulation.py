@@ -3,7 +3,8 @@
 A run has two phases. During the first, faults happen; the cluster may be slow, but never wrong. Then all faults end,
 and the cluster has to recover (:mod:`fileserver.lab.simulation.recovery`). In the end, a backup of the cluster is
 restored (:mod:`fileserver.lab.simulation.backup`), and some runs go on over bad links
-(:mod:`fileserver.lab.simulation.bad_links`).
+(:mod:`fileserver.lab.simulation.bad_links`). Runs with protected versions also follow them through weeks of wrong
+clocks (:mod:`fileserver.lab.simulation.protection_periods`).
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from fileserver.lab.simulation.bad_links import check_bad_links
 from fileserver.lab.simulation.checks import kept, purging
 from fileserver.lab.simulation.checks.model import IDLE_SECONDS
 from fileserver.lab.simulation.checks.multipart import ABANDONED_SECONDS
+from fileserver.lab.simulation.checks.protection import DEFAULT_DAY_US
 from fileserver.lab.simulation.clients.careless_client import CarelessClient
 from fileserver.lab.simulation.clients.keeping_client import KeepingClient
 from fileserver.lab.simulation.clients.keyed_client import KeyedClient
@@ -46,16 +48,18 @@ from fileserver.lab.simulation.programs.requests import RequestingProgram
 from fileserver.lab.simulation.programs.services import ServiceProgram
 from fileserver.lab.simulation.programs.standby import StandbyProgram
 from fileserver.lab.simulation.programs.updates import UpdatingProgram
+from fileserver.lab.simulation.protection_periods import check_protection_periods
 from fileserver.lab.simulation.recovery import AnyClient, check_recovery
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.model.blobs import BLOCK_BYTES
+from fileserver.model.versions import PROTECTION_IN_CLUSTER_TIME_SINCE
 from fileserver.server.resources import compactor, reclaimer, sealing
 from fileserver.server.service.uploads import staging
 from fileserver.store.commands import changes, compaction, kept_handlers
 from fileserver.store.tables import purges, staging_table
 from fileserver.store.tables.history import name_index
-from fileserver.store.tables.kept import rule_table, version_table
+from fileserver.store.tables.kept import protection, rule_table, version_table
 from raftnode.network.inflow import Inflow
 from raftnode.node import entry_gate
 
@@ -168,6 +172,7 @@ class Simulation:
             patch.multiple(purges, STEP_COST=100, DEFERRED_US=3_000_000),
             patch.object(name_index, "CHUNK_CHANGES", 32),
             patch.object(staging_table, "IDLE_SECONDS", IDLE_SECONDS),
+            patch.object(protection, "DAY_US", DEFAULT_DAY_US),
             # The model knows all gaps exactly.
             patch.multiple(rule_table, GAPS_MAX=1 << 30, NAMES_WITH_GAPS_MAX=1 << 30),
             # Simulated files have only a few blobs.
@@ -182,6 +187,9 @@ class Simulation:
             self.heal_and_check()
             check_backup(next(server for server in self.servers.values() if server.up))
             check_bad_links(self.environment, self.servers)
+        cluster_version = self.environment.consistency.model.cluster_version
+        if self.environment.load.protectors and cluster_version >= PROTECTION_IN_CLUSTER_TIME_SINCE:
+            check_protection_periods(self.environment.seed, cluster_version)
 
     def start(self) -> None:
         """Start all servers and clients."""

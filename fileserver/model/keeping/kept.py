@@ -13,9 +13,9 @@ from enum import IntEnum
 from typing import Annotated, Final, NamedTuple
 
 from fileserver.model.files import MAX_EXPTIME_SECONDS, MICROSECONDS, Exptime, File, Name
-from fileserver.model.schema import Derived, Since, StoredAs
+from fileserver.model.schema import ClockUs, Derived, Since, StoredAs
 from fileserver.model.values import value
-from fileserver.model.versions import PROTECTION_SINCE
+from fileserver.model.versions import PROTECTION_IN_CLUSTER_TIME_SINCE, PROTECTION_SINCE
 
 DAY_US: Final = 86_400 * MICROSECONDS
 AGE_US_MAX: Final = MAX_EXPTIME_SECONDS * MICROSECONDS
@@ -100,6 +100,10 @@ class Protection(NamedTuple):
     until_us: int = 0
     """The date at which the retention ends; 0 without one."""
     is_held: bool = False
+    until_clock_us: Annotated[ClockUs, Since(PROTECTION_IN_CLUSTER_TIME_SINCE)] = 0
+    """When the days of the bucket's default are over; 0 without one. Extending the retention preserves this."""
+    is_date_estimated: Annotated[bool, Since(PROTECTION_IN_CLUSTER_TIME_SINCE)] = False
+    """Whether no client has named `until_us`. It then only shows when `until_clock_us` was expected to come."""
 
 
 class RuleProtection(NamedTuple):

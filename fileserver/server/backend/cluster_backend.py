@@ -245,6 +245,10 @@ class ClusterBackend:
         """Return the cluster clock as this server extrapolates it."""
         return max(self._node.clock.now_us(), self.store.clock_us)
 
+    def latest_date_us(self) -> int:
+        """Return the present date, or the later one if it is in doubt."""
+        return self.date.latest_us()
+
     def wait_for_clock(self, deadline_us: int, callback: ClockCallback) -> None:
         """Call back once the store has reached the deadline."""
         self._clock_waiters.add(deadline_us, callback, self._clock.now_us() + self._clock.timeout_us)

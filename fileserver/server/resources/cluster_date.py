@@ -94,7 +94,7 @@ class ClusterDate:
         self._now_us: Final = now_us
         self._clock_us: Final = clock_us
         self._started_us = self._advanced_us = now_us()
-        self._offset_us = self._chosen_us = wall_us() - self._started_us
+        self._offset_us = self._chosen_us = self._own_us = wall_us() - self._started_us
         self._own: Final = _OwnClock(self._offset_us)
         self._heard: Final[dict[int, _Heard]] = {}
         self._certain_us: int | None = None
@@ -114,6 +114,11 @@ class ClusterDate:
     def read_seconds(self) -> float:
         """Return the date as `time.time` does."""
         return self.read_us() / MICROSECONDS
+
+    def latest_us(self) -> int:
+        """Return the date in case a recent jump ahead is a correction, for saying when a period will end."""
+        is_outvoted = not _agree(self._own_us, self._chosen_us)
+        return self.read_us() if is_outvoted else max(self.read_us(), self._wall_us())
 
     def passed_us(self) -> int:
         """Return a date that has certainly passed, for deleting what is due."""
@@ -147,7 +152,7 @@ class ClusterDate:
         wall_us = self._wall_us() - now_us
         logged_us = self._store.dates.passed_us(self._clock_us()) - now_us
         is_young = now_us < self._started_us + PROBATION_US
-        own_us = self._own.look(
+        own_us = self._own_us = self._own.look(
             now_us,
             wall_us,
             is_confirmed=_agree(wall_us, self._certain_us),

@@ -69,6 +69,9 @@ class Backend(Protocol):
     def clock_us(self) -> int:
         """Return the cluster clock as this server extrapolates it; never less than the store's own."""
 
+    def latest_date_us(self) -> int:
+        """Return the present date, or the later one if it is in doubt."""
+
     def wait_for_clock(self, deadline_us: int, callback: ClockCallback) -> None:
         """Call back later, once the store's clock has reached the deadline, or with an error."""
 

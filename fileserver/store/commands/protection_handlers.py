@@ -17,6 +17,7 @@ from fileserver.model.keeping.kept import (
 )
 from fileserver.model.lock_marks import was_written_as_lock
 from fileserver.model.s3.buckets import bucket_of, is_bucket
+from fileserver.model.skew import TOLERANCE_US
 from fileserver.model.users import BY_SERVER
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.kept_handlers import set_rule
@@ -24,6 +25,7 @@ from fileserver.store.meter import Work
 from fileserver.store.queries.rule_changes import quoted
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
+from fileserver.store.tables.kept.protection import GuardedTime, default_left_us, retained_until_us, retention_left_us
 from fileserver.store.tables.kept.row import TOMBSTONE, Row
 
 _MODES: Final = frozenset(map(int, RetentionMode))
@@ -98,7 +100,7 @@ def _set_protection(prefix: Name, protection: RuleProtection, state: State) -> N
 
 
 def protect_new(command: commands.ProtectNew, changes: Changes) -> None:
-    """Note the lock for the version that the transaction writes."""
+    """Note the protection for the version that the transaction writes."""
     _state_with_object_lock(command.name, changes)
     mode = _mode_of(command.mode, command.until_us, DATE_US_MAX)
     changes.new_protections[command.name] = Protection(mode, command.until_us, command.is_held)
@@ -114,7 +116,7 @@ def check_new_protections(changes: Changes) -> None:
 
 
 def set_new_protections(state: State, changes: Changes) -> Work[None]:
-    """Lock the versions that a transaction has just committed."""
+    """Protect the versions that a transaction has just committed."""
 
     def protect(name: Name) -> None:
         protection = changes.new_protections[name]
@@ -133,16 +135,29 @@ def set_retention(command: commands.SetRetention, changes: Changes) -> None:
     mode = _mode_of(command.mode, command.until_us, DATE_US_MAX)
     row = _version_named(command, state)
     old = row.protection
-    is_extension = mode is old.mode and command.until_us >= old.until_us
-    has_ended = old.until_us <= state.guarded_time().date_us
-    if is_extension or has_ended:
+    new = Protection(mode, command.until_us, old.is_held)
+    now = state.guarded_time()
+    may_bypass = old.mode is RetentionMode.GOVERNANCE and command.bypasses
+    # While the date is wrong, a shorter retention can look like an extension. So only a bypass ends a default early.
+    lifts_default = may_bypass and default_left_us(old, now) > 0
+    if not retention_left_us(old, now):
         changes.is_routine = True
-    elif old.mode is RetentionMode.GOVERNANCE and command.bypasses:
+    elif _is_extension(old, new, now) and not lifts_default:
+        changes.is_routine = True
+        new = new._replace(until_clock_us=old.until_clock_us)
+    elif may_bypass:
         changes.state_as(Role.ADMIN, command.name)
         state.kept.rules.revision += 1
     else:
         raise Refused(Invalid(Reason.RETENTION_LOCKED))
-    state.kept.put(row._replace(protection=Protection(mode, command.until_us, old.is_held)))
+    state.kept.put(row._replace(protection=new))
+
+
+def _is_extension(old: Protection, new: Protection, now: GuardedTime) -> bool:
+    until_us = retained_until_us(old, now.clock_us, now.date_us)
+    if until_us != old.until_us:
+        until_us -= TOLERANCE_US  # The client may have got this date from a server with a slightly different clock.
+    return new.mode is old.mode and new.until_us >= until_us
 
 
 def set_legal_hold(command: commands.SetLegalHold, changes: Changes) -> None:

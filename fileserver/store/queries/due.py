@@ -84,8 +84,7 @@ class Due:
 
     def guarded_time(self) -> GuardedTime:
         """Return the time by which protection ends."""
-        date_us = min(self.date_us, self._state.dates.passed_us(self.clock_us))
-        return GuardedTime(self.clock_us, max(date_us, 0))
+        return self._state.guarded_time_at(self.clock_us, self.date_us)
 
     def has_expired(self, name: Name, file: File) -> bool:
         """Return whether a lifecycle rule deletes a current file. A rename or a restore starts its days anew."""
@@ -284,8 +283,9 @@ class Due:
             nonlocal staying
             if has_removable_tombstone(leaves, staying, counts_ended=bool(bucket)):
                 return False
-            weakest = least_protected(leaves)
-            if not self._waits(bucket or prefix, weakest, shared_protection_us(rules, weakest, self.guarded_time())):
+            now = self.guarded_time()
+            weakest = least_protected(leaves, now)
+            if not self._waits(bucket or prefix, weakest, shared_protection_us(rules, weakest, now)):
                 return False
             staying = leaves[-1].names[-1]
             return True

@@ -20,10 +20,12 @@ from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.users import BY_SERVER, OPERATOR, Author
+from fileserver.model.versions import PROTECTION_SINCE, SUPPORTED_VERSION
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.due import Due
 from fileserver.store.queries.listings import find_version
 from fileserver.store.queries.past import Past
+from fileserver.store.queries.protected import with_retention_date
 from fileserver.store.queries.rule_changes import removed_by, rule_after
 from fileserver.store.tables.date_table import PROBATION_US
 from fileserver.store.tables.kept import row_index
@@ -49,10 +51,10 @@ LIFECYCLE = c.SetLifecycle(b"b/", encode_lifecycle([LifecycleRule("old", noncurr
 class Vault:
     """A store with its clocks."""
 
-    def __init__(self, *commands) -> None:
-        self.store = new_store()
+    def __init__(self, *commands, cluster_version: int = SUPPORTED_VERSION, error_days: int = 0) -> None:
+        self.store = new_store(cluster_version=cluster_version)
         self.clock_us = 1
-        self.offset_us = START_US - 1
+        self.offset_us = START_US - 1 + error_days * DAY_US
         self.due = Due(self.store, 0, 0)
         self.do(*commands)
 
@@ -86,7 +88,9 @@ class Vault:
         return self.store.kept.versions
 
     def protection_of(self, version: int, name: bytes = NAME) -> Protection:
-        return find_version(self.store, name, version).protection
+        """Return what clients see."""
+        found = find_version(self.store, name, version)
+        return with_retention_date(found, self.clock_us, self.clock_us + self.offset_us).protection
 
 
 def many_writes(count: int, folder: bytes = b"b/") -> list[c.Write]:
@@ -224,7 +228,7 @@ def test_refusals_stay_small_if_names_are_long() -> None:
         assert len(error.details[-1].encode()) < 170
 
 
-def test_a_purge_may_span_a_lock_that_protects_none_of_its_versions() -> None:
+def test_a_purge_may_span_a_locked_rule_that_protects_none_of_its_versions() -> None:
     vault = Vault(KEEP, c.LockRule(b"b/locked/", DAY_US), WRITE, WRITE)
     assert vault.results(c.Purge(b"b/", is_prefix=True)) == [1]
 
@@ -253,7 +257,7 @@ def test_bad_requests(command, reason) -> None:
     assert vault.refusal(command) == reason
 
 
-def test_each_version_has_its_own_lock_or_the_default_of_its_time() -> None:
+def test_each_version_has_its_own_retention_or_the_default_of_its_time() -> None:
     own = c.ProtectNew(NAME, GOVERNANCE, 5, is_held=False)
     held = c.ProtectNew(NAME, 0, 0, is_held=True)
     vault = Vault(WRITE, *WITH_DEFAULT, [own, WRITE], [WRITE, held], *OBJECT_LOCK, c.Append(NAME, b"x", 99))
@@ -288,6 +292,88 @@ def test_unlocking_affects_only_its_prefix(vault: Vault, monkeypatch: pytest.Mon
     assert vault.results(c.Purge(b"b/a/", is_prefix=True)) == [100]
     assert vault.refusal(c.Purge(NAME)) is Reason.PROTECTED
     vault.do(c.Unlock(b""), c.Purge(NAME), c.SetRule(b"b/", ENDED))
+
+
+# Wrong clocks
+
+
+def with_wrong_date(error_days: int, *commands, cluster_version: int = SUPPORTED_VERSION) -> Vault:
+    """Return a store whose date was wrong for some commands, and has been correct for an hour since."""
+    vault = Vault(*commands, cluster_version=cluster_version, error_days=error_days)
+    vault.offset_us -= error_days * DAY_US
+    vault.do(c.Write(b"other", b""))
+    vault.clock_us += PROBATION_US
+    return vault
+
+
+@pytest.mark.parametrize("error_days", [-10, 10])
+@pytest.mark.parametrize("rules", [(LOCK_RULE,), (*WITH_DEFAULT, c.SetRule(b"b/", KEEPING, 1))])
+def test_a_wrong_date_neither_shortens_nor_prolongs_a_period(rules, error_days: int) -> None:
+    vault = with_wrong_date(error_days, *rules, WRITE, WRITE, *many_writes(300) * 2)
+    vault.clock_us = DAY_US
+    assert vault.refusal(c.Purge(b"b/", is_prefix=True)) is Reason.PROTECTED
+    assert vault.prune() == 301
+    vault.clock_us += 1
+    vault.do(c.DeleteVersion(NAME, 1))
+    assert vault.prune(0.02) == 0
+
+
+@pytest.mark.parametrize("error_days", [-10, 10])
+def test_the_reported_end_of_a_default_follows_a_corrected_date(error_days: int) -> None:
+    vault = with_wrong_date(error_days, *WITH_DEFAULT, WRITE)
+    assert vault.protection_of(1) == Protection(RetentionMode.COMPLIANCE, TOMORROW_US)
+    assert vault.refusal(c.SetRetention(NAME, 1, COMPLIANCE, TOMORROW_US - PROBATION_US)) is Reason.RETENTION_LOCKED
+    vault.do(c.SetRetention(NAME, 1, COMPLIANCE, TOMORROW_US - 1000))  # As another server may have reported it.
+
+
+def test_only_a_long_outage_changes_the_reported_end_of_a_default() -> None:
+    vault = Vault(*WITH_DEFAULT, WRITE)
+    vault.offset_us += 60_000_000
+    assert vault.protection_of(1).until_us == TOMORROW_US
+    vault.offset_us += DAY_US
+    assert vault.protection_of(1).until_us == TOMORROW_US + DAY_US + 60_000_000
+
+
+@pytest.mark.parametrize(("mode", "bypasses"), [(COMPLIANCE, False), (COMPLIANCE, True), (GOVERNANCE, False)])
+def test_a_date_that_only_seems_later_does_not_shorten_a_default(mode: int, *, bypasses: bool) -> None:
+    extension = c.SetRetention(NAME, 1, mode, START_US, bypasses)
+    vault = with_wrong_date(-10, KEEP, c.SetObjectLock(b"b/", mode, 1), WRITE, WRITE, extension)
+    assert vault.protection_of(1).until_us == TOMORROW_US
+    assert vault.refusal(c.Purge(NAME)) is Reason.PROTECTED
+    vault.clock_us = DAY_US + 1
+    vault.do(c.Purge(NAME))
+
+
+def test_a_bypass_shortens_a_default_while_the_date_is_wrong() -> None:
+    bypass = c.SetRetention(NAME, 1, GOVERNANCE, START_US, bypasses=True)
+    vault = with_wrong_date(-10, KEEP, c.SetObjectLock(b"b/", GOVERNANCE, 1), WRITE, bypass)
+    vault.do(c.DeleteVersion(NAME, 1))
+
+
+def test_an_extended_default_lasts_until_the_named_date() -> None:
+    vault = Vault(*WITH_DEFAULT, WRITE, c.SetRetention(NAME, 1, COMPLIANCE, TOMORROW_US + DAY_US))
+    vault.clock_us = 2 * DAY_US
+    assert vault.protection_of(1).until_us == TOMORROW_US + DAY_US
+    assert vault.refusal(c.DeleteVersion(NAME, 1)) is Reason.PROTECTED
+    vault.clock_us += 1
+    vault.do(c.DeleteVersion(NAME, 1))
+
+
+def test_the_upgrade_ends_what_only_a_wrong_date_has_prolonged() -> None:
+    vault = with_wrong_date(10, LOCK_RULE, WRITE, WRITE, cluster_version=PROTECTION_SINCE)
+    assert vault.prune(2) == 1
+    vault.store.upgrade(SUPPORTED_VERSION)
+    assert vault.prune() == 0
+
+
+def test_a_default_from_before_the_upgrade_ends_at_its_date() -> None:
+    vault = Vault(*WITH_DEFAULT, c.Write(b"b/", b""), WRITE, cluster_version=PROTECTION_SINCE)
+    vault.store.upgrade(SUPPORTED_VERSION)
+    assert vault.refusal(c.DeleteVersion(NAME, 2)) is Reason.PROTECTED
+    vault.offset_us += DAY_US
+    assert vault.refusal(c.DeleteVersion(NAME, 2)) is Reason.PROTECTED
+    vault.clock_us += PROBATION_US
+    vault.do(c.DeleteVersion(NAME, 2))
 
 
 # Pruning

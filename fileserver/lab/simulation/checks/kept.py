@@ -225,19 +225,18 @@ class KeptModel:
         gaps = [range(*gap) for each, *gap in self.gaps if each == name or (is_prefix and each.startswith(name))]
         return gaps + [range(self.rules[each].known_since) for each in rules]
 
-    def is_protected(self, name: bytes, entry: Entry, later_us: int = 0) -> bool:
-        """Return whether nothing may remove or alter an entry, now or some time later."""
+    def is_protected(self, name: bytes, entry: Entry, times: Times | None = None) -> bool:
+        """Return whether nothing may remove or alter an entry, now or at other times."""
+        times = times or self.times
         if entry.kind is VersionKind.TOMBSTONE:
             return False
-        date_us = self.times.guarded_us + later_us
-        clock_us = self.times.clock_us + later_us
         for prefix in self.protections.locked_rules(name):
             age_us = self.rules[prefix].age_us
             if entry.kind is VersionKind.CURRENT or not age_us:
                 return True
-            if date_us < entry.until_us + age_us or clock_us < entry.until_clock_us + age_us:
+            if not times.has_reached(age_us, entry.until_clock_us, entry.until_us):
                 return True
-        return entry.protection.is_held or date_us < entry.protection.until_us
+        return entry.protection.is_held or times.is_retained(entry.protection)
 
     def is_due(self, name: bytes, entry: Entry, clock_us: float) -> bool:
         """Return whether the limits of its rule allow removing an entry."""
@@ -250,18 +249,15 @@ class KeptModel:
         newer = sum(each.id > entry.id for each in self._kept_of(name)) if rule.versions else 0
         return 0 < rule.age_us <= clock_us - entry.until_clock_us or 0 < rule.versions <= newer
 
-    def awaits_removal(self, true_date_us: int) -> bool:
+    def awaits_removal(self, earliest_date_us: int) -> bool:
         """Return whether the leader has to remove anything, now or later, even if no client does anything.
 
         Protection counts only if it ends soon. Faults of clocks can prolong it by minutes.
         """
-        ahead_us = max(int(self.times.guarded_us) - true_date_us, 0)
-        later_us = SOON_US - ahead_us
+        soon = self.times.after(SOON_US, earliest_date_us)
         entries = ((name, entry) for name, own in self.entries.items() for entry in own)
         due = (each for each in entries if self.is_due(*each, float("inf")))
-        return any(not self.is_protected(*each, later_us=later_us) for each in due) or any(
-            map(self._is_unused, self.rules)
-        )
+        return any(not self.is_protected(*each, soon) for each in due) or any(map(self._is_unused, self.rules))
 
     def _covering(self, name: bytes) -> list[bytes]:
         return sorted(filter(name.startswith, self.rules), key=len, reverse=True)
@@ -340,7 +336,7 @@ class KeptModel:
                     lock.version,
                     is_null=False,
                     began_expiring=True,
-                    protection=self.protections.default_for(name, lock.content, date_us),
+                    protection=self.protections.default_for(name, lock.content, date_us, self.times),
                 ),
             )
 
@@ -392,7 +388,9 @@ class KeptModel:
             is_null = state is RuleState.SUSPENDED
             entry = Entry(kind, version, version, since, is_null, client, is_bare=effect.is_bare)
             if new.version:
-                entry = entry._replace(protection=self.protections.default_for(name, new.content, self.times.date_us))
+                entry = entry._replace(
+                    protection=self.protections.default_for(name, new.content, self.times.date_us, self.times)
+                )
             entries.append(entry._replace(began_expiring=bool(new.deadline_us)))
         self.entries[name] = tuple(entries)
         self._remove_surplus(name)

@@ -38,7 +38,7 @@ class Protecting:
     _is_operator: bool
 
     def run(self, command: ProtectingCommand) -> Error | None:
-        """Change a lock."""
+        """Change the protection of a rule or a version."""
         match command:
             case c.LockRule():
                 return self._lock_rule(command)
@@ -51,13 +51,13 @@ class Protecting:
         return None if isinstance(command, c.ProtectNew) else self._protect_version(command)
 
     def protect_new(self, command: c.ProtectNew) -> None:
-        """Lock the version that a transaction has written."""
+        """Protect the version that a transaction has written."""
         entry = self._kept.of(command.name)[-1]
         retention = Protection(RetentionMode(command.mode), command.until_us) if command.mode else entry.protection
         self._put(command.name, entry, retention._replace(is_held=command.is_held))
 
     def set_rule(self, command: c.SetRule) -> Error | None:
-        """Change a rule unless a lock forbids that."""
+        """Change a rule unless its protection forbids that."""
         kept = self._kept
         name = command.name
         old = kept.rules.get(name)
@@ -171,11 +171,16 @@ class Protecting:
             new = old._replace(is_held=command.is_held)
             weakens = old.is_held and not new.is_held
         else:
-            new = old._replace(mode=RetentionMode(command.mode), until_us=command.until_us)
-            is_running = old.until_us > self._kept.times.guarded_us
-            weakens = is_running and (new.mode != old.mode or new.until_us < old.until_us)
-            if weakens and (old.mode is RetentionMode.COMPLIANCE or not command.bypasses):
+            times = self._kept.times
+            new = Protection(RetentionMode(command.mode), command.until_us, old.is_held)
+            may_bypass = old.mode is RetentionMode.GOVERNANCE and command.bypasses
+            is_running = times.is_retained(old)
+            weakens = is_running and (new.mode != old.mode or times.shortens(old, new.until_us))
+            weakens |= may_bypass and times.is_in_default(old)
+            if weakens and not may_bypass:
                 return Invalid(Reason.RETENTION_LOCKED)
+            if is_running and not weakens:
+                new = new._replace(until_clock_us=old.until_clock_us)
         if weakens and not self._is_admin:
             return DENIED
         self._put(command.name, entry, new)

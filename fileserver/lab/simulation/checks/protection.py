@@ -7,8 +7,13 @@ from collections.abc import Mapping
 
 import attrs
 
-from fileserver.model.keeping.kept import DAY_US, NO_RULE_PROTECTION, UNPROTECTED, Protection, RuleProtection
+from fileserver.model.keeping.kept import NO_RULE_PROTECTION, UNPROTECTED, Protection, RuleProtection
 from fileserver.model.skew import TOLERANCE_US
+from fileserver.model.versions import PROTECTION_IN_CLUSTER_TIME_SINCE
+
+DEFAULT_DAY_US = 2_000_000
+"""How long each day of a default retention lasts in a simulation, so that it ends within the run."""
+_POSTPONED_US_MAX = 900_000_000
 
 
 @attrs.define
@@ -17,6 +22,7 @@ class Times:
 
     clock_us: int = 0
     date_us: int = 0
+    cluster_version: int = 0
     _offset_us: float = -math.inf
     """How far the last proposed date was ahead of the clock."""
     _believed_offset_us: float = math.inf
@@ -33,19 +39,55 @@ class Times:
         """The date by which protection ends."""
         return max(self.clock_us + min(self._offset_us, self._believed_offset_us), 0)
 
+    def after(self, later_us: int, latest_date_us: int) -> Times:
+        """Return the times a little later, for a server whose date is now no later than the given one."""
+        offset_us = min(self._believed_offset_us, latest_date_us - self.clock_us)
+        return attrs.evolve(self, clock_us=self.clock_us + later_us, believed_offset_us=offset_us)
+
+    @property
+    def ignores_dates(self) -> bool:
+        """Whether the days of locked rules and of defaults pass on the cluster clock alone."""
+        return self.cluster_version >= PROTECTION_IN_CLUSTER_TIME_SINCE
+
+    def has_reached(self, age_us: int, since_clock_us: int, since_date_us: int) -> bool:
+        """Return whether a version that was replaced at some time has a locked rule's age."""
+        if self.clock_us < since_clock_us + age_us:
+            return False
+        return self.ignores_dates or self.guarded_us >= since_date_us + age_us
+
+    def is_in_default(self, protection: Protection) -> bool:
+        """Return whether the days that a version got from its bucket are still running."""
+        return self.clock_us < protection.until_clock_us
+
+    def is_retained(self, protection: Protection) -> bool:
+        """Return whether a retention is still running."""
+        if self.is_in_default(protection):
+            return True
+        return not protection.is_date_estimated and self.guarded_us < protection.until_us
+
+    def shortens(self, old: Protection, until_us: int) -> bool:
+        """Return whether a date is before the end of a running retention."""
+        if old.until_clock_us:
+            end_us = self.guarded_us + old.until_clock_us - self.clock_us
+            is_too_early = end_us - old.until_us > _POSTPONED_US_MAX
+            is_too_late = old.is_date_estimated and old.until_us - end_us > TOLERANCE_US
+            if is_too_early or is_too_late:
+                return until_us < end_us - TOLERANCE_US
+        return until_us < old.until_us
+
 
 @attrs.frozen
 class Protections:
-    """The locks of all rules."""
+    """The protection of all rules."""
 
     by_prefix: Mapping[bytes, RuleProtection] = attrs.Factory(dict)
 
     def of(self, prefix: bytes) -> RuleProtection:
-        """Return the lock of a rule."""
+        """Return the protection of a rule."""
         return self.by_prefix.get(prefix, NO_RULE_PROTECTION)
 
     def replaced(self, prefix: bytes, protection: RuleProtection) -> Protections:
-        """Return the locks after one has changed."""
+        """Return the protections after one has changed."""
         return Protections(
             {each: it for each, it in {**self.by_prefix, prefix: protection}.items() if it != NO_RULE_PROTECTION}
         )
@@ -60,13 +102,17 @@ class Protections:
         return next((each for each, it in self.by_prefix.items() if it.has_object_lock and name.startswith(each)), None)
 
     def applying_to(self, name: bytes) -> list[bytes]:
-        """Return the prefixes of both kinds of lock, longest first."""
+        """Return the prefixes of the locked rules and of the bucket with Object Lock, longest first."""
         prefixes = {*self.locked_rules(name), self.bucket(name)}
         return sorted((each for each in prefixes if each is not None), reverse=True)
 
-    def default_for(self, name: bytes, content: bytes, date_us: int) -> Protection:
+    def default_for(self, name: bytes, content: bytes, date_us: int, times: Times) -> Protection:
         """Return the retention of a new version."""
         bucket = self.bucket(name)
         if bucket is None or not self.of(bucket).default_days or (name == bucket and not content):
             return UNPROTECTED
-        return Protection(self.of(bucket).default_mode, date_us + self.of(bucket).default_days * DAY_US)
+        period_us = self.of(bucket).default_days * DEFAULT_DAY_US
+        dated = Protection(self.of(bucket).default_mode, date_us + period_us)
+        if not times.ignores_dates:
+            return dated
+        return dated._replace(until_clock_us=times.clock_us + period_us, is_date_estimated=True)

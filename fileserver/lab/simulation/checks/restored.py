@@ -70,16 +70,26 @@ def _check_files(new: Store, files: dict[bytes, FileState]) -> None:
 
 def _check_versions(new: Store, model: FilesModel, clocks_us: range, saved: Callable[[FileState], FileState]) -> None:
     """Check the kept versions and markers, which all have the ages that they had at one moment of the backup."""
-    pairs = zip(model.kept.under(b""), new.kept.index.all_rows(), strict=True)
-    shifts_us = (entry.until_clock_us - row.until_clock_us for (_, entry), row in pairs if entry.until)
-    shift_us = min(max(next(shifts_us, 0), clocks_us[0]), clocks_us[-1])
+    shift_us = min(max(_clock_shift_us(new, model), clocks_us[0]), clocks_us[-1])
 
     def restored(entry: Entry) -> Entry:
         until_clock_us = entry.until_clock_us - shift_us if entry.until else 0
+        if default_end_us := entry.protection.until_clock_us:
+            entry = entry._replace(protection=entry.protection._replace(until_clock_us=default_end_us - shift_us or -1))
         return entry._replace(until_clock_us=until_clock_us, file=saved(entry.file) if entry.file else None)
 
     entries = {name: tuple(map(restored, own)) for name, own in model.kept.entries.items()}
     check_rows(_RESTORED, new, attrs.evolve(model.kept, entries=entries), _InMemory())
+
+
+def _clock_shift_us(new: Store, model: FilesModel) -> int:
+    """Return by how much the restore has moved the first time on the cluster clock that any row has."""
+    for (_, entry), row in zip(model.kept.under(b""), new.kept.index.all_rows(), strict=True):
+        if entry.until:
+            return entry.until_clock_us - row.until_clock_us
+        if entry.protection.until_clock_us:
+            return entry.protection.until_clock_us - row.protection.until_clock_us
+    return 0
 
 
 def _check_instants(new: Store, model: FilesModel) -> None:

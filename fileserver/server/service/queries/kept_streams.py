@@ -21,6 +21,7 @@ from fileserver.model.users import Rights
 from fileserver.server.service.scheduler import ITEM_COST, Account, Scheduler
 from fileserver.store.queries.listings import all_versions, readable_versions
 from fileserver.store.queries.past import Past
+from fileserver.store.queries.protected import with_retention_date
 from fileserver.store.queries.rule_changes import removed_by, rule_after
 from fileserver.store.refused import Refused
 from fileserver.store.store import Store
@@ -43,6 +44,7 @@ class KeptStreams:
     _scheduler: Scheduler
     _account: Account
     _clock_us: int
+    _date_us: int
     _prefixes: tuple[Name, ...]
     """What the client may read of what it has asked for."""
 
@@ -75,6 +77,7 @@ class KeptStreams:
         return count
 
     def _dated(self, version: Version) -> Version:
+        version = with_retention_date(version, self._clock_us, self._date_us)
         has_date = version.kind in (VersionKind.CURRENT, VersionKind.KEPT)
         return version._replace(file=self._store.dated(version.file)) if has_date else version
 

@@ -42,6 +42,7 @@ from fileserver.server.service.queries.links import LinkSigner
 from fileserver.store.commands.lock_handlers import visible_claims
 from fileserver.store.queries.listings import find_version
 from fileserver.store.queries.past import Past
+from fileserver.store.queries.protected import with_retention_date
 from fileserver.store.tables.history import search
 
 Admit: TypeAlias = Callable[[Invite | Join, Author], answers.Status | Error]
@@ -233,7 +234,9 @@ class Reader:
             return found
         if (version := find_version(self._store, query.name, query.id)) is None:
             return NOT_FOUND
-        return answers.FoundVersion(version._replace(file=self._store.dated(version.file)), self._backend.clock_us())
+        clock_us = self._backend.clock_us()
+        version = with_retention_date(version, clock_us, self._backend.latest_date_us())
+        return answers.FoundVersion(version._replace(file=self._store.dated(version.file)), clock_us)
 
     def _read_many(self, caller: Caller, names: tuple[Name, ...]) -> Files | Error | None:
         store = self._store

@@ -171,7 +171,9 @@ class Streams:
             yield last  # Only after leaving the queue: the client may not read it for a long time.
 
     def _collected(self, caller: Caller, query: _Collected, prefixes: tuple[Name, ...]) -> Pages:
-        kept = KeptStreams(self._store, self._scheduler, caller.account, self._backend.clock_us(), prefixes)
+        clock_us = self._backend.clock_us()
+        date_us = self._backend.latest_date_us()
+        kept = KeptStreams(self._store, self._scheduler, caller.account, clock_us, date_us, prefixes)
         match query:
             case ListFiles():
                 return self._list(caller, query, prefixes) if query.at is None else kept.files(query, query.at)

@@ -20,9 +20,8 @@ import attrs
 from fileserver.model.contents import Content
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import UNPROTECTED, Instant, Protection
-from fileserver.model.schema import INT64_MAX
 from fileserver.store.tables.kept.file_change import FileChange
-from fileserver.store.tables.kept.outline import Ends, Outline
+from fileserver.store.tables.kept.outline import EARLIEST_OF_NONE, LATEST_OF_NONE, Outline, extreme_ends
 from fileserver.store.tables.kept.row import CURRENT, KEPT, NUMBERS, OTHERS, TOMBSTONE, Row, as_row
 
 _COLUMNS: Final = Row._fields[NUMBERS]
@@ -150,17 +149,13 @@ class Leaf:
     def _compute_outline(self) -> Outline:
         names = self.names
         are_kept = self.flags.translate(selector(KEPT))
-        earliest = Ends(INT64_MAX, INT64_MAX, INT64_MAX)
-        latest = Ends(0, 0, 0)
+        earliest = EARLIEST_OF_NONE
+        latest = LATEST_OF_NONE
         if 1 in are_kept:
-            dates = sorted(compress(self.column("until_us"), are_kept))
-            clocks = sorted(compress(self.column("until_clock_us"), are_kept))
-            protections = compress(self.protections, are_kept) if self.protections else [UNPROTECTED]
-            retentions = sorted(
-                [INT64_MAX if protection.is_held else protection.until_us for protection in protections]
-            )
-            earliest = Ends(dates[0], clocks[0], retentions[0])
-            latest = Ends(dates[-1], clocks[-1], retentions[-1])
+            dates = [*compress(self.column("until_us"), are_kept)]
+            clocks = [*compress(self.column("until_clock_us"), are_kept)]
+            protections = [*compress(self.protections, are_kept)] or [UNPROTECTED]
+            earliest, latest = extreme_ends(dates, clocks, protections)
         outer_names = names[:1] + names[-1:] if self.is_plain else names  # Only plain names are sorted.
         tombstones = [*self.positions_with(TOMBSTONE)] if self.count_with(TOMBSTONE) else []
         return Outline(

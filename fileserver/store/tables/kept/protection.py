@@ -2,21 +2,28 @@
 
 Everything that removes or alters a version asks `may_destroy`, and ``VersionTable.remove_at`` asserts it. Tombstones
 are never protected, and neither are lock files, which have no rows.
+
+A period, which is the days of a locked rule or of a default retention, runs on the cluster clock, so no wall clock can
+shorten or prolong it. Only a date that a client has named depends on wall clocks. It is compared with the guarded date.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterable
+from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.model.files import DATE_US_MAX, File, Name
 from fileserver.model.keeping.kept import DAY_US, UNPROTECTED, KeepRule, Protection
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.schema import INT64_MAX
+from fileserver.model.skew import TOLERANCE_US
 from fileserver.store.tables.kept.row import CURRENT, TOMBSTONE, Row
 from fileserver.store.tables.kept.rule_table import RuleTable
 
+DefaultProtection: TypeAlias = Callable[[RuleTable, Name, File, int, int], Protection]
 INDEFINITE_US: Final = INT64_MAX
+POSTPONED_US_MAX: Final = 900_000_000
+"""Restarts and elections pause the cluster clock. The reported end of a retention ignores pauses up to this total."""
 
 
 class GuardedTime(NamedTuple):
@@ -24,9 +31,11 @@ class GuardedTime(NamedTuple):
 
     clock_us: int
     date_us: int
+    ages_by_date: bool = False
+    """Whether the days of a locked rule must also have passed by the date, as in cluster version 8."""
 
 
-UNKNOWN_TIME: Final = GuardedTime(0, 0)
+UNKNOWN_TIME: Final = GuardedTime(-INT64_MAX, 0)
 """No protection has ended by then. Writes and expiries use this, so that they needn't compute the guarded date."""
 
 
@@ -44,21 +53,66 @@ def protection_left_us(rules: Iterable[KeepRule], row: Row, now: GuardedTime) ->
         if rule.protection.has_object_lock:
             if row.protection.is_held:
                 return INDEFINITE_US
-            left_us = max(left_us, row.protection.until_us - now.date_us)
+            left_us = max(left_us, retention_left_us(row.protection, now))
         if rule.protection.is_locked_for(row.name):
             if row.flags & CURRENT or not rule.age_us:
                 return INDEFINITE_US
-            # The date alone would overstate the age of a version that was replaced while the clocks were behind.
-            age_us = min(now.clock_us - row.until_clock_us, now.date_us - row.until_us)
-            left_us = max(left_us, rule.age_us - age_us)
+            left_us = max(left_us, rule.age_us - _age_us(row, now))
     return left_us
 
 
-def default_protection(rules: RuleTable, name: Name, file: File, date_us: int) -> Protection:
+def _age_us(row: Row, now: GuardedTime) -> int:
+    if now.ages_by_date:
+        return _released_age_us(row, now)
+    return now.clock_us - row.until_clock_us
+
+
+def retention_left_us(protection: Protection, now: GuardedTime) -> int:
+    """Return how much longer the retention of a version lasts; 0 if it has ended."""
+    named_left_us = 0 if protection.is_date_estimated else protection.until_us - now.date_us
+    return max(named_left_us, default_left_us(protection, now), 0)
+
+
+def default_left_us(protection: Protection, now: GuardedTime) -> int:
+    """Return how much is left of the days that a version got from its bucket's default."""
+    return max(protection.until_clock_us - now.clock_us, 0) if protection.until_clock_us else 0
+
+
+def retained_until_us(protection: Protection, clock_us: int, date_us: int) -> int:
+    """Return the date at which a retention ends, given the present clock and date.
+
+    Clients expect the same answer every time, so this is the recorded date unless that has turned out to be wrong.
+    """
+    if not protection.until_clock_us:
+        return protection.until_us
+    expected_us = date_us + protection.until_clock_us - clock_us
+    ends_later = expected_us > protection.until_us + POSTPONED_US_MAX
+    ends_earlier = protection.is_date_estimated and expected_us < protection.until_us - TOLERANCE_US
+    if ends_later or ends_earlier:
+        return min(max(expected_us, 1), DATE_US_MAX)
+    return protection.until_us
+
+
+def default_protection(rules: RuleTable, name: Name, file: File, clock_us: int, date_us: int) -> Protection:
     """Return the retention that a new version gets from its bucket. An empty bucket must remain deletable."""
     bucket = bucket_of(name)
     is_marker = name == bucket and not file.size
     if bucket not in rules.with_defaults or is_marker:
         return UNPROTECTED
-    protection = rules.by_prefix[bucket].protection
-    return Protection(protection.default_mode, min(date_us + protection.default_days * DAY_US, DATE_US_MAX))
+    settings = rules.by_prefix[bucket].protection
+    period_us = settings.default_days * DAY_US
+    until_us = min(date_us + period_us, DATE_US_MAX)
+    return Protection(settings.default_mode, until_us, until_clock_us=clock_us + period_us, is_date_estimated=True)
+
+
+# Cluster version 8
+
+
+def _released_age_us(row: Row, now: GuardedTime) -> int:
+    return min(now.clock_us - row.until_clock_us, now.date_us - row.until_us)
+
+
+def released_default_protection(rules: RuleTable, name: Name, file: File, clock_us: int, date_us: int) -> Protection:
+    """Return a default retention that ends by its date alone."""
+    protection = default_protection(rules, name, file, clock_us, date_us)
+    return Protection(protection.mode, protection.until_us) if protection.mode else UNPROTECTED

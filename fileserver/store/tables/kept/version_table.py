@@ -52,7 +52,7 @@ from fileserver.model.keeping.ttls import ttl_at_end, with_undated_deadline
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.names import path_ranges, stem_of
 from fileserver.model.quotas import Growth
-from fileserver.model.versions import KEPT_DEADLINES_SINCE, LOCKS_NOT_KEPT_SINCE
+from fileserver.model.versions import KEPT_DEADLINES_SINCE, LOCKS_NOT_KEPT_SINCE, PROTECTION_IN_CLUSTER_TIME_SINCE
 from fileserver.store.content.layout import STEPS_PER_PIECE
 from fileserver.store.content.medium import LOOSE_BYTES_MAX, SealableIndex
 from fileserver.store.content.undo import rebuilt
@@ -78,7 +78,14 @@ from fileserver.store.tables.kept.leaf import (
     Leaf,
 )
 from fileserver.store.tables.kept.locks import is_unkept_lock, without_locks
-from fileserver.store.tables.kept.protection import UNKNOWN_TIME, GuardedTime, default_protection, may_destroy
+from fileserver.store.tables.kept.protection import (
+    UNKNOWN_TIME,
+    DefaultProtection,
+    GuardedTime,
+    default_protection,
+    may_destroy,
+    released_default_protection,
+)
 from fileserver.store.tables.kept.renamed import RenamedVersions
 from fileserver.store.tables.kept.row import (
     BARE,
@@ -140,6 +147,7 @@ class VersionTable:
     _renamed: RenamedVersions = attrs.field(factory=RenamedVersions, init=False)
     """The kept versions whose content is charged under a new name."""
     former_names: FormerNames = attrs.field(init=False)
+    _default_protection: DefaultProtection = attrs.field(default=released_default_protection, init=False)
     records_ttls: bool = attrs.field(default=False, init=False)
     skips_locks: bool = attrs.field(default=False, init=False)
 
@@ -151,6 +159,9 @@ class VersionTable:
         """Behave as a cluster version demands."""
         self.records_ttls = cluster_version >= KEPT_DEADLINES_SINCE
         self.skips_locks = cluster_version >= LOCKS_NOT_KEPT_SINCE
+        if cluster_version >= PROTECTION_IN_CLUSTER_TIME_SINCE:
+            self._default_protection = default_protection
+            self.rules.revision += 1  # Versions that only a wrong date has protected are due now.
 
     # Reading
 
@@ -406,7 +417,7 @@ class VersionTable:
         else:
             flags = CURRENT
             if self.rules.with_defaults:
-                protection = default_protection(self.rules, name, new, change.date_us)
+                protection = self._default_protection(self.rules, name, new, change.clock_us, change.date_us)
             if (change.is_append or change.undo is not None) and ended_flags & KEPT:
                 flags |= HAS_CONTENT  # The version before is read from this content.
                 size = new.size

@@ -15,6 +15,7 @@ from fileserver.gateway.s3.api import versions
 from fileserver.gateway.s3.api.call import S3Call, xml_response
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import ProtectNew, SetLegalHold, SetObjectLock, SetRetention, SetRule
+from fileserver.model.errors import Reason
 from fileserver.model.keeping.kept import NO_RULE_PROTECTION, Protection, RuleProtection, RuleState, Version
 from fileserver.model.queries import MayWrite
 
@@ -82,7 +83,7 @@ async def put_configuration(call: S3Call) -> Response:
 
 
 async def protection_for(call: S3Call, protection: Protection) -> ProtectNew:
-    """Return the command that locks the target's next version, in the transaction that writes it."""
+    """Return the command that protects the target's next version, in the transaction that writes it."""
     await require_may_protect(call)
     return ProtectNew(call.target.name, int(protection.mode), protection.until_us, protection.is_held)
 
@@ -101,7 +102,7 @@ async def _version_to_read(call: S3Call) -> Version:
 
 
 async def _version_to_change(call: S3Call) -> Version:
-    # Signature version 2 doesn't cover these subresources, so a link for one upload could lock the object for ever.
+    # Signature version 2 doesn't cover these subresources, so a link for one upload could protect the object for ever.
     if "Signature" in call.query or call.request.headers.get("authorization", "").startswith("AWS "):
         raise S3Error("InvalidRequest", "Changing a retention or a legal hold needs signature version 4.")
     await require_may_protect(call)
@@ -137,6 +138,9 @@ async def put_retention(call: S3Call) -> Response:
             await call.require_bucket_admin()
         except DeniedError:
             bypasses = False  # A writer can still extend the retention.
+    if not bypasses and protection_formats.shortens(version.protection, new):
+        # The store would keep the days of a default too. But while its date is stale, it wouldn't say so.
+        raise S3Error("AccessDenied", f"The request is refused, because {Reason.RETENTION_LOCKED.value}.")
     return await _change(call, SetRetention(call.target.name, version.id, int(new.mode), new.until_us, bypasses))
 
 
