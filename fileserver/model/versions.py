@@ -166,3 +166,5 @@ STANDBYS_SINCE: Final = 8
 
 PROTECTION_IN_CLUSTER_TIME_SINCE: Final = 9
 """The days of locked rules and default retentions are counted on the cluster clock, and not by dates."""
+DECLARED_ORIGINS_SINCE: Final = 9
+"""The digest of a checkpoint covers the declared form of each file's origin."""

@@ -9,8 +9,9 @@ from fileserver.model.dump_formats import WITHOUT_ORIGINS
 from fileserver.model.files import File
 from fileserver.model.formats.record_kinds import record_lines, records_of
 from fileserver.model.formats.released.rule_lines import rule_lines
-from fileserver.model.schema import fingerprint_of
-from fileserver.model.versions import NAMED_FIELDS_SINCE, REAL_FILES_SINCE
+from fileserver.model.metadata_table import Origin
+from fileserver.model.schema import fingerprint_of, to_json
+from fileserver.model.versions import DECLARED_ORIGINS_SINCE, NAMED_FIELDS_SINCE, REAL_FILES_SINCE
 from fileserver.store.formats.dumped_rows import dumped_row
 from fileserver.store.formats.released import digests as released_digests
 from fileserver.store.state import State
@@ -32,7 +33,8 @@ def checkpoint_of(name: bytes, state: State, rules: bytes) -> CheckpointState:
         settings = f"{table.quotas.digest:x} {fingerprint_of(state.admissions):x}"
         settings += "".join(f" {fingerprint_of(standby):x}" for standby in state.standbys)
         row_format = state.cluster_version
-        details_of = _details_of
+        has_declared_origins = state.cluster_version >= DECLARED_ORIGINS_SINCE
+        details_of = _details_of if has_declared_origins else released_digests.details_with_packed_origin
     else:
         settings = released_digests.limits_text(table.quotas.by_prefix.values())
         row_format = WITHOUT_ORIGINS
@@ -48,8 +50,9 @@ def checkpoint_of(name: bytes, state: State, rules: bytes) -> CheckpointState:
 
 
 def _details_of(file: File, /) -> bytes:
+    origin = to_json(Origin(*file.origin)) if file.origin else b""
     # Not `repr`, which depends on the Unicode version of this Python.
-    return b"%d %d %a %a " % (file.deadline_us, file.modified_us, file.attributes, file.origin)
+    return b"%d %d %a %b " % (file.deadline_us, file.modified_us, file.attributes, origin)
 
 
 def _no_details(_file: File, /) -> bytes:

@@ -1,4 +1,4 @@
-"""What users, quotas, admissions and files add to the digests of a store up to cluster version 7.
+"""What users, quotas, admissions and files add to the digests of a store in earlier cluster versions.
 
 The servers of a cluster compare these digests, also while some of them still run an earlier release.
 """
@@ -39,6 +39,11 @@ def limits_text(quotas: Iterable[Quota]) -> str:
 def details_of(file: File, /) -> bytes:
     """Return what a file's deadline, date, attributes and origin add to the digest of a checkpoint."""
     return b"%d %d %a " % (file.deadline_us, file.modified_us, fold_origin(file.attributes, file.origin))
+
+
+def details_with_packed_origin(file: File, /) -> bytes:
+    """Return the `details_of` a file in cluster version 8."""
+    return b"%d %d %a %a " % (file.deadline_us, file.modified_us, file.attributes, file.origin)
 
 
 def _user_fingerprint(user: User) -> int:

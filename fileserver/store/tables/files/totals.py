@@ -5,11 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from itertools import repeat
 from operator import add
-from typing import NamedTuple
+from typing import Final, NamedTuple
 from zlib import crc32
 
 from fileserver.model.contents import PIECE_BYTES, memory_of
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, Attributes, File, Name, PackedOrigin
+from fileserver.model.metadata_table import Origin
+from fileserver.model.schema import to_json
+
+_RELEASED_FIELDS: Final = 8
+"""The number of fields that an origin had in release 0.9.0. All of them are integers or booleans."""
 
 
 class Totals(NamedTuple):
@@ -57,17 +62,23 @@ def total_of(attributes: Attributes) -> int:
 
 
 def total_of_origin(origin: PackedOrigin) -> int:
-    """Return the part of a file's fingerprint that depends on its origin.
-
-    The first two fields count as in earlier releases, so that an upgrade needn't visit every file.
-    """
+    """Return the part of a file's fingerprint that depends on its origin: a checksum of its declared form."""
     if not origin:
         return 0
+    if len(origin) <= _RELEASED_FIELDS:
+        encoded = _released_form(origin)
+    else:
+        encoded = to_json(Origin(*origin))
+    return (crc32(encoded) + 1) * (FLAGS_MAX + 1)
+
+
+def _released_form(origin: PackedOrigin) -> bytes:
+    """Encode an origin as release 0.9.0 did. Snapshots store the digest, and an upgrade mustn't visit every file."""
     identity, renamed_us, *later = origin
     text = f"\0{renamed_us} {identity}"
     if later:
         text += ascii(later)
-    return (crc32(text.encode()) + 1) * (FLAGS_MAX + 1)
+    return text.encode()
 
 
 def checksums_of(keys: Sequence[str], columns: Sequence[Sequence[str]], files: int) -> Iterable[int]:
