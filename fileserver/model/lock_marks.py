@@ -1,18 +1,21 @@
-"""The attribute that tells the files of locks, elections and their queues from data.
+"""What a lock is, and the attribute by which clients ask for one and recognize one.
 
-Such a file stands for a running process, so retention rules don't keep it, and undoing changes to data must neither
-bring it back nor take it away. Its expiry can't tell it apart, because an expiry may be part of the damage.
+Elections, places in a queue and announcements are locks too. A lock stands for a running process, so retention rules
+don't keep it, and undoing changes to data must neither bring it back nor take it away.
 
-Only the store uses these functions directly. Commands get their files from :mod:`fileserver.client.selection`.
+Being a lock is a field of one version, `Origin.is_lock`. The store sets it for a whole write that has both the *mark*
+and a TTL, and only a renewal preserves it. The mark itself is part of the protocol: the store removes it from every new
+version, and replies add it to locks.
+
+Commands for many files don't use this module. They get their files from :mod:`fileserver.client.selection`.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from fileserver.model.files import Attributes, File
-from fileserver.model.keeping.kept import UNRECORDED
-from fileserver.model.keeping.ttls import began_permanent
+from fileserver.model.files import Attributes, File, PackedOrigin
+from fileserver.model.keeping.kept import FOREVER
 from fileserver.model.metadata_table import Origin
 
 LOCK_MARK: Final = ("quintet-lock", "1")
@@ -22,38 +25,57 @@ QUEUE_INFIX: Final = b".waiting-"
 """Follows the lock's name in a waiter's, so that a permission for the lock covers its queue."""
 QUEUE_TOKEN_BYTES: Final = 8
 """A waiter's name ends with this many random bytes, in hexadecimal."""
+LOCK_ORIGIN: Final = Origin(is_lock=True).packed
+_IS_LOCK: Final = Origin._fields.index("is_lock")
 
 
-def is_live_lock(file: File) -> bool:
-    """Return whether a current file is a lock or a place in its queue. A copy has the mark too, but never expires."""
-    return bool(file.deadline_us) and LOCK_MARK in file.attributes
+def is_lock(file: File, recorded_ttl: int | None = None) -> bool:
+    """Return whether a version is a lock. Past versions have no deadline, so pass the TTL that they have recorded."""
+    if _has_lock_field(file.origin):
+        return True
+    return LOCK_MARK in file.attributes and _is_marked_lock(file, recorded_ttl)
 
 
-def was_written_as_lock(file: File) -> bool:
-    """Return whether a version has been a lock from its start. Rules keep all others, also if a touch made them one."""
-    return is_live_lock(file) and not Origin(*file.origin).deadline_since
+def _has_lock_field(origin: PackedOrigin) -> bool:
+    return len(origin) > _IS_LOCK and origin[_IS_LOCK]
 
 
-def was_lock(file: File, ttl_seconds: int = UNRECORDED) -> bool:
-    """Return whether a version of the past was a lock, given the TTL that it has recorded.
+def _is_marked_lock(file: File, recorded_ttl: int | None) -> bool:
+    """Judge a version that has the mark: one from before cluster version 9, or one that a client sees in a reply.
 
-    A version that was written without a deadline is data. Without a record, the mark alone counts.
+    It is data if it ended without a deadline, or got one only from a touch. Released logs depend on this rule.
     """
-    return LOCK_MARK in file.attributes and not began_permanent(file, ttl_seconds)
+    is_permanent = not file.deadline_us if recorded_ttl is None else recorded_ttl >= FOREVER
+    return not is_permanent and not Origin(*file.origin).deadline_since
 
 
-def as_data(attributes: Attributes, deadline_us: int) -> Attributes:
-    """Return the attributes of data that comes back. With a deadline, the mark would make it a held lock."""
-    if not deadline_us:
+def is_announcement(file: File) -> bool:
+    """Return whether `announce` has written a file. It is a lock, but its content is meant to be read."""
+    return ANNOUNCER_KEY in dict(file.attributes)
+
+
+def without_mark(attributes: Attributes) -> Attributes:
+    """Return attributes without the mark."""
+    if LOCK_MARK not in attributes:
         return attributes
     return tuple(pair for pair in attributes if pair != LOCK_MARK)
 
 
-def after_revert(then: File | None, now: File | None, ttl_seconds: int) -> File | None:
-    """Return what a name has once its folder is reverted: ``then``, ``now``, or None for no file.
+def as_data(file: File) -> File:
+    """Return a version without anything that could identify it as a lock."""
+    origin = file.origin
+    if _has_lock_field(origin):
+        origin = Origin(*origin)._replace(is_lock=False).packed
+    return file._replace(attributes=without_mark(file.attributes), origin=origin)
 
-    The store applies this rule, so any change to the result needs a cluster version.
-    """
-    if then is not None and not was_lock(then, ttl_seconds):
-        return then
-    return now if now is not None and is_live_lock(now) else None
+
+def shown_attributes(attributes: Attributes, origin: PackedOrigin) -> Attributes:
+    """Return the attributes that clients see, which include the mark of a lock."""
+    if not _has_lock_field(origin):
+        return attributes
+    return tuple(sorted({*attributes, LOCK_MARK}))
+
+
+def stored_attributes(shown: Attributes, origin: PackedOrigin) -> Attributes:
+    """Return what `shown_attributes` was given."""
+    return without_mark(shown) if _has_lock_field(origin) else shown

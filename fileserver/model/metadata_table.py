@@ -24,7 +24,7 @@ from fileserver.model.files import (
     PackedOrigin,
 )
 from fileserver.model.schema import Since
-from fileserver.model.versions import KEPT_DEADLINES_SINCE
+from fileserver.model.versions import KEPT_DEADLINES_SINCE, LOCK_FIELD_SINCE
 
 
 class Origin(NamedTuple):
@@ -46,6 +46,8 @@ class Origin(NamedTuple):
     """Whether a kept version may have got its deadline from a touch that came before the rule or the records."""
     former_identity: Annotated[int, Since(KEPT_DEADLINES_SINCE)] = 0
     """The identity under which the file was renamed, before a write gave it a new one but kept its deadline."""
+    is_lock: Annotated[bool, Since(LOCK_FIELD_SINCE)] = False
+    """Whether this version is a lock. Replies show that as an attribute (:mod:`fileserver.model.lock_marks`)."""
 
     @property
     def packed(self) -> PackedOrigin:
@@ -112,6 +114,7 @@ TABLE: Final[tuple[OriginField | Attribute, ...]] = (
     OriginField("permanent_set_us",     Survives.NOTHING),
     OriginField("deadline_undated",     Survives.NOTHING),
     OriginField("former_identity",      EDIT | RENAME),
+    OriginField("is_lock",              Survives.NOTHING, is_hidden=True),
     Attribute(FLAGS_ATTRIBUTE,          EDIT | RENAME | COPY, is_hidden=True, is_server_set=True),
     Attribute(SOURCE_ATTRIBUTE,         EDIT | RENAME | COPY, is_hidden=True),
     Attribute(f"{CHECKSUM_PREFIX}*",    RENAME | COPY),

@@ -168,3 +168,5 @@ PROTECTION_IN_CLUSTER_TIME_SINCE: Final = 9
 """The days of locked rules and default retentions are counted on the cluster clock, and not by dates."""
 DECLARED_ORIGINS_SINCE: Final = 9
 """The digest of a checkpoint covers the declared form of each file's origin."""
+LOCK_FIELD_SINCE: Final = 9
+"""Being a lock is a field of one version, which nothing inherits (:mod:`fileserver.model.lock_marks`)."""

@@ -31,6 +31,7 @@ from fileserver.model.keeping.kept import (
     VersionKind,
     exptime_for,
 )
+from fileserver.model.lock_marks import shown_attributes
 from fileserver.model.metadata_table import FIELDS, HIDDEN_ATTRIBUTES, SERVER_SET_ATTRIBUTES, Origin
 from fileserver.model.names import path_of
 from fileserver.model.schema import encode_json, schema_of
@@ -90,6 +91,12 @@ def encode_attributes(attributes: Attributes, *, is_request: bool = False) -> by
     return b"{%b}" % _in_one_line(", ".join(pairs)).encode()
 
 
+def encode_attributes_of(file: File) -> bytes:
+    """Return the attributes that a reply shows for a file."""
+    attributes = shown_attributes(file.attributes, file.origin) if file.origin else file.attributes
+    return encode_attributes(attributes)
+
+
 def parse_attributes(encoded: bytes) -> Attributes:
     """Return the attributes in a JSON object. Raises ValueError, which explains the problem."""
     if encoded == b"{}":
@@ -131,7 +138,7 @@ def encode_entry(name: Name, file: File, clock_us: int, *, with_renamed: bool = 
         f'{{{names}, "version": {file.version}, "size": {file.size}, '
         f'"expires_in": {file.exptime(clock_us) or "null"}, "modified": {_quoted(modified) if modified else "null"}, '
         f'{origin}"attributes": '
-    ).encode() + b"%b}" % encode_attributes(file.attributes)
+    ).encode() + b"%b}" % encode_attributes_of(file)
 
 
 def _encode_origin(packed: PackedOrigin, *, with_renamed: bool) -> str:

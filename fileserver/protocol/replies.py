@@ -35,7 +35,7 @@ from fileserver.model.multipart import MultipartUpload
 from fileserver.model.queries import Dump, ListAllVersions, ListFiles, ListRules, ListVersions, Log, StreamQuery
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import TOKEN, User
-from fileserver.protocol.details import encode_attributes, encode_entry, encode_version
+from fileserver.protocol.details import encode_attributes, encode_attributes_of, encode_entry, encode_version
 from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY
 
 DIR_BYTES_MAX: Final = 512 << 20
@@ -351,7 +351,7 @@ def encode_listed_files(page: answers.FilePage) -> bytes:
 
 def _details(file: File) -> bytes:
     """Return the end of a line that has a file's date and attributes."""
-    return b" @%d %b" % (file.modified_us, encode_attributes(file.attributes))
+    return b" @%d %b" % (file.modified_us, encode_attributes_of(file))
 
 
 def encode_dumped_files(page: answers.FilePage, *, with_details: bool = False, dump_format: int = 0) -> list[Piece]:

@@ -74,7 +74,12 @@ def _source_of(file: str) -> str:
 
 _ADMIN = "cli/fs_commands/admin"
 _SURVEY = "client/operating/survey.py"
-_NO_CHECKS_IN_REVERTS = "store/commands/kept_handlers.py", ">= FOLDER_REVERTS_CHECK_LOCKS_SINCE:", "is None:"
+_REVERTS = "store/commands/reverts.py"
+_NO_CHECKS_IN_REVERTS = (
+    _REVERTS,
+    "if now is not None and is_lock(now):",
+    "if then is None and now is not None and is_lock(now):",
+)
 _DELETE_LOCKS = """for path in self._remote.skipped.keys() - self._local.keys() if self._rules.deletes else ():
             await transfer.client.delete(name_of(transfer.remote_path(path)))
         """
@@ -87,7 +92,7 @@ _NO_ASSERTION = _VERSIONS, "remove_at", "now = None"
 # fmt: off
 BROAD_BUGS = {
     "commits-alter-protected-versions": BroadBug("locked-rule", "files",
-        "store/commands/commit.py", "_may_share_row", "if self._state.kept.rules.protected: return True"),
+        "store/commands/kept_changes.py", "_may_share_row", "if self._state.kept.rules.protected: return True"),
     "the-shortcut-drops-protected-versions": BroadBug("locked-rule", "files,protection",
         "store/commands/shortcut.py", "_with_rules", "if state.kept.rules.protected: return"),
     "expiry-drops-protected-versions": BroadBug("locked-rule", "files",
@@ -154,9 +159,9 @@ BROAD_BUGS = {
     "a-standby-drops-refused-files": BroadBug("blocked-standby", "copies",
         _FOLLOWING, "_retry", "self.sender.wanted.clear()"),
     "no-file-is-a-lock": BroadBug("held-lock", "folders",
-        "model/lock_marks.py", "is_live_lock", "return False"),
+        "model/lock_marks.py", "is_lock", "return False"),
     "reverts-ignore-the-locks-of-mounts": BroadBug("open-database", "past,routes",
-        "store/commands/lock_handlers.py", "check_unlocked", "return"),
+        "store/commands/lock_handlers.py", "refuse_if_mount_locks", "return"),
     "locks-are-never-renewed": BroadBug("administration", "locks",
         "client/locks/holding.py", "keep", "return"),
     "transactions-are-not-fenced": BroadBug("administration", "locks",
@@ -180,7 +185,7 @@ BROAD_BUGS = {
     "rules-ignore-their-limits": BroadBug("administration", "bounds",
         "store/tables/kept/version_table.py", "set_rule", "rule = rule._replace(age_us=0, versions=0)"),
     "reverts-delete-nothing": BroadBug("ordinary-file", "past",
-        "model/lock_marks.py", "after_revert", "if then is None: return now"),
+        _REVERTS, "revert_all", "changes.delete = lambda _name: None"),
     "purges-spare-the-history": BroadBug("ordinary-file", "past",
         "store/commands/kept_handlers.py", "_erase", "return"),
     "quotas-admit-everything": BroadBug("full-quota", "files",
@@ -273,15 +278,14 @@ BUGS = {
     "old-server-leaves-with-its-replacement": Bug("437f3838", "members,costly", "^call_off",
         "client/access/members.py", "if joining and joining <= set(ids):", "if False:"),
     "revert-deletes-held-locks": Bug("c1a73d0b", "past,locks", "^revert.*a lock",
-        "model/lock_marks.py", "return now if now is not None and is_live_lock(now) else None", "return None",
-        (_NO_CHECKS_IN_REVERTS,)),
+        _REVERTS, "if now is not None and is_lock(now):", "if False:"),
     "revert-ignores-a-mounts-lock": Bug("e3aa3282", "past,locks", "although a mount has locked",
         "store/commands/lock_handlers.py", "and file.identity in state.locks.claims:", "and False:"),
     "revert-displaces-a-holder": Bug("e3aa3282", "past,locks", "^revert.*a lock",
         *_NO_CHECKS_IN_REVERTS),
     "restore-displaces-a-holder": Bug("2ff50805", "backups,locks", "^restore.*a lock",
         "backup/partial/writing.py", "elif kind := step.present_kind:", "elif False:",
-        (("store/commands/lock_handlers.py", "and is_live_lock(file):", "and False:"),)),
+        (("store/commands/lock_handlers.py", "and is_lock(file):", "and False:"),)),
     "standby-misses-touches": Bug("c40d65dc", "copies", "standby|switch_over",
         "store/commands/commit.py", "if file := table.get(name):", "if file := None:"),
     "swapped-copy-empties-the-cluster": Bug("c40d65dc", "copies", "never came|has to stop",

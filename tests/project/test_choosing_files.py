@@ -86,8 +86,13 @@ def test_commands_get_their_files_from_select():
 
 def test_nobody_else_defines_what_a_lock_is():
     sources = {str(path.relative_to(PACKAGE)): path.read_text() for path in PACKAGE.rglob("*.py")}
-    knowing = {path for path, text in sources.items() if "model.lock_marks" in text or "quintet-lock" in text}
-    # Locks set the mark, the store guards them, and the simulator has its own model.
-    expected = ("client/locks/", "gateway/rest/routes/locks.py", "store/", "lab/")
+    knowing = {path for path, text in sources.items() if "LOCK_MARK" in text or "quintet-lock" in text}
+    # Locks set the mark, released behaviour stores it, and the simulator has its own model. All others call `is_lock`.
+    expected = ("client/locks/", "gateway/rest/routes/locks.py", "store/commands/released/", "lab/")
     others = {path for path in knowing if not path.startswith(expected)}
-    assert others == {"model/lock_marks.py", "client/selection/kinds.py"}
+    assert others == {
+        "model/lock_marks.py",
+        "store/commands/file_handlers.py",  # A write asks for a lock.
+        "store/commands/shortcut.py",  # It leaves such writes to the handler.
+        "store/queries/due.py",  # Lifecycle rules in released cluster versions.
+    }

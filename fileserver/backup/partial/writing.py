@@ -35,6 +35,7 @@ from fileserver.model.commands import Cas, CheckUnlocked, Command, Proposal
 from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import CHECKSUM_PREFIX, PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, with_flags
+from fileserver.model.lock_marks import without_mark
 from fileserver.model.metadata import after_overwrite
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import Info, Query, ReadRange
@@ -67,7 +68,7 @@ class _Step(NamedTuple):
     @property
     def attributes(self) -> Attributes:
         """As after ``revert``, a file keeps its owner and mode if the backup has none. So a private one stays so."""
-        saved = self.entry.file.attributes
+        saved = without_mark(self.entry.file.attributes)  # Old data may have the mark, and must not become a lock.
         return after_overwrite(self.entry.name, self.present.attributes, saved) if self.present else saved
 
     @property
@@ -89,7 +90,7 @@ class _Step(NamedTuple):
         expected = tuple(
             (key, text) for key, text in self.attributes if key in stored or not key.startswith(CHECKSUM_PREFIX)
         )
-        return with_flags(0, present.attributes) == with_flags(0, expected)
+        return with_flags(0, without_mark(present.attributes)) == with_flags(0, expected)
 
     @property
     def is_touched_folder(self) -> bool:

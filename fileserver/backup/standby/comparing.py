@@ -12,6 +12,7 @@ from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.session import Session, expect
 from fileserver.model.answers import EventPage
 from fileserver.model.files import FLAGS_ATTRIBUTE, MICROSECONDS, MTIME_ATTRIBUTE, File, Name, flags_of
+from fileserver.model.lock_marks import is_lock, without_mark
 from fileserver.model.metadata import parse_mtime
 from fileserver.model.queries import Log
 
@@ -34,8 +35,10 @@ def looks_alike(original: File, copy: File, *, needs_date: bool) -> bool:
 
     With ``needs_date``, the copy must also have the original's date.
     """
-    ours = dict(original.attributes)
-    theirs = dict(copy.attributes)
+    if is_lock(original) != is_lock(copy):
+        return False
+    ours = dict(without_mark(original.attributes))
+    theirs = dict(without_mark(copy.attributes))
     ours[FLAGS_ATTRIBUTE] = theirs[FLAGS_ATTRIBUTE] = ""
     if MTIME_ATTRIBUTE not in ours:
         date = theirs.pop(MTIME_ATTRIBUTE, "")

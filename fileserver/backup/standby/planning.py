@@ -15,6 +15,7 @@ from fileserver.model.commands import TRANSACTION_COMMANDS_MAX, Cas, Check, Comm
 from fileserver.model.contents import bytes_of
 from fileserver.model.digests import BLOCK_BYTES, DIGEST_BYTES, TINY_BYTES_MAX, digest_of
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, MICROSECONDS, File, Name, attributes_bytes
+from fileserver.model.lock_marks import is_lock, without_mark
 from fileserver.model.queries import ReadRange
 from fileserver.model.values import replace
 
@@ -91,7 +92,8 @@ class WritePlanner:
         digests = await self._digests(name, original)
         attributes = self._attributes(original)
         seal = CopySeal.of(name, digests, attributes, original.deadline_us)
-        base = self._bases.find(name, original, copy) if is_large else None
+        may_patch = is_large and not is_lock(original)  # Only a whole write creates a lock.
+        base = self._bases.find(name, original, copy) if may_patch else None
         if base is not None:
             step = await self._patched(name, original, digests, version, base)
             if step is not None:
@@ -157,11 +159,13 @@ class WritePlanner:
             seconds, microseconds = divmod(original.modified_us, MICROSECONDS)
             date[files.MTIME_ATTRIBUTE] = f"{seconds}.{microseconds:06}"
         source = {files.SOURCE_ATTRIBUTE: self._source.cluster_id}  # `add_stamp` completes it.
+        # Data from before cluster version 9 may have a lock's mark, and a write with a TTL would turn it into a lock.
+        own = original.attributes if is_lock(original) else without_mark(original.attributes)
         for added in (date | source, date):
-            attributes = tuple(sorted((added | dict(original.attributes)).items()))
+            attributes = tuple(sorted((added | dict(own)).items()))
             if attributes_bytes(attributes) <= ATTRIBUTES_BYTES_MAX:
                 return attributes
-        return original.attributes
+        return own
 
 
 def has_space_for_stamp(attributes: files.Attributes) -> bool:

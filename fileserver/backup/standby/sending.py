@@ -418,7 +418,8 @@ class Sender:
             for name, original in originals.items():
                 twin = twins.get(former[name], ABSENT)
                 is_alike = looks_alike(original, twin, needs_date=False) and expires_alike(original, twin, now_us)
-                if not (twin.version and is_alike and await self._is_same(name, original, former[name], twin)):
+                is_movable = twin.version and not kind_of(name, twin)  # A rename would turn a lock into data.
+                if not (is_movable and is_alike and await self._is_same(name, original, former[name], twin)):
                     return False
         found = await self._target.look_up(written) | await self._target.listed(old, len(leftovers) + 1)
         versions = {name: it.version for name, it in found.items() if name.startswith(old)}

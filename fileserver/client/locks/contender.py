@@ -34,7 +34,7 @@ from fileserver.client.locks.lookout import Lookout
 from fileserver.client.locks.queue import Place
 from fileserver.model.commands import Delete, Proposal
 from fileserver.model.contents import bytes_of
-from fileserver.model.lock_marks import is_live_lock
+from fileserver.model.lock_marks import is_lock
 from fileserver.model.queries import ReadRange
 from fileserver.protocol.requests import Request
 
@@ -262,7 +262,7 @@ class Contender:
             return False
         self._holder = bytes_of(holder.content).decode("utf-8", "replace")
         # This can't be an error, because other programs take locks with a plain `cas`.
-        if not is_live_lock(holder.file) and not self._has_warned:
+        if not is_lock(holder.file) and not self._has_warned:
             self._has_warned = True
             logging.getLogger("fileserver.client").warning(_UNMARKED, self.terms.name.decode())
         return True

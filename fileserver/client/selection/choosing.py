@@ -12,12 +12,13 @@ from fileserver.client.errors import DeniedError, NoSuchFileError
 from fileserver.client.history.past import AnySession, check_known, explaining_gaps, find_instant, list_known
 from fileserver.client.history.removals import Removals, find_removals
 from fileserver.client.selection.exclusions import Exclusions
-from fileserver.client.selection.kinds import LOCK, Kind, is_announcement, kind_of
+from fileserver.client.selection.kinds import LOCK, Kind, kind_of
 from fileserver.client.selection.paths import parent_of
 from fileserver.client.session import expect, files_in
 from fileserver.model.answers import Details
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import At, Unknown
+from fileserver.model.lock_marks import is_announcement
 from fileserver.model.metadata_table import Origin
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import Info, ListFiles, ListRules

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from fileserver.model.files import Attributes, File, Name
-from fileserver.model.lock_marks import ANNOUNCER_KEY, LOCK_MARK, is_live_lock, was_lock
+from fileserver.model.files import File, Name
+from fileserver.model.keeping.kept import UNRECORDED
+from fileserver.model.lock_marks import is_lock
 
 
 class Kind(NamedTuple):
@@ -21,7 +22,7 @@ class Kind(NamedTuple):
 
 
 LOCK: Final = Kind(
-    "a lock", lambda _name, file, is_past: was_lock(file) if is_past else is_live_lock(file), is_copied=True
+    "a lock", lambda _name, file, is_past: is_lock(file, UNRECORDED if is_past else None), is_copied=True
 )
 KINDS: Final[tuple[Kind, ...]] = (LOCK,)
 
@@ -32,13 +33,3 @@ def kind_of(name: Name, file: File, *, is_past: bool = False) -> Kind | None:
         if kind.matches(name, file, is_past):
             return kind
     return None
-
-
-def without_lock_mark(attributes: Attributes) -> Attributes:
-    """Return the attributes that new data may inherit. With a lock's mark, no retention rule would keep it."""
-    return tuple(pair for pair in attributes if pair != LOCK_MARK)
-
-
-def is_announcement(file: File) -> bool:
-    """Return whether `announce` has written a file. It counts as a `LOCK`, but its content is meant to be read."""
-    return ANNOUNCER_KEY in dict(file.attributes)

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final
 
-from fileserver.client.selection.kinds import without_lock_mark
 from fileserver.host.http.errors import Problem
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, MODE_ATTRIBUTE, Attributes, attributes_bytes
+from fileserver.model.lock_marks import without_mark
 from fileserver.model.metadata import format_mode, mode_in
 from fileserver.model.metadata_table import after_edit
 
@@ -29,7 +29,7 @@ def after_replacing(name: bytes, old: Attributes, new: Attributes, headers: Mapp
     keeps_all = headers.get(KEEP_HEADER.lower(), "false")
     if keeps_all not in ("true", "false"):
         raise Problem(HTTPStatus.BAD_REQUEST, f"{KEEP_HEADER} must be true or false; it is {keeps_all!r}")
-    kept = dict(without_lock_mark(after_edit(old))) if keeps_all == "true" else {}
+    kept = dict(without_mark(after_edit(old))) if keeps_all == "true" else {}
     if (text := headers.get(MODE_HEADER.lower())) is not None:
         mode = None
         if re.fullmatch(MODE_PATTERN, text):

@@ -13,6 +13,7 @@ from fileserver.model.formats.released.origins import unfold_origin
 from fileserver.model.formats.released.rule_lines import parse_bucket_settings
 from fileserver.model.formats.released.settings_text import BadUsers
 from fileserver.model.formats.settings import parse_settings
+from fileserver.model.lock_marks import stored_attributes
 from fileserver.model.metadata_table import Origin
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
@@ -205,7 +206,7 @@ def imported_metadata(
             origin = parse_named_origin(command.origin, current.since_us, cluster_version)
         except ValueError as error:
             raise Refused(Invalid(Reason.BAD_VERSION)) from error
-    return attributes, origin
+    return stored_attributes(attributes, origin), origin
 
 
 def _has_yet_to_be_kept(command: commands.ImportFile, state: State) -> bool:

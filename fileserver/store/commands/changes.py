@@ -8,6 +8,9 @@ Theory of operation
     So permissions, quotas, the history and kept versions follow from what a command does, and a refused proposal has
     nothing to undo. The same goes for dropping outdated checksums, and for the limit on the work of a proposal.
 
+    This module describes today's behaviour. Earlier cluster versions override it in
+    :mod:`fileserver.store.commands.released.changes`.
+
     Plain writes bypass this module. A new check also belongs in :mod:`fileserver.store.commands.shortcut`.
 """
 
@@ -17,9 +20,9 @@ from collections.abc import Iterator
 from enum import Enum, auto
 from heapq import merge
 from itertools import islice
-from typing import Final
+from typing import ClassVar, Final
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, LONGEST_HOLE, Extent
+from fileserver.model.blobs import LONGEST_HOLE
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, ZEROS_MAX
 from fileserver.model.contents import (
     PIECE_BYTES,
@@ -29,7 +32,6 @@ from fileserver.model.contents import (
     join_contents,
     pieces_of,
     size_of,
-    slice_of,
 )
 from fileserver.model.errors import DENIED, IMPORTING, NO_UPLOAD, NOT_FOUND, OVERLOADED, STAGING_LOST, Invalid, Reason
 from fileserver.model.events import EventKind
@@ -43,10 +45,8 @@ from fileserver.model.files import (
     attributes_bytes,
     deadline_after,
 )
-from fileserver.model.keeping import tombstones
-from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Protection, RuleState
-from fileserver.model.keeping.ttls import Chosen, was_permanent
-from fileserver.model.lock_marks import after_revert, as_data, is_live_lock, was_lock
+from fileserver.model.keeping.kept import Protection, RuleState
+from fileserver.model.lock_marks import LOCK_ORIGIN, as_data, is_lock, without_mark
 from fileserver.model.metadata import after_overwrite
 from fileserver.model.metadata_table import (
     COPY,
@@ -61,24 +61,9 @@ from fileserver.model.metadata_table import (
 )
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
 from fileserver.model.users import GET, NO_RIGHTS, Rights
-from fileserver.model.versions import (
-    BOUNDED_WORK_SINCE,
-    EDITS_SINCE,
-    FILE_REVERTS_SPARE_LOCKS_SINCE,
-    FOLDER_ADMIN_LIMITS_SINCE,
-    FOLDER_REVERTS_SKIP_LOCKS_SINCE,
-    HOLES_SINCE,
-    KEPT_DEADLINES_SINCE,
-    KEPT_TAGS_NEED_ADMIN_SINCE,
-    LOCKS_NOT_KEPT_SINCE,
-    MARKERS_GUARDED_SINCE,
-    ORIGINS_SINCE,
-    RANGE_REBUILDS_SINCE,
-    REVERTS_KEEP_EXPIRY_SINCE,
-    SEALED_PARTS_SINCE,
-    TOMBSTONE_TTL_SINCE,
-)
-from fileserver.store.commands.commit import APPEND, DELETE, WRITE, Effect, SharedFile
+from fileserver.store.commands.commit import Commit
+from fileserver.store.commands.effects import APPEND, DELETE, WRITE, Effect, SharedFile
+from fileserver.store.commands.kept_changes import KeptChanges
 from fileserver.store.content.layout import LONG_ROPE_PIECES, STEPS_PER_PIECE, Layout
 from fileserver.store.content.medium import is_equal, number_bytes, sealable_bytes, sealed
 from fileserver.store.meter import Work
@@ -94,9 +79,6 @@ PATCHED_PIECES_MAX: Final = 30_000
 """With this many pieces more than its size explains, a file takes no patches until it has been compacted."""
 LOOSE_ZEROS_MAX: Final = 1024
 """A longer gap becomes a hole."""
-_ZERO_EXTENTS_MAX: Final = 1024
-"""A longer gap is made of a large blob of zeros instead of a small one."""
-_COPIED_PIECES_PER_STEP: Final = 64
 _LAYOUT_PIECES_PER_STEP: Final = 8
 _LAYOUT_BYTES_PER_PIECE: Final = 16
 _STEPS_PER_EFFECT: Final = 250
@@ -124,6 +106,8 @@ class Role(Enum):
 
 class Changes:
     """The uncommitted changes of one proposal. The methods raise `Refused`."""
+
+    _kept_changes: ClassVar[type[KeptChanges]] = KeptChanges
 
     def __init__(
         self,
@@ -154,8 +138,12 @@ class Changes:
         self._overlay: dict[Name, File | None] = {}
         self._deleted: dict[Name, File] = {}  # Their tombstones don't exist until the commit.
         self._layouts: dict[int, Layout] = {}  # By uncommitted version.
-        self._zeros: dict[int, Extent] = {}  # By size.
         self._selections = self._selected = 0
+
+    def commit(self) -> Work[None]:
+        """Record all effects, or raise `Refused` and change nothing."""
+        commit = Commit(self._state, self.rights, self.client, self._kept_changes)
+        return commit.record(self.effects, self.upload_change)
 
     # Files
 
@@ -225,13 +213,24 @@ class Changes:
             self.charge(len(content))
             content = self._state.sealer.seal(content)
             layout = self._new_layout(content)
-        new = File(self._version + 1, deadline_us, size_of(content), content, attributes, self._state.date_us, origin)
+        new = self._next_version(deadline_us, size_of(content), content, attributes, origin)
         self._add(WRITE, name, old, new, layout)
         return new
 
-    def origin_keeping_expiry(self, old: File | None) -> PackedOrigin | None:
+    def write_lock(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
+        """Create or replace a file as a lock, and return it. No other method creates one."""
+        return self.write(name, content, deadline_us, attributes, LOCK_ORIGIN)
+
+    def write_keeping_expiry(self, name: Name, content: Content, attributes: Attributes) -> File:
+        """Create or replace a file without changing its deadline, and return it."""
+        old = self.open(name)
+        if old is None:
+            return self.write(name, content, 0, attributes)
+        return self.write(name, content, old.deadline_us, attributes, self._origin_keeping_expiry(old))
+
+    def _origin_keeping_expiry(self, old: File) -> PackedOrigin | None:
         """Return the origin after a write that keeps the deadline, if the expiry may have to mark former names."""
-        if old is None or not (old.deadline_us and old.origin and self.records_deadlines):
+        if not (old.deadline_us and old.origin):
             return None
         former_identity = Origin(*old.origin).former_identity
         # A rename in this transaction has no row yet, and an edit drops the date of an earlier one.
@@ -241,7 +240,7 @@ class Changes:
         return surviving._replace(former_identity=former_identity).packed
 
     def overwriting(self, name: Name, attributes: Attributes) -> Attributes:
-        """Return the attributes that came with new content, and those of the present file that survive."""
+        """Return the attributes that came with new content, and those of the current file that survive."""
         if not self._keeps_access:
             return attributes
         old = self.open(name)
@@ -255,29 +254,16 @@ class Changes:
         """Give a file edited content, and return it. Attributes that described the old content are dropped."""
         origin = self._origin_after(EDIT, self._lookup(name))
         if attributes:
-            attributes = self.edited_attributes(name, attributes, deadline_us)
+            attributes = after_edit(attributes)
         return self.write(name, content, deadline_us, attributes, origin)
 
-    def edited_attributes(self, name: Name, attributes: Attributes, deadline_us: int) -> Attributes:
-        """Return the attributes that survive an edit."""
-        return after_edit(self.as_kept_data(name, attributes, deadline_us))
-
-    def as_kept_data(self, name: Name, attributes: Attributes, deadline_us: int) -> Attributes:
-        """Return the attributes without a lock's mark, if that would stop a rule from keeping the file.
-
-        This is for changes that inherit the mark or the deadline. Otherwise an attacker could mark a log or a database
-        as a lock, and nothing that its owner added from then on would be kept.
-        """
-        kept = self._state.kept
-        if deadline_us and kept.skips_locks:
-            rule = kept.rules.in_force(name)
-            if rule is not None and rule.state is RuleState.KEEPING:
-                return as_data(attributes, deadline_us)
-        return attributes
+    def attributes_after_edit(self, name: Name) -> Attributes:
+        """Return the attributes of a file, which must exist, that survive a patch or a truncation."""
+        return after_edit(self._existing(name).attributes)
 
     def _origin_after(self, change: Survives, old: File | None) -> PackedOrigin:
         """Return the origin of a file's next version, after an edit or a rename."""
-        if old is None or self._state.cluster_version < ORIGINS_SINCE:
+        if old is None:
             return ()
         # A plain file's identity is its version, which is about to change.
         origin: PackedOrigin = old.identity, self._state.date_us if change is RENAME else 0
@@ -287,17 +273,16 @@ class Changes:
 
     def set_attributes(self, name: Name, file: File, attributes: Attributes) -> File:
         """Give a file other attributes and a new version, and return it."""
-        origin = Origin(*file.origin)._replace(identity=file.identity).packed
-        new = file._replace(version=self._version + 1, attributes=attributes, origin=origin)
+        origin = Origin(*file.origin)._replace(identity=file.identity, is_lock=False).packed
+        new = self._relabelled(file, attributes, origin)
         return self._link(name, file, name, new, is_moved=True)
 
     def copy(self, name: Name, file: File, target: Name, attributes: Attributes, deadline_us: int = 0) -> File:
         """Create or replace a file with the content of another, and return it."""
         origin = origin_after(COPY, file.origin)
-        copy = File(self._version + 1, deadline_us, file.size, file.content, attributes, self._state.date_us, origin)
+        copy = self._next_version(deadline_us, file.size, file.content, attributes, origin)
         old = self.open(target)
         if old is not None and old.size == file.size:
-            self.spend(0 if target == name else len(pieces_of(file.content)))
             if old.content == file.content:  # The target keeps its content, which may also be its own.
                 return self._link(target, old, target, copy._replace(content=old.content), is_moved=True)
             if is_equal(old.content, file.content):
@@ -309,13 +294,12 @@ class Changes:
 
     def move(self, name: Name, file: File, target: Name) -> File:
         """Give a file another name, and return it. The command has to delete or replace the file under its old name."""
-        attributes = attributes_after(RENAME, file.attributes)
-        if is_live_lock(file):
-            rules = self._state.kept.rules
-            if rules.in_force(name) != rules.in_force(target):
-                attributes = self.as_kept_data(target, attributes, file.deadline_us)
-        moved = file._replace(version=self._version + 1, attributes=attributes, origin=self._origin_after(RENAME, file))
+        attributes = self._attributes_after_move(name, file, target)
+        moved = self._relabelled(file, attributes, self._origin_after(RENAME, file))
         return self._link(name, file, target, moved, is_moved=True)
+
+    def _attributes_after_move(self, _name: Name, file: File, _target: Name) -> Attributes:
+        return attributes_after(RENAME, file.attributes)
 
     def _link(self, name: Name, file: File, target: Name, new: File, *, is_moved: bool) -> File:
         layout = self._known_layout(name, file) if type(new.content) is tuple else None
@@ -327,26 +311,27 @@ class Changes:
         """Add content to the end of a file, or create it, and return it. Attributes are dropped as by `put`."""
         old = self.open(name)
         layout = None
-        self.spend(len(pieces_of(old.content)) if old else 0)
-        sealer = self._state.sealer
         before = None if old is None else self._layout_for_append(name, old)
         if old is None or before is None:
-            whole = sealer.seal(join_contents(old.content if old else b"", content))
+            whole = self._state.sealer.seal(join_contents(old.content if old else b"", content))
             if type(whole) is tuple and (type(content) is tuple or len(whole) > LONG_ROPE_PIECES):
                 layout = Layout.of(whole)
         else:
-            if before.enclosed_bytes and self._state.cluster_version >= EDITS_SINCE:
-                layout = before.spliced(old.size, old.size, content, sealer.seal_all)  # `seal` makes a blob per patch.
-            else:
-                layout = before.appended(content, sealer.seal)
+            layout = self._appended(before, old.size, content)
             whole = layout.content
         size = (old.size if old else 0) + size_of(content)
         if attributes:
-            attributes = self.edited_attributes(name, attributes, deadline_us)
+            attributes = after_edit(attributes)
         origin = self._origin_after(EDIT, old)
-        new = File(self._version + 1, deadline_us, size, whole, attributes, self._state.date_us, origin)
+        new = self._next_version(deadline_us, size, whole, attributes, origin)
         self._add(APPEND, name, old, new, layout)
         return new
+
+    def _appended(self, before: Layout, size: int, content: Content) -> Layout:
+        sealer = self._state.sealer
+        if before.enclosed_bytes:
+            return before.spliced(size, size, content, sealer.seal_all)  # `seal` would create a blob per patch.
+        return before.appended(content, sealer.seal)
 
     def _layout_for_append(self, name: Name, file: File) -> Layout | None:
         if type(file.content) is not tuple:
@@ -358,13 +343,9 @@ class Changes:
 
     def edit(self, name: Name, offset: int, content: Content, size: int, attributes: Attributes) -> File:
         """Put content at an offset of a file, which must exist, and give the file a size. A gap gets zeros."""
-        old = self.open(name)
-        assert old is not None, "the handler has checked this"
-        before = self._layout_of(name, old)
+        old = self._existing(name)
+        before = self._layout_to_edit(name, old, content)
         until = offset + size_of(content)
-        if len(before.pieces) > PATCHED_PIECES_MAX + old.size // PIECE_BYTES and content:
-            raise Refused(OVERLOADED)
-        self.spend(len(before.pieces) // _COPIED_PIECES_PER_STEP)
         start = min(offset, old.size)
         end = old.size if until >= size else until
         # A file that grows in many steps extends its last hole, instead of getting a piece each time.
@@ -375,45 +356,46 @@ class Changes:
         self._state.meter.charge(STEPS_PER_PIECE * len(range(*before.places(start, end))))
         after = before.spliced(start - hole, end, inserted, self._state.sealer.seal_all)
         origin = self._origin_after(EDIT, old)
-        new = File(self._version + 1, old.deadline_us, size, after.content, attributes, self._state.date_us, origin)
+        new = self._next_version(old.deadline_us, size, after.content, attributes, origin)
         kind = APPEND if content and offset == old.size else WRITE
         effect = self._add(kind, name, old, new, after)
         effect.old_layout = before
         effect.edited = (start, end)
         return new
 
+    def _layout_to_edit(self, name: Name, old: File, content: Content) -> Layout:
+        layout = self._known_layout(name, old) or Layout.of(old.content)
+        if len(layout.pieces) > PATCHED_PIECES_MAX + old.size // PIECE_BYTES and content:
+            raise Refused(OVERLOADED)
+        return layout
+
     def _zeros_of(self, count: int) -> Content:
-        """Return zeros. Long gaps are holes, or before cluster version 4 repeat a blob that the proposal creates."""
-        has_holes = self._state.cluster_version >= HOLES_SINCE
-        loose_max = LOOSE_ZEROS_MAX if has_holes else PIECE_BYTES
-        if count <= loose_max:
+        """Return zeros. Long gaps are holes."""
+        if count <= LOOSE_ZEROS_MAX:
             return bytes(count)
         if count > ZEROS_MAX:
             raise Refused(Invalid(Reason.TOO_MUCH_WORK))
-        if has_holes:
-            whole, rest = divmod(count, len(LONGEST_HOLE))
-            self._state.meter.charge(2 * STEPS_PER_PIECE * whole)
-            holes = (LONGEST_HOLE,) * whole
-            if rest:
-                holes += (LONGEST_HOLE[:rest],)
-            return holes
-        size = PIECE_BYTES if count <= _ZERO_EXTENTS_MAX * PIECE_BYTES else BLOB_BYTES_MAX
-        self.spend(count // size)
-        if size not in self._zeros:
-            (self._zeros[size],) = self._state.sealer.seal_all([bytes(PIECE_BYTES)] * (size // PIECE_BYTES))
-        zeros = self._zeros[size]
-        whole, rest = divmod(count, size)
-        return join_all(((zeros,) * whole, (zeros[:rest],)))
+        whole, rest = divmod(count, len(LONGEST_HOLE))
+        self._state.meter.charge(2 * STEPS_PER_PIECE * whole)
+        holes = (LONGEST_HOLE,) * whole
+        if rest:
+            holes += (LONGEST_HOLE[:rest],)
+        return holes
 
     def update(self, name: Name, deadline_us: int, attributes: Attributes) -> None:
         """Change the deadline and attributes of a file, which must exist. It keeps its version."""
-        old = self.open(name)
-        assert old is not None, "the handler has checked this"
-        new = old._replace(deadline_us=deadline_us, attributes=attributes)
-        if bool(deadline_us) != bool(old.deadline_us) and self.records_deadlines:
-            new = new._replace(origin=self._origin_after_touch(name, new))
-        effect = self._add(None, name, old, new)
+        old = self._existing(name)
+        effect = self._add(None, name, old, self._updated(name, old, deadline_us, attributes))
         effect.new_layout = effect.old_layout
+
+    def _updated(self, name: Name, old: File, deadline_us: int, attributes: Attributes) -> File:
+        new = old._replace(deadline_us=deadline_us, attributes=attributes)
+        is_renewal = deadline_us and attributes == old.attributes and is_lock(old)
+        if is_renewal:
+            return new
+        if bool(deadline_us) != bool(old.deadline_us):
+            new = new._replace(origin=self._origin_after_touch(name, new))
+        return as_data(new)
 
     def _origin_after_touch(self, name: Name, touched: File) -> PackedOrigin:
         """Return the origin of a file that has just gained or lost its deadline. Only rules need the record."""
@@ -428,10 +410,13 @@ class Changes:
 
     def delete(self, name: Name) -> None:
         """Delete a file, which must exist."""
-        old = self.open(name)
-        assert old is not None, "the handler has checked this"
+        old = self._existing(name)
         self._add(DELETE, name, old, None)
         self._deleted[name] = old
+
+    def deleted(self, name: Name) -> File | None:
+        """Return the file that an earlier command of this proposal has deleted, if any."""
+        return self._deleted.get(name)
 
     # Kept versions
 
@@ -447,12 +432,7 @@ class Changes:
 
     def read_range(self, name: Name, file: File, start: int, end: int) -> Content:
         """Return some bytes of what `read` or `read_version` has returned."""
-        if self._state.cluster_version >= RANGE_REBUILDS_SINCE:
-            return Past(self._state).range_of(name, file, max(start, 0), max(start, end, 0))
-        # Rebuilding only a range can give other pieces, and so other blobs than on a server of release 0.4.0.
-        if not file.content:
-            file = self.read_version(name, file.version) or file
-        return slice_of(file.content, start, end)
+        return Past(self._state).range_of(name, file, max(start, 0), max(start, end, 0))
 
     def update_version(self, name: Name, version: int, attributes: Attributes) -> int:
         """Change the attributes of a current or kept version, which must exist, and return its number.
@@ -466,10 +446,7 @@ class Changes:
                 return self.set_attributes(name, file, attributes).version
             self.update(name, file.deadline_us, attributes)
         else:
-            if (
-                self._state.cluster_version >= KEPT_TAGS_NEED_ADMIN_SINCE
-            ):  # Nothing could bring back the old attributes.
-                self._authorize(name, self.rights.admin)
+            self._authorize_kept(name)
             row = kept.find(name, version)
             assert row is not None, "the handler has checked this"
             if kept.rules.is_locked(name):  # Object Lock leaves tags editable, as at Amazon.
@@ -477,12 +454,12 @@ class Changes:
             kept.put(row._replace(attributes=attributes))
         return version
 
-    def differences(self, prefix: Name, at: int) -> Work[list[tuple[Name, File | None]]]:
-        """Return the files with a prefix that were different at a version, as they were then.
+    def _authorize_kept(self, name: Name) -> None:
+        """Let only an admin alter a kept version, because nothing could undo that."""
+        self._authorize(name, self.rights.admin)
 
-        Locks are left out. So are files that had a deadline then and have expired, even if another file has taken the
-        name since.
-        """
+    def differences(self, prefix: Name, at: int) -> Work[list[tuple[Name, File | None]]]:
+        """Return the files with a prefix that were different at a version, as they were then."""
         self._authorize(prefix, self.rights.write)
         past = Past(self._state)
         if error := past.nonexistent(at) or past.unknown((prefix,), at):
@@ -490,109 +467,18 @@ class Changes:
         files = yield from past.differences(prefix, at, BY_PREFIX_FILES_MAX)
         if files is None:
             raise Refused(Invalid(Reason.TOO_MANY_CHANGED, (BY_PREFIX_FILES_MAX,)))
-        if self._state.cluster_version < FOLDER_REVERTS_SKIP_LOCKS_SINCE:
-            return files
-        changed = []
-        for name, then in files:
-            now = self._lookup(name)
-            reverted = after_revert(then, now, self._ttl_of(name, then) if then else UNRECORDED)
-            if reverted is now:
-                continue
-            if reverted is None or not self._stays_expired(name, reverted, at):
-                changed.append((name, reverted))
-        return changed
-
-    def _ttl_of(self, name: Name, file: File) -> int:
-        """Return the TTL that a version has recorded, or will once this proposal has replaced it."""
-        if not self.records_deadlines:
-            return UNRECORDED
-        row = self._state.kept.find(name, file.version)
-        if row is not None and row.until:
-            return row.ttl_seconds
-        return file.exptime(self._state.clock_us) if file.deadline_us else FOREVER
-
-    def _stays_expired(self, name: Name, file: File, at: int) -> bool:
-        return tombstones.EXPIRED_MARK in self._removal_of(name, file) and not self._was_permanent(name, file, at)
-
-    def _was_permanent(self, name: Name, file: File, at: int) -> bool:
-        row = self._state.kept.find(name, file.version)
-        return row is not None and was_permanent(file, row.ttl_seconds, Chosen(at))
+        return files
 
     def copy_version(self, name: Name, file: File, target: Name, attributes: Attributes, deadline_us: int = 0) -> File:
         """Create or replace a file with the content of a current or kept version, and return it."""
-        if self.all_reverts_spare_locks:
-            attributes = as_data(attributes, deadline_us)
         origin = origin_after(COPY, file.origin)
-        new = File(self._version + 1, deadline_us, file.size, file.content, attributes, self._state.date_us, origin)
+        new = self._next_version(deadline_us, file.size, file.content, attributes, origin)
         self._link(name, file, target, new, is_moved=False)
         if type(new.content) is tuple:
-            self.spend(len(new.content))
             layout = self._new_layout(new.content)
             self.effects[-1].new_layout = layout
             self._layouts[new.version] = layout
         return new
-
-    def deadline_after_revert(self, name: Name, file: File, at: int | None = None) -> int:
-        """Return the deadline for a version that comes back: the current file's, or else one from its own TTL.
-
-        That is the TTL at the version's end. With ``at``, it doesn't count if a touch has only set it since then.
-        """
-        current = self._lookup(name)
-        if current is not None:
-            return current.deadline_us
-        deleted = self._deleted.get(name)
-        if deleted is not None and self.reverts_keep_expiry and not (self.records_deadlines and is_live_lock(deleted)):
-            return deleted.deadline_us
-        if not self.records_deadlines:
-            return self.deadline_us(tombstones.recorded_ttl(self._removal_of(name, file)))
-        if at is not None and self._was_permanent(name, file, at):
-            return 0
-        row = self._state.kept.find(name, file.version)
-        if row is None or not row.until:  # The version was current until this proposal.
-            return file.deadline_us
-        return self.deadline_us(self._state.kept.exptime_of(row))
-
-    def refuse_lock(self, name: Name, file: File) -> None:
-        """Refuse to bring back a version if it was a lock, or if that would replace a held lock."""
-        current = self._lookup(name)
-        is_past_lock = was_lock(file, self._ttl_of(name, file))
-        if current is None:
-            is_lock = is_past_lock
-        else:
-            is_other_version = current.version != file.version
-            is_lock = is_live_lock(current) or (self.all_reverts_spare_locks and is_other_version and is_past_lock)
-        if is_lock:
-            raise Refused(Invalid(Reason.REVERT_OF_LOCK))
-
-    def _removal_of(self, name: Name, file: File) -> Attributes:
-        if self._state.cluster_version < TOMBSTONE_TTL_SINCE:
-            return ()
-        return self._state.kept.removal_after(name, file.version)
-
-    @property
-    def reverts_keep_expiry(self) -> bool:
-        """Whether all ways to bring back a version preserve the expiry, and not just `Revert`."""
-        return self._state.cluster_version >= REVERTS_KEEP_EXPIRY_SINCE
-
-    @property
-    def file_reverts_spare_locks(self) -> bool:
-        """Whether `Revert` leaves locks alone, and not just `RevertAll`."""
-        return self._state.cluster_version >= FILE_REVERTS_SPARE_LOCKS_SINCE
-
-    @property
-    def all_reverts_spare_locks(self) -> bool:
-        """Whether no version of a lock comes back, not even in place of data, or as a copy onto its own name."""
-        return self._state.cluster_version >= LOCKS_NOT_KEPT_SINCE
-
-    @property
-    def guards_markers(self) -> bool:
-        """Whether `RenameAll` refuses to move a file onto a folder's marker, where listings would hide it."""
-        return self._state.cluster_version >= MARKERS_GUARDED_SINCE
-
-    @property
-    def records_deadlines(self) -> bool:
-        """Whether versions record their deadlines, and come back with their own."""
-        return self._state.cluster_version >= KEPT_DEADLINES_SINCE
 
     def revert(self, name: Name, file: File, deadline_us: int) -> File:
         """Bring back a kept version."""
@@ -617,6 +503,24 @@ class Changes:
     def _lookup(self, name: Name) -> File | None:
         return self._overlay[name] if name in self._overlay else self._state.table.get(name)
 
+    def _existing(self, name: Name) -> File:
+        file = self.open(name)
+        assert file is not None, "the handler has checked this"
+        return file
+
+    def _next_version(
+        self, deadline_us: int, size: int, content: Content, attributes: Attributes, origin: PackedOrigin
+    ) -> File:
+        """Return a new version of any file. It never stores a lock's mark, whether that was sent or inherited."""
+        if attributes:
+            attributes = without_mark(attributes)
+        return File(self._version + 1, deadline_us, size, content, attributes, self._state.date_us, origin)
+
+    def _relabelled(self, file: File, attributes: Attributes, origin: PackedOrigin) -> File:
+        """Return a new version that keeps the content of a file, its date and its deadline."""
+        new = self._next_version(file.deadline_us, file.size, file.content, attributes, origin)
+        return new._replace(modified_us=file.modified_us)
+
     def _known_layout(self, name: Name, file: File) -> Layout | None:
         """Return the layout of a file without going through its pieces. If there is none, the file wastes nothing."""
         layout = self._layouts.get(file.version) or self._state.table.layouts.get(name)
@@ -625,9 +529,6 @@ class Changes:
     def _new_layout(self, content: Content) -> Layout:
         self._state.meter.charge(STEPS_PER_PIECE * len(pieces_of(content)))
         return Layout.of(content)
-
-    def _layout_of(self, name: Name, file: File) -> Layout:
-        return self._known_layout(name, file) or Layout.of(file.content)
 
     def _add(
         self,
@@ -654,7 +555,7 @@ class Changes:
             meter.new_bytes += _BYTES_PER_NAME + len(name)
         if new is not None and new.attributes:
             count = len(new.attributes)
-            if new.origin:  # The steps decide results, and release 0.4.0 counts an origin as an attribute.
+            if new.origin:  # It counts as an attribute.
                 count += 1
             if count > FEW_ATTRIBUTES:
                 self.charge(_STEPS_PER_ATTRIBUTE * count)
@@ -673,14 +574,8 @@ class Changes:
         return effect
 
     def charge(self, steps: int) -> None:
-        """Charge work that cluster version 3 has counted too."""
+        """Count work against the budget. New code uses `meter`, because old logs are sensitive to these calls."""
         self._state.meter.charge(steps)
-        self.spend(steps)
-
-    def spend(self, steps: int) -> None:
-        """Count steps against the limits of cluster version 3. The amounts must never change."""
-        if self._state.cluster_version == BOUNDED_WORK_SINCE:
-            self._state.meter.apply_legacy_limits(steps)
 
     def _authorize(self, name: Name, prefixes: tuple[Name, ...]) -> None:
         if not name.startswith(prefixes):
@@ -716,18 +611,20 @@ class Changes:
     ) -> MultipartUpload:
         """Add or replace a part of an open upload, and return the new upload."""
         content = self._state.sealer.seal(content)
-        is_crowded = self._state.multipart.content_bytes > LOOSE_PARTS_BYTES_MAX
-        if is_crowded and self._state.cluster_version >= SEALED_PARTS_SINCE and sealable_bytes(content):
+        if self._seals_small_parts() and sealable_bytes(content):
             content = sealed(content, number_bytes(content), self._state.sealer.seal_medium)
         part = UploadedPart(upload.revision + 1, size_of(content), self._state.date_us, attributes, content)
         new = upload.with_part(number, part)._replace(deadline_us=self.deadline_us(ABANDONED_SECONDS))
         self.upload_change = upload, new
         return new
 
+    def _seals_small_parts(self) -> bool:
+        return self._state.multipart.content_bytes > LOOSE_PARTS_BYTES_MAX
+
     def limit_pieces(self, upload: MultipartUpload) -> None:
         """Refuse an upload that is too fragmented for its size. Each copy could double its pieces."""
-        self.meter.charge(upload.pieces)  # Old logs have to replay with the same charges.
-        if upload.pieces > pieces_max(upload) and self._state.cluster_version >= BOUNDED_WORK_SINCE:
+        self.meter.charge(upload.pieces)
+        if upload.pieces > pieces_max(upload):
             raise Refused(Invalid(Reason.TOO_MANY_PIECES, (pieces_max(upload),)))
 
     def end_upload(self, upload: MultipartUpload) -> None:
@@ -762,11 +659,7 @@ class Changes:
     @property
     def has_limited_settings(self) -> bool:
         """Whether the author administers only some folders, and so mustn't make backups too large to restore."""
-        return (
-            bool(self.rights.admin)
-            and not self.rights.has_all
-            and self._state.cluster_version >= FOLDER_ADMIN_LIMITS_SINCE
-        )
+        return bool(self.rights.admin) and not self.rights.has_all
 
     @property
     def user(self) -> Name:

@@ -53,14 +53,16 @@ from fileserver.model.values import replace
 from fileserver.model.versions import (
     AUDITED_SETTINGS_SINCE,
     EMPTY_TRANSACTIONS_CHECKED_SINCE,
+    LOCK_FIELD_SINCE,
     STRANGERS_FORGOTTEN_SINCE,
 )
 from fileserver.store.commands.changes import Changes
-from fileserver.store.commands.commit import Commit
 from fileserver.store.commands.handlers import handle
 from fileserver.store.commands.lock_handlers import note_transaction
 from fileserver.store.commands.protection_handlers import check_new_protections, set_new_protections
 from fileserver.store.commands.receipts import find_receipt, keep_receipt
+from fileserver.store.commands.released import handlers as released_handlers
+from fileserver.store.commands.released.changes import ReleasedChanges
 from fileserver.store.commands.shortcut import client_key, write_all
 from fileserver.store.formats.writes import Writes
 from fileserver.store.meter import Meter, Work
@@ -151,7 +153,8 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:  # 
     rights = state.users.rights(author)
     # Where there are users, a name without a credential could be anybody's.
     recorded_name = author.name if author.credential or not state.users.by_name else b""
-    changes = Changes(
+    changes_type = Changes if state.cluster_version >= LOCK_FIELD_SINCE else ReleasedChanges
+    changes = changes_type(
         state,
         session,
         rights,
@@ -166,14 +169,14 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:  # 
             result = yield from _run_transaction(state, commands, changes)
         else:
             command = commands[0]
-            outcome = handle(command, changes)
+            outcome = _handle(command, changes)
             if isinstance(outcome, _RESULTS):
                 result = outcome
             else:
                 result = yield from outcome
             if changes.new_protections:
                 check_new_protections(changes)
-            yield from Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
+            yield from changes.commit()
             is_event = DECLARATIONS[type(command)].event and not changes.is_routine
             if is_event and state.cluster_version >= AUDITED_SETTINGS_SINCE:
                 state.on_rights_changed(session, proposal, command)
@@ -190,6 +193,12 @@ def execute(state: State, session: int, proposal: Proposal) -> Work[Result]:  # 
             remembered = result.version  # Only a counter is certain to be small.
         state.clients.record(client, once.number, remembered, state.clock_us)
     return result
+
+
+def _handle(command: Command, changes: Changes) -> int | File | Work[int]:
+    if type(changes) is ReleasedChanges and isinstance(command, released_handlers.COMMANDS):
+        return released_handlers.handle(command, changes)
+    return handle(command, changes)
 
 
 def _with_content(commands: Sequence[Command], staged: Staged, content: Content | None) -> tuple[Command, ...] | None:
@@ -228,7 +237,7 @@ def _run_transaction(state: State, commands: Sequence[Command], changes: Changes
             return aborted or Aborted(Invalid(Reason.TOO_MUCH_WORK), position)
         meter.steps += _STEPS_PER_COMMAND
         try:
-            outcome = handle(command, changes)
+            outcome = _handle(command, changes)
             if not isinstance(outcome, _RESULTS):
                 yield from outcome
         except Refused as refused:
@@ -243,7 +252,7 @@ def _run_transaction(state: State, commands: Sequence[Command], changes: Changes
     try:
         if changes.new_protections:
             check_new_protections(changes)
-        yield from Commit(state, changes.rights, changes.client).record(changes.effects, changes.upload_change)
+        yield from changes.commit()
     except Refused as refused:
         return Aborted(refused.error, len(commands) - 1)
     if changes.new_protections:

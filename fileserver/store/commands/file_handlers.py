@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from itertools import islice
-from typing import Final
+from typing import Final, TypeAlias
 
 from fileserver.model import commands
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
@@ -18,20 +18,24 @@ from fileserver.model.files import (
     Attributes,
     Exptime,
     File,
+    Name,
     attributes_bytes,
     merged_attributes,
     parse_counter,
     tags_checksum,
     with_tags,
 )
-from fileserver.model.lock_marks import as_data
+from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.metadata_table import COPY, attributes_after
 from fileserver.model.names import is_too_long
+from fileserver.store.commands import reverts
 from fileserver.store.commands.changes import Changes
 from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
 
 _KEEPING_EXPIRY: Final = (commands.WriteKeepingExpiry, commands.CasKeepingExpiry)
+Moves: TypeAlias = dict[Name, tuple[Name, File]]
+"""The old name and the file for each new name."""
 
 
 def require_version(file: File | None, version: int) -> File:
@@ -75,16 +79,14 @@ def new_deadline_us(file: File | None, exptime: Exptime, changes: Changes) -> in
 
 def write(command: commands.Write | commands.Cas, changes: Changes) -> int:
     """Create or replace a file."""
-    origin = None
-    attributes = changes.overwriting(command.name, command.attributes)
+    name = command.name
+    attributes = changes.overwriting(name, command.attributes)
     if type(command) in _KEEPING_EXPIRY:
-        old = changes.open(command.name)
-        deadline_us = new_deadline_us(old, KEEP_EXPTIME, changes)
-        origin = changes.origin_keeping_expiry(old)
-        attributes = changes.as_kept_data(command.name, attributes, deadline_us)
-    else:
-        deadline_us = changes.deadline_us(command.exptime)
-    return changes.write(command.name, command.content, deadline_us, attributes, origin).version
+        return changes.write_keeping_expiry(name, command.content, attributes).version
+    deadline_us = changes.deadline_us(command.exptime)
+    if deadline_us and LOCK_MARK in attributes:
+        return changes.write_lock(name, command.content, deadline_us, attributes).version
+    return changes.write(name, command.content, deadline_us, attributes).version
 
 
 def touch(command: commands.Touch, changes: Changes) -> int:
@@ -145,8 +147,7 @@ def edit(command: commands.Patch | commands.Truncate, changes: Changes) -> int:
         size = command.size
     if offset < 0 or size > max(command.size_max, file.size):
         raise Refused(TOO_LARGE)
-    surviving = changes.edited_attributes(command.name, file.attributes, file.deadline_us)
-    attributes = merged(surviving, command.attributes)
+    attributes = merged(changes.attributes_after_edit(command.name), command.attributes)
     return changes.edit(command.name, offset, content, size, attributes).version
 
 
@@ -164,25 +165,24 @@ def copy(command: commands.Copy | commands.CopyVersion, changes: Changes) -> int
     """Copy a file, or one of its versions."""
     name = command.name
     target = command.target
-    replaced = changes.open(target)  # A missing permission takes precedence over a missing source.
-    if isinstance(command, commands.Copy):
-        found = changes.read(name)
-    else:
-        found = changes.read_version(name, command.version)
-    file = require_version(found, ANY_VERSION)
-    requested = attributes_after(COPY, file.attributes) if command.keeps_attributes else command.attributes
-    attributes = changes.overwriting(target, requested)
+    file, attributes = source_of_copy(command, changes)
     if isinstance(command, commands.Copy):
         return changes.copy(name, file, target, attributes).version
-    deadline_us = 0
-    if target == name and changes.reverts_keep_expiry:  # This is how S3 clients revert a file.
-        if changes.all_reverts_spare_locks:
-            changes.refuse_lock(name, file)
-        deadline_us = changes.deadline_after_revert(name, file)
-        is_current = replaced is not None and replaced.version == file.version
-        if is_current and changes.records_deadlines:  # An edit of metadata mustn't charge the history for the content.
-            return changes.copy(name, file, name, as_data(attributes, deadline_us), deadline_us).version
-    return changes.copy_version(name, file, target, attributes, deadline_us).version
+    if target == name:
+        return reverts.copy_onto_itself(name, file, attributes, changes).version
+    return changes.copy_version(name, file, target, attributes).version
+
+
+def source_of_copy(command: commands.Copy | commands.CopyVersion, changes: Changes) -> tuple[File, Attributes]:
+    """Return the version to copy, and the attributes that the copy gets."""
+    changes.open(command.target)  # A missing permission takes precedence over a missing source.
+    if isinstance(command, commands.Copy):
+        found = changes.read(command.name)
+    else:
+        found = changes.read_version(command.name, command.version)
+    file = require_version(found, ANY_VERSION)
+    requested = attributes_after(COPY, file.attributes) if command.keeps_attributes else command.attributes
+    return file, changes.overwriting(command.target, requested)
 
 
 def rename(command: commands.Rename, changes: Changes) -> int:
@@ -198,6 +198,15 @@ def rename(command: commands.Rename, changes: Changes) -> int:
 
 def rename_all(command: commands.RenameAll, changes: Changes) -> Work[int]:
     """Rename all files at once: where one prefix begins with the other, a file may take the name of another."""
+    moves = yield from plan_moves(command, changes)
+    gains_slash = command.target.endswith(b"/") and not command.name.endswith(b"/")
+    if gains_slash and command.target in moves:  # Listings would hide the file as a folder's marker.
+        raise Refused(Invalid(Reason.FILE_ONTO_FOLDER))
+    return (yield from move_all(command, moves, changes))
+
+
+def plan_moves(command: commands.RenameAll, changes: Changes) -> Work[Moves]:
+    """Return the files that a rename by prefix moves."""
     if not command.target:
         raise Refused(Invalid(Reason.EMPTY_PREFIX))
     changes.open(command.target)
@@ -207,17 +216,19 @@ def rename_all(command: commands.RenameAll, changes: Changes) -> Work[int]:
         if existing is not None:
             _, obstacle = existing
             raise Refused(WrongVersion(obstacle.version))
-    targets = {command.target + name[len(command.name) :]: (name, file) for name, file in files}
-    if any(map(is_too_long, targets)):
+    moves = {command.target + name[len(command.name) :]: (name, file) for name, file in files}
+    if any(map(is_too_long, moves)):
         raise Refused(Invalid(Reason.PATH_TOO_LONG, (PATH_BYTES_MAX,)))
-    gains_slash = command.target.endswith(b"/") and not command.name.endswith(b"/")
-    if gains_slash and command.target in targets and changes.guards_markers:
-        raise Refused(Invalid(Reason.FILE_ONTO_FOLDER))
+    return moves
+
+
+def move_all(command: commands.RenameAll, moves: Moves, changes: Changes) -> Work[int]:
+    """Move the files, delete the names that none of them takes, and return the number of files."""
     if command.target != command.name:
-        yield from changes.meter.for_each(targets, lambda target: changes.move(*targets[target], target))
-        vacated = (name for name, _ in files if name not in targets)
+        yield from changes.meter.for_each(moves, lambda target: changes.move(*moves[target], target))
+        vacated = (name for name, _ in moves.values() if name not in moves)
         yield from changes.meter.for_each(vacated, changes.delete)
-    return len(files)
+    return len(moves)
 
 
 def delete_all(command: commands.DeleteAll, changes: Changes) -> Work[int]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import assert_never
 
 from fileserver.model import commands
@@ -14,6 +15,7 @@ from fileserver.store.commands import (
     kept_handlers,
     memcached_handlers,
     protection_handlers,
+    reverts,
     standby_handlers,
     upload_handlers,
 )
@@ -172,9 +174,9 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.SetLifecycle():
             kept_handlers.set_lifecycle(command, changes)
         case commands.Revert():
-            return kept_handlers.revert_file(command, changes)
+            return reverts.revert_file(command, changes)
         case commands.RevertAll():
-            return kept_handlers.revert_all(command, changes)
+            return reverts.revert_all(command, changes)
         case commands.MarkDeleted():
             if (current := changes.open(command.name)) is not None:
                 raise Refused(WrongVersion(current.version))
@@ -182,7 +184,7 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
         case commands.Purge():
             return kept_handlers.purge(command, changes)
         case commands.DeleteVersion():
-            kept_handlers.delete_version(command, changes)
+            kept_handlers.delete_version(command, changes, partial(reverts.uncover, changes=changes))
         case commands.LockRule():
             protection_handlers.lock_rule(command, changes)
         case commands.SetObjectLock():

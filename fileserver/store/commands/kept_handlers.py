@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from itertools import islice
-from typing import Final
+from typing import Final, TypeAlias
 
 from fileserver.model import commands
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
@@ -12,21 +12,16 @@ from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import (
     PURGED_AT_ONCE,
     RULES_MAX,
-    UNRECORDED,
     Instant,
     Protection,
     RetentionMode,
-    exptime_for,
 )
 from fileserver.model.keeping.lifecycle import parse_lifecycle, text_bytes
-from fileserver.model.keeping.tombstones import recorded_ttl
-from fileserver.model.lock_marks import as_data, is_live_lock
 from fileserver.model.metadata_table import Origin
 from fileserver.model.s3.buckets import is_bucket
 from fileserver.model.settings import RULE_TEXT_BYTES_MAX
 from fileserver.model.versions import (
     ERASURE_CHARGED_SINCE,
-    FOLDER_REVERTS_CHECK_LOCKS_SINCE,
     KEPT_RENAMES_SINCE,
     PROTECTION_SINCE,
     PURGES_ERASE_SINCE,
@@ -35,8 +30,8 @@ from fileserver.model.versions import (
 )
 from fileserver.store.commands.admin_handlers import imported_metadata
 from fileserver.store.commands.changes import Changes, Role
-from fileserver.store.commands.commit import DELETE, WRITE, Commit, Effect, SharedFile
-from fileserver.store.commands.lock_handlers import check_unlocked
+from fileserver.store.commands.commit import Commit
+from fileserver.store.commands.effects import DELETE, WRITE, Effect, SharedFile
 from fileserver.store.content.layout import Layout
 from fileserver.store.content.undo import needed_bytes
 from fileserver.store.formats import dumped_rows
@@ -59,42 +54,8 @@ _STEPS_PER_WHOLE_SEARCH: Final = 10_000
 """For searching the history, near a known change or all of it. A charge can't depend on a server's history or index."""
 _TRANSACTION_VERSIONS_MAX: Final = 2 * (commands.BY_PREFIX_FILES_MAX + commands.TRANSACTION_COMMANDS_MAX)
 """A rename takes two versions."""
-
-
-def revert_file(command: commands.Revert, changes: Changes) -> int:
-    """Bring back a current or kept version of one file."""
-    changes.open(command.name)  # A missing permission takes precedence over a missing version.
-    file = changes.read_version(command.name, command.version)
-    if file is None:
-        raise Refused(NOT_FOUND)
-    if changes.file_reverts_spare_locks:
-        changes.refuse_lock(command.name, file)
-    deadline_us = changes.deadline_after_revert(command.name, file)
-    return changes.revert(command.name, file, deadline_us).version
-
-
-def revert_all(command: commands.RevertAll, changes: Changes) -> Work[int]:
-    """Make the files with a prefix what they were at a version."""
-    files = yield from changes.differences(command.name, command.at)
-    if changes.state_as(Role.USER).cluster_version >= FOLDER_REVERTS_CHECK_LOCKS_SINCE:
-        files = [(name, file) for name, file in files if not _is_held_lock(name, changes)]
-        yield from changes.meter.for_each((name for name, _ in files), lambda name: check_unlocked(name, changes))
-
-    def revert(name: Name, file: File | None) -> None:
-        if file is None:
-            changes.delete(name)
-        elif changes.reverts_keep_expiry:
-            changes.revert(name, file, changes.deadline_after_revert(name, file, command.at))
-        else:
-            changes.revert(name, file, 0)
-
-    yield from changes.meter.for_each(files, lambda each: revert(*each))
-    return len(files)
-
-
-def _is_held_lock(name: Name, changes: Changes) -> bool:
-    file = changes.open(name)
-    return file is not None and is_live_lock(file)
+Uncover: TypeAlias = Callable[[Row, File | None, Row | None], File]
+"""Takes the arguments of `fileserver.store.commands.reverts.uncover`, without the last."""
 
 
 # Rules
@@ -233,14 +194,14 @@ def purge(command: commands.Purge, changes: Changes) -> Work[int]:
     return len(rows)
 
 
-def delete_version(command: commands.DeleteVersion, changes: Changes) -> None:
+def delete_version(command: commands.DeleteVersion, changes: Changes, uncover: Uncover) -> None:
     """Remove a version by its id, and have its content erased together with that of others."""
     state = changes.state_as(Role.ADMIN, command.name)
     changes.is_routine = True
     if state.kept.rules.protected:
         _clear_for_deletion(command, state, changes)
     row = state.kept.find(command.name, command.id)
-    _remove_by_id(command, changes)
+    _remove_by_id(command, changes, uncover)
     state.purges.defer(state.clock_us)
     if changes.effects:  # Nothing is left to erase of a marker, and a lock file is current until the commit.
         return
@@ -261,7 +222,7 @@ def _clear_for_deletion(command: commands.DeleteVersion, state: State, changes: 
     changes.is_routine = False
 
 
-def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
+def _remove_by_id(command: commands.DeleteVersion, changes: Changes, uncover: Uncover) -> None:
     """Remove a version or tombstone. If it was the latest, the one before it takes its place."""
     name = command.name
     state = changes.state_as(Role.ADMIN, command.name)
@@ -282,7 +243,8 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
         previous = kept.index.last_of(name)
         # Making a row current again would leave a gap since its deletion, which hides the past of the whole folder.
         if previous is not None and previous.flags & KEPT:
-            changes.revert(name, kept.file_of(previous), _uncovered_deadline_us(previous, file, row, changes))
+            uncovered = uncover(previous, file, row)
+            changes.revert(name, uncovered, uncovered.deadline_us)
             return
         if is_current:  # Only a lock file is unprotected.
             changes.delete(name)
@@ -297,11 +259,7 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
         start = Instant(previous.until, previous.until_us)
         if previous.id != previous.version and state.cluster_version < PROTECTION_SINCE:
             start = previous.began
-        deadline_us = _uncovered_deadline_us(previous, file, row, changes)
-        uncovered = kept.file_of(previous)._replace(deadline_us=deadline_us)
-        if changes.all_reverts_spare_locks:
-            uncovered = uncovered._replace(attributes=as_data(uncovered.attributes, deadline_us))
-        version = _replace_unkept(name, uncovered, changes)
+        version = _replace_unkept(name, uncover(previous, file, row), changes)
         # The row goes on holding its content, which older versions may need.
         flags = previous.flags & (NULL | HAS_CONTENT) | CURRENT
         row = Row(previous.name, flags, previous.id, version, *previous.began, client=previous.client)
@@ -316,19 +274,6 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes) -> None:
         erasing.hide(state.history, file.version, state.version)
     if start is not None and next(kept.rules.covering(name), None):
         kept.rules.add_gap(name, (*start, state.version, state.date_us))
-
-
-def _uncovered_deadline_us(uncovered: Row, current: File | None, removed: Row | None, changes: Changes) -> int:
-    """Return the deadline of the version that takes the place of the current file or of a tombstone."""
-    if not changes.reverts_keep_expiry:
-        return 0
-    if current is not None and not (changes.records_deadlines and is_live_lock(current)):
-        return current.deadline_us
-    if uncovered.ttl_seconds != UNRECORDED:
-        return changes.deadline_us(exptime_for(uncovered.ttl_seconds))
-    if removed is None or (changes.records_deadlines and removed.since != uncovered.until):
-        return 0  # What was removed says nothing about this version.
-    return changes.deadline_us(recorded_ttl(removed.attributes))
 
 
 def _replace_unkept(name: Name, file: File | None, changes: Changes) -> int:

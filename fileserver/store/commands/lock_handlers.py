@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from fileserver.model.commands import CheckIdentity, CheckLease, Command, ResumeLease, SetLease, SetLocks
-from fileserver.model.errors import DENIED, LEASE_LOST, LOCKED, Invalid, Reason
+from fileserver.model.errors import DENIED, LEASE_LOST, LOCKED, Error, Invalid, Reason
 from fileserver.model.file_locks import (
     LEASE_SECONDS_MAX,
     SPANS_MAX,
@@ -21,7 +21,7 @@ from fileserver.model.file_locks import (
     parse_spans,
 )
 from fileserver.model.files import Name, deadline_after
-from fileserver.model.lock_marks import is_live_lock
+from fileserver.model.lock_marks import is_lock
 from fileserver.model.users import Rights
 from fileserver.model.versions import RESUMABLE_LEASES_SINCE, RESUME_CHECKS_WAL_SINCE
 from fileserver.store.commands.changes import Changes, Role
@@ -102,8 +102,19 @@ def check_lease(command: CheckLease, changes: Changes) -> None:
 def check_unlocked(name: Name, changes: Changes) -> None:
     """Raise Refused if a file is a held lock, or if a mount has locked the file or its database."""
     file = changes.read(name)
-    if file is not None and is_live_lock(file):
-        raise Refused(in_use(name, "the holder of that lock"))
+    if file is not None and is_lock(file):
+        raise Refused(held_lock_error(name))
+    refuse_if_mount_locks(name, changes)
+
+
+def held_lock_error(name: Name) -> Error:
+    """Return the error for a change that would replace a lock."""
+    return in_use(name, "the holder of that lock")
+
+
+def refuse_if_mount_locks(name: Name, changes: Changes) -> None:
+    """Raise Refused if a mount has locked a file, or the database that the file belongs to."""
+    changes.read(name)
     state = changes.state_as(Role.USER)
     for locked in dict.fromkeys((database_of(name), name)):
         file = state.table.get(locked)

@@ -15,7 +15,7 @@ from fileserver.model.keeping.kept import (
     RuleProtection,
     RuleState,
 )
-from fileserver.model.lock_marks import was_written_as_lock
+from fileserver.model.lock_marks import is_lock
 from fileserver.model.s3.buckets import bucket_of, is_bucket
 from fileserver.model.skew import TOLERANCE_US
 from fileserver.model.users import BY_SERVER
@@ -111,7 +111,7 @@ def check_new_protections(changes: Changes) -> None:
     written = {effect.name: effect.new for effect in changes.effects if effect.kind is not None}
     for name in changes.new_protections:
         file = written.get(name)
-        if file is None or was_written_as_lock(file):
+        if file is None or is_lock(file):
             raise Refused(Invalid(Reason.NOTHING_TO_PROTECT))
 
 

@@ -11,9 +11,11 @@ from itertools import repeat
 from typing import Final
 
 from fileserver.model.files import NO_FILE, File, Name, as_file, deadline_after
+from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.metadata_table import HAS_LASTING_FIELDS, LASTING_ATTRIBUTES
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.users import NOT_SIGNED_IN, Author
+from fileserver.model.versions import LOCK_FIELD_SINCE
 from fileserver.store.commands.receipts import keep_all_receipts
 from fileserver.store.formats.writes import Writes
 from fileserver.store.meter import Work
@@ -41,8 +43,7 @@ def write_all(state: State, writes: Writes) -> Work[range | None]:
         return None
     if HAS_LASTING_FIELDS and _replaces_origin(state, writes):
         return None
-    # The permission to write a file includes looking for its bucket, and no put makes a bucket disappear.
-    if writes.attributes and not all(map(state.table.has_prefix, {*map(bucket_of, names)})):
+    if writes.attributes and not _are_plain_puts(state, writes):
         return None
     if state.table.quotas.by_prefix and not state.table.has_room(names, writes.sizes):
         return None
@@ -117,6 +118,15 @@ def _may_keep_access(state: State, writes: Writes) -> bool:
         unset = unset.difference(dict(writes.attributes[0]))
     files = map(as_file, state.table.files.get_all(writes.names, NO_FILE))
     return not unset.isdisjoint([key for file in files for key, _ in file.attributes])
+
+
+def _are_plain_puts(state: State, writes: Writes) -> bool:
+    """Return whether the buckets exist, and no put can have a lock's mark. All puts set the same keys."""
+    mark_key, _ = LOCK_MARK
+    if state.cluster_version >= LOCK_FIELD_SINCE and mark_key in dict(writes.attributes[0]):
+        return False
+    # The permission to write a file includes looking for its bucket, and no put makes a bucket disappear.
+    return all(map(state.table.has_prefix, {*map(bucket_of, writes.names)}))
 
 
 def _replaces_origin(state: State, writes: Writes) -> bool:

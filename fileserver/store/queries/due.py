@@ -22,11 +22,11 @@ from fileserver.model.commands import RemoveDue, RemoveDueVersions
 from fileserver.model.files import File, Name, as_file
 from fileserver.model.keeping.kept import DAY_US, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule, first_abort, first_expiry, key_of, midnight_after
-from fileserver.model.lock_marks import is_live_lock
+from fileserver.model.lock_marks import LOCK_MARK, is_lock
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.names import end_of_prefix, name_of, path_ranges, stem_of
 from fileserver.model.s3.buckets import bucket_of
-from fileserver.model.versions import BULK_PRUNING_SINCE, LIFECYCLES_SPARE_LOCKS_SINCE
+from fileserver.model.versions import BULK_PRUNING_SINCE, LIFECYCLES_SPARE_LOCKS_SINCE, LOCK_FIELD_SINCE
 from fileserver.store.queries.protected import has_removable_tombstone, least_protected, shared_protection_us
 from fileserver.store.state import State
 from fileserver.store.tables.kept.leaf import Leaf
@@ -88,12 +88,18 @@ class Due:
 
     def has_expired(self, name: Name, file: File) -> bool:
         """Return whether a lifecycle rule deletes a current file. A rename or a restore starts its days anew."""
-        if is_live_lock(file) and self._state.cluster_version >= LIFECYCLES_SPARE_LOCKS_SINCE:
+        if file.deadline_us and self._spares_as_lock(file):
             return False  # Renewals don't change its date, and its holder wouldn't be the only one any more.
         created_us = max(file.modified_us or self._state.first_date_us, file.renamed_us)
         created_us = max(self._state.dates.at_latest_us(created_us), self._restored_us(name))
         expiry = first_expiry(self._state.kept.rules.lifecycle_of(name), key_of(name), file.size, created_us)
         return expiry is not None and expiry.date_us <= self.date_us
+
+    def _spares_as_lock(self, expiring: File) -> bool:
+        cluster_version = self._state.cluster_version
+        if cluster_version < LOCK_FIELD_SINCE:
+            return cluster_version >= LIFECYCLES_SPARE_LOCKS_SINCE and LOCK_MARK in expiring.attributes
+        return is_lock(expiring)
 
     def is_abandoned(self, upload: MultipartUpload) -> bool:
         """Return whether a lifecycle rule aborts an upload."""

@@ -7,14 +7,13 @@ from itertools import islice
 from typing import Final
 
 from fileserver.model.files import NO_FILE, File, Name, as_file
-from fileserver.model.lock_marks import LOCK_MARK, QUEUE_INFIX, QUEUE_TOKEN_BYTES
+from fileserver.model.lock_marks import QUEUE_INFIX, QUEUE_TOKEN_BYTES, is_announcement, is_lock
 from fileserver.store.tables.files.file_table import FileTable
 
 SEARCHED_FILES_MAX: Final = 10_000
 """Leases are short, so locks are among the files that expire first. Searching all files would stall the server."""
 _SEARCHED_WAITERS_MAX: Final = 10
 _HOLDER_BYTES_MAX: Final = 100
-_ATTRIBUTES: Final = File._fields.index("attributes")
 
 
 def held_locks(table: FileTable, clock_us: int) -> Iterator[tuple[Name, File]]:
@@ -22,9 +21,9 @@ def held_locks(table: FileTable, clock_us: int) -> Iterator[tuple[Name, File]]:
     unexpired = table.deadlines.irange((clock_us + 1,))
     names = [name for _, _, name in islice(unexpired, SEARCHED_FILES_MAX)]
     for name, stored in zip(names, table.files.unpacked.get_all(names, NO_FILE), strict=True):  # No lock is packed.
-        # Clients set no other attribute on a lock. Announcements carry the mark too, but also name their owner.
-        if stored[_ATTRIBUTES] == (LOCK_MARK,) and not _is_waiter(name):
-            yield name, as_file(stored)
+        file = as_file(stored)
+        if is_lock(file) and not _is_waiter(name) and not is_announcement(file):
+            yield name, file
 
 
 def has_waiters(table: FileTable, lock: Name) -> bool:

@@ -11,6 +11,7 @@ import attrs
 from fileserver.model.commands import ANY_VERSION
 from fileserver.model.errors import Invalid, Reason, WrongVersion
 from fileserver.model.files import ETAG_ATTRIBUTE, File, Name, with_tags
+from fileserver.model.lock_marks import as_data
 from fileserver.model.s3.buckets import ALL_BUCKET_SETTINGS_BYTES_MAX, NO_SETTINGS, BucketSettings, bucket_of
 from fileserver.model.users import GET
 from fileserver.store.refused import Refused
@@ -38,7 +39,8 @@ class BucketTable:
         """Return a file with only the attributes that S3 shows to everybody: no tags, and in listings only the ETag."""
         if self.is_public(GET, name):
             return file._replace(attributes=with_tags("", file.attributes))
-        return file._replace(attributes=tuple(pair for pair in file.attributes if pair[0] == ETAG_ATTRIBUTE))
+        etag = tuple(pair for pair in file.attributes if pair[0] == ETAG_ATTRIBUTE)
+        return as_data(file)._replace(attributes=etag)
 
     def replace(self, bucket: Name, new: BucketSettings, if_checksum: int) -> None:
         """Replace the settings of a bucket. Raises Refused."""

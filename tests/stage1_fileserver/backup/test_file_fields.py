@@ -29,6 +29,7 @@ from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import File
 from fileserver.model.formats.dumped_origins import encode_origin
 from fileserver.model.formats.released.origins import fold_origin
+from fileserver.model.lock_marks import LOCK_MARK, is_lock
 from fileserver.model.metadata_table import COPY, EDIT, FIELDS, OVERWRITE, RENAME, TABLE, Attribute, Origin
 from fileserver.model.schema import Schema, schema_of
 from fileserver.model.versions import SUPPORTED_VERSION
@@ -60,7 +61,8 @@ from tests.support.standalone import standalone_server
 
 pytestmark = [pytest.mark.full, pytest.mark.covered]
 
-ORIGIN = filled(Origin(identity=3, renamed_us=4))
+ORIGIN = filled(Origin(identity=3, renamed_us=4))._replace(is_lock=False)
+"""No rule keeps a lock, so that field has tests of its own."""
 FILE = File(50, 900 * SECOND_US, 3, b"old", (("mode", "0600"),), 77, ORIGIN.packed)
 KEEP = propose(SetRule(b"", 1))
 
@@ -173,7 +175,7 @@ def test_the_digests_cover_the_origin(field):
 
 def test_a_description_lacks_only_the_content_and_what_is_hidden():
     hidden = {name for name, row in FIELDS.items() if row.is_hidden}
-    assert changed_in(parse_entry(encode_entry(b"a", FILE, 0))[1]) == {"content", *hidden}
+    assert changed_in(parse_entry(encode_entry(b"a", FILE, 0))[1]) == {"content", *hidden} - {"is_lock"}
 
 
 def test_a_snapshot_and_a_dump_have_every_field_of_a_row():
@@ -206,7 +208,21 @@ def test_a_backup_has_every_field(later, options, tmp_path):
         (found,) = (each for _, each in backup.dump() if each.content == file.content)
     clocks = {name for name, field in schema_of(Origin).fields.items() if field.is_clock}
     assert changed_in(found) == {"deadline_us", *clocks}
-    assert all(Origin(*found.origin))
+    assert all(Origin(*found.origin)._replace(is_lock=True))
+
+
+def test_a_restored_lock_is_a_lock_and_does_not_store_the_mark(tmp_path):
+    with standalone_server() as address, Client([address]) as client, client.lock("a", lease_seconds=600):
+        assert invoke("fs", "--servers", str(address), "backup", tmp_path / "saved").returncode == 0
+    with opened(tmp_path / "saved") as backup:
+        ((_, dumped),) = backup.dump()
+    assert dumped.attributes == (LOCK_MARK,)
+    origin = encode_origin(dumped.origin, 0, SUPPORTED_VERSION)
+    command = ImportFileWithOrigin(b"a", b"", dumped.version, 600, dumped.attributes, origin=origin)
+    store = new_store()
+    run(store, begin_import(b"backup", dumped.version), propose(command), end_import(b"backup"))
+    assert is_lock(store.lookup(b"a"))
+    assert store.lookup(b"a").attributes == ()
 
 
 @pytest.mark.parametrize("origin", [b'{"identity":-1}', b'{"colour":1}', b"3,4"])

@@ -9,7 +9,7 @@ import pytest
 from fileserver.model import commands as c
 from fileserver.model.errors import Gone
 from fileserver.model.keeping.kept import DAY_US
-from fileserver.model.lock_marks import LOCK_MARK, was_written_as_lock
+from fileserver.model.lock_marks import LOCK_MARK, is_lock
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.past import Past
 from fileserver.store.tables.kept import rule_table
@@ -171,7 +171,7 @@ def test_random_requests_leave_every_instant_recoverable(seed: int) -> None:
     for _ in range(200):
         store = vault.store
         files = {name: store.lookup(name) for name in INSIDE}
-        data = {name: file for name, file in files.items() if not (file and was_written_as_lock(file))}
+        data = {name: file for name, file in files.items() if not (file and is_lock(file))}
         instants.append((store.version, store.date_us, data))
         vault.clock_us += SECOND_US
         vault.results(random_request(rng, store.version))

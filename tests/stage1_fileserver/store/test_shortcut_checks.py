@@ -30,7 +30,7 @@ LEAVE_THE_SHORTCUT = [
     "exceeded",
 ]
 NEVER_TRUE_FOR_PLAIN_WRITES = [
-    "file is None or was_written_as_lock(file)",  # Only after `ProtectNew`.
+    "file is None or is_lock(file)",  # Only after `ProtectNew`.
     "not commands and changes.rights == NO_RIGHTS and (state.cluster_version >= EMPTY_TRANSACTIONS_CHECKED_SINCE)",
     "self._is_staging_lost",
     "self.is_spent",

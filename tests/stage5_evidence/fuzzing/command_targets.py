@@ -100,10 +100,12 @@ from fileserver.store.commands import (
     executor,
     file_handlers,
     handlers,
+    kept_changes,
     kept_handlers,
     lock_handlers,
     memcached_handlers,
     protection_handlers,
+    reverts,
     shortcut,
     upload_handlers,
 )
@@ -257,7 +259,7 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
 _HANDLERS: Final = (handlers, admin_handlers, file_handlers, memcached_handlers, upload_handlers)
 _STORE: Final = (store, executor, shortcut, *_HANDLERS, changes, commit, writes, uploads, file_table)
 _PROTECTION: Final = (protection_handlers, protected, rule_changes, protection)
-_KEPT: Final = (*_PROTECTION, kept_handlers, due, past, file_change, rule_table, version_table)
+_KEPT: Final = (*_PROTECTION, kept_changes, kept_handlers, reverts, due, past, file_change, rule_table, version_table)
 
 # ------------------------------------------------------------------------------------------- commands
 

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from unittest.mock import patch
 
-from fileserver.model import lock_marks
 from fileserver.model.commands import CheckPrefix
 from fileserver.mount import contents
-from fileserver.store.commands import kept_handlers
-from fileserver.store.queries import due
+from fileserver.store.commands import reverts
+from fileserver.store.commands.released import reverts as released_reverts
+from fileserver.store.queries.due import Due
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
 _SHARED = "servers=1 faults=none clients=1 watchers=0 users=0 past=0 history-bytes=1000000 keepers=4 shared=0.03"
@@ -24,10 +24,10 @@ class RevertDeletesHeldLock(BuggyServer):
 
     @contextmanager
     def patched(self) -> Iterator[None]:
-        """Take every lock for a copy of one."""
+        """Take every lock for data."""
         with (
-            patch.object(lock_marks, "is_live_lock", lambda _file: False),
-            patch.multiple(kept_handlers, is_live_lock=lambda _file: False, check_unlocked=lambda *_: None),
+            patch.object(reverts, "is_lock", lambda *_: False),
+            patch.object(released_reverts, "has_mark_and_deadline", lambda _file: False),
         ):
             yield
 
@@ -39,7 +39,7 @@ class LifecycleDeletesHeldLock(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Take a lock for data."""
-        return patch.object(due, "is_live_lock", lambda _file: False)
+        return patch.object(Due, "_spares_as_lock", lambda *_: False)
 
 
 class RevertIgnoresLocksOfMounts(BuggyServer):
@@ -47,9 +47,14 @@ class RevertIgnoresLocksOfMounts(BuggyServer):
 
     conditions = f"{_SHARED} mounts=2 mount-weights=0,0,0,0,1,0"
 
-    def patched(self) -> AbstractContextManager[object]:
+    @contextmanager
+    def patched(self) -> Iterator[None]:
         """Don't look for claims."""
-        return patch.object(kept_handlers, "check_unlocked", lambda _name, _changes: None)
+        with (
+            patch.object(reverts, "refuse_if_mount_locks", lambda *_: None),
+            patch.object(released_reverts, "refuse_if_mount_locks", lambda *_: None),
+        ):
+            yield
 
 
 class WriteGoesIntoRevertedFile(BuggyServer):

@@ -17,7 +17,6 @@ from fileserver.server.service.scheduler import Scheduler
 from fileserver.server.service.uploads import staging
 from fileserver.store.commands import executor, shortcut
 from fileserver.store.commands.changes import Changes
-from fileserver.store.commands.commit import Commit
 from fileserver.store.formats import batches
 from fileserver.store.meter import Work
 from fileserver.store.refused import Refused
@@ -83,9 +82,7 @@ class AbortedTransactionCommitted(BuggyServer):
             result = yield from run(state, commands, changes)
             if isinstance(result, Aborted):
                 with suppress(Refused):
-                    yield from Commit(state, changes.rights, changes.client).record(
-                        changes.effects, changes.upload_change
-                    )
+                    yield from changes.commit()
             return result
 
         return patch.object(executor, "_run_transaction", run_and_commit)

@@ -13,7 +13,7 @@ from unittest.mock import patch
 from fileserver.model.commands import SetRule
 from fileserver.model.keeping.kept import UNPROTECTED, RuleState
 from fileserver.store.commands import kept_handlers, shortcut
-from fileserver.store.commands.commit import Commit
+from fileserver.store.commands.kept_changes import KeptChanges
 from fileserver.store.formats import dumped_rows
 from fileserver.store.queries import due
 from fileserver.store.store import Store
@@ -62,7 +62,7 @@ class CommitAltersProtectedVersion(_ProtectionBug):
 
     def mistake(self) -> AbstractContextManager[object]:
         """Let the new version take over the row."""
-        return patch.object(Commit, "_may_share_row", lambda *_: True)
+        return patch.object(KeptChanges, "_may_share_row", lambda *_: True)
 
 
 class ShortcutOverwritesProtectedVersion(_ProtectionBug):

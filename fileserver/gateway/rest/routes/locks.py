@@ -16,7 +16,7 @@ from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.commands import Cas
 from fileserver.model.files import Name
-from fileserver.model.lock_marks import LOCK_MARK, is_live_lock
+from fileserver.model.lock_marks import LOCK_MARK, is_lock
 
 _UNSUITABLE_HEADERS: Final = ("If-Match", "If-None-Match", "If-Unmodified-Since", "File-Mode", "Keep-Attributes")
 
@@ -37,7 +37,7 @@ async def acquire(
         return outcome.response(await upstream.change(command))
     except VersionError as error:
         details = await upstream.lookup(name)
-        if details is None or is_live_lock(details.file):
+        if details is None or is_lock(details.file):
             why = "the lock is held; try again once it is released or has expired"
         else:
             why = "this isn't a lock but an ordinary file; use another path"

@@ -32,6 +32,7 @@ from fileserver.model.files import (
     StoredFile,
     as_file,
 )
+from fileserver.model.lock_marks import shown_attributes
 from fileserver.model.names import end_of_prefix
 from fileserver.model.quotas import Quota
 from fileserver.store.content.layout import LONG_ROPE_PIECES, Layout
@@ -313,7 +314,7 @@ class FileTable:
                 deadline_us = deadlines[place] if deadlines else 0
                 own = attributes[place] if attributes else ()
                 self.put(name, (version, deadline_us, size, content, own, modified_us, ()), old)
-                all_old_attributes[place] = old_attributes
+                all_old_attributes[place] = shown_attributes(old_attributes, origin) if origin else old_attributes
                 self.digest -= version - old_version  # All versions are added below.
         sum_of_new_versions = count * (2 * version - count + 1) // 2
         self.digest += sum_of_new_versions - sum(old_versions)

@@ -26,6 +26,7 @@ import attrs
 from fileserver.model.contents import PIECE_BYTES, Content, is_small, pieces_of
 from fileserver.model.events import EventKind
 from fileserver.model.files import VERSION_MAX, Attributes, File, Name, StoredFile
+from fileserver.model.lock_marks import shown_attributes
 from fileserver.store.tables.history.change_log import ChangeLog
 from fileserver.store.tables.history.lineages import PIECE_BYTES_MIN, Lineage, LineageTable
 from fileserver.store.tables.history.name_index import NameIndex
@@ -94,7 +95,9 @@ class History(ChangeLog):
 
     def _hold(self, name: Name, old: StoredFile, change: int, lineage: int = 0) -> _Held:
         """Return what `replaced` records of the file that a change replaces. Large content goes into a lineage."""
-        version, _, size, content, attributes, modified_us, _ = old
+        version, _, size, content, attributes, modified_us, origin = old
+        if origin:  # The history has no origins, but a revert must still recognize a lock.
+            attributes = shown_attributes(attributes, origin)
         if not lineage:
             if not self._fits(size):
                 return _NOTHING_HELD
@@ -182,7 +185,8 @@ class History(ChangeLog):
         number = 0
         start = old.size if old else 0
         if old and self.limit_bytes and self.replaced.records_details:
-            self.replaced.add((old.version,), (None,), 0, (old.modified_us,), (old.attributes,))
+            attributes = shown_attributes(old.attributes, old.origin)
+            self.replaced.add((old.version,), (None,), 0, (old.modified_us,), (attributes,))
         if self._fits(new.size - start):
             number = lineages.of_file(name, new.content, start, self.next_version)
             charged_from = lineages.by_number[number].start

@@ -1,7 +1,7 @@
-"""Leaves locks out of the kept versions, since cluster version 8. Waiters' files and announcements count as locks.
+"""Leaves locks out of the kept versions. Waiters' files and announcements count as locks.
 
 Whether a version is kept is decided when it is written: a lock gets no row. A version that has a row is always kept,
-so no later mark, touch or rename can destroy it. To the rows, a name with a lock looks like a name without a file. The
+so no later change can destroy it. To the rows, a name with a lock looks like a name without a file. The
 version that a lock replaces is kept with all its content, and gets its tombstone when the lock is released.
 """
 
@@ -11,15 +11,15 @@ import attrs
 
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import KeepRule, RuleState
-from fileserver.model.lock_marks import was_written_as_lock
+from fileserver.model.lock_marks import is_lock
 from fileserver.store.tables.kept.file_change import FileChange
 from fileserver.store.tables.kept.row import KEPT
 from fileserver.store.tables.kept.row_index import RowIndex
 
 
 def is_unkept_lock(index: RowIndex, name: Name, file: File) -> bool:
-    """Return whether a current file is a lock without a row. One that was taken before the upgrade has a row."""
-    if not was_written_as_lock(file):
+    """Return whether a current file is a lock without a row. One from before cluster version 8 has a row."""
+    if not is_lock(file):
         return False
     last = index.last_of(name)
     return last is None or last.version != file.version
@@ -31,7 +31,7 @@ def without_locks(change: FileChange, rule: KeepRule, index: RowIndex) -> FileCh
     old = change.old
     new = change.new
     replaces_lock = old is not None and is_unkept_lock(index, name, old)
-    writes_lock = new is not None and was_written_as_lock(new)
+    writes_lock = new is not None and is_lock(new)
     if replaces_lock:
         old = None
     elif not writes_lock or change.only_times:

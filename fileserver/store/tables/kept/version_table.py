@@ -10,11 +10,10 @@ Theory of operation
     version, so the version that it replaces has none, and is read from the beginning of the next row that has some.
     A version that patches replace has only what they have overwritten (:mod:`fileserver.store.content.undo`).
 
-    Since cluster version 4, a change of attributes counts as an append of nothing, and a change of times alone adds no
-    row. What a rename leaves behind is free while the new name has the content
-    (:mod:`fileserver.store.tables.kept.renamed`).
+    A change of attributes counts as an append of nothing, and a change of times alone adds no row. What a rename leaves
+    behind is free while the new name has the content (:mod:`fileserver.store.tables.kept.renamed`).
 
-    Since cluster version 8, a kept version records its TTL (:mod:`fileserver.model.keeping.ttls`), locks get no rows
+    A kept version records its TTL (:mod:`fileserver.model.keeping.ttls`), locks get no rows
     (:mod:`fileserver.store.tables.kept.locks`), and the limit of versions includes the temporary files of atomic saves
     (:mod:`fileserver.store.tables.kept.former_names`).
 
@@ -28,7 +27,7 @@ Invariants
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final
 
@@ -49,10 +48,9 @@ from fileserver.model.keeping.kept import (
 )
 from fileserver.model.keeping.tombstones import EXPIRED_MARK, recorded_ttl
 from fileserver.model.keeping.ttls import ttl_at_end, with_undated_deadline
-from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.names import path_ranges, stem_of
 from fileserver.model.quotas import Growth
-from fileserver.model.versions import KEPT_DEADLINES_SINCE, LOCKS_NOT_KEPT_SINCE, PROTECTION_IN_CLUSTER_TIME_SINCE
+from fileserver.model.versions import KEPT_DEADLINES_SINCE, PROTECTION_IN_CLUSTER_TIME_SINCE
 from fileserver.store.content.layout import STEPS_PER_PIECE
 from fileserver.store.content.medium import LOOSE_BYTES_MAX, SealableIndex
 from fileserver.store.content.undo import rebuilt
@@ -86,6 +84,7 @@ from fileserver.store.tables.kept.protection import (
     may_destroy,
     released_default_protection,
 )
+from fileserver.store.tables.kept.released import without_deadlines
 from fileserver.store.tables.kept.renamed import RenamedVersions
 from fileserver.store.tables.kept.row import (
     BARE,
@@ -111,7 +110,7 @@ _WITHOUT_CONTENT: Final = bytes(flags for flags in range(256) if not flags & HAS
 RECORDS_MAX: Final = 4096
 """The most undo records in a row. Reading the oldest of these versions goes through all."""
 RANGES_MAX: Final = 8192
-"""Since cluster version 4, records in a row also end at this many ranges, so that a revert fits into one budget."""
+"""Records in a row also end at this many ranges, so that a revert fits into one budget."""
 _ROWS_PER_STEP: Final = 4
 _STEPS_PER_REMOVAL: Final = 200
 
@@ -148,17 +147,24 @@ class VersionTable:
     """The kept versions whose content is charged under a new name."""
     former_names: FormerNames = attrs.field(init=False)
     _default_protection: DefaultProtection = attrs.field(default=released_default_protection, init=False)
-    records_ttls: bool = attrs.field(default=False, init=False)
-    skips_locks: bool = attrs.field(default=False, init=False)
+    _filter_expiring: Callable[[FileChange, KeepRule, RowIndex], FileChange | None] = attrs.field(init=False)
+    """Returns a change of a file with a deadline as the rows see it."""
+    _permanent_ttl: int = attrs.field(init=False)
+    """What a version without a deadline records as its TTL."""
 
     def __attrs_post_init__(self) -> None:
-        """Create the index of renames."""
+        """Create the index of renames, and begin in the first cluster version."""
         self.former_names = FormerNames(self.index, self.rules)
+        self.upgrade(1)
 
     def upgrade(self, cluster_version: int) -> None:
         """Behave as a cluster version demands."""
-        self.records_ttls = cluster_version >= KEPT_DEADLINES_SINCE
-        self.skips_locks = cluster_version >= LOCKS_NOT_KEPT_SINCE
+        if cluster_version >= KEPT_DEADLINES_SINCE:
+            self._filter_expiring = without_locks
+            self._permanent_ttl = FOREVER
+        else:
+            self._filter_expiring = without_deadlines
+            self._permanent_ttl = UNRECORDED
         if cluster_version >= PROTECTION_IN_CLUSTER_TIME_SINCE:
             self._default_protection = default_protection
             self.rules.revision += 1  # Versions that only a wrong date has protected are due now.
@@ -208,12 +214,14 @@ class VersionTable:
         self._meter.charge(STEPS_PER_PIECE * len(pieces_of(holder.content)))
         return slice_from_end(holder.content, holder.size, start, end)
 
-    def takes_record(self, name: Name) -> bool:
-        """Return whether the next version of a file to be kept may be an undo record, and needn't be whole."""
+    def has_too_many_records(self, name: Name) -> bool:
+        """Return whether the latest versions of a file are `RECORDS_MAX` undo records."""
         earlier = self.index.last_flags(name, RECORDS_MAX + 1)[:-1]
-        if len(earlier) >= RECORDS_MAX and not earlier.translate(None, _WITHOUT_CONTENT):
-            return False
-        return not self._meter.is_enforced or self._chains.weight(name, self.index) < RANGES_MAX
+        return len(earlier) >= RECORDS_MAX and not earlier.translate(None, _WITHOUT_CONTENT)
+
+    def has_too_many_ranges(self, name: Name) -> bool:
+        """Return whether the undo records since a file's last whole version have `RANGES_MAX` ranges."""
+        return self._chains.weight(name, self.index) >= RANGES_MAX
 
     def can_pass_charge(self, name: Name, target: Name) -> bool:
         """Return whether a rename leaves content under the same rule, and within all of its quotas."""
@@ -250,8 +258,8 @@ class VersionTable:
             name = given.name
             rule = self.rules.in_force(name)
             change: FileChange | None = given
-            if rule is not None and self.skips_locks:
-                change = without_locks(given, rule, self.index)
+            if rule is not None:
+                change = self._filter_expiring(given, rule, self.index)
             if change is None or change.releases_lock:
                 continue
             old = change.old
@@ -275,8 +283,8 @@ class VersionTable:
         rule = self.rules.in_force(name)
         if rule is None:
             return
-        if (change.old and LOCK_MARK in change.old.attributes) or (change.new and LOCK_MARK in change.new.attributes):
-            visible = without_locks(change, rule, self.index) if self.skips_locks else change
+        if (change.old and change.old.deadline_us) or (change.new and change.new.deadline_us):
+            visible = self._filter_expiring(change, rule, self.index)
             if visible is None:
                 return
             change = visible
@@ -289,7 +297,7 @@ class VersionTable:
                 self._remove_with_tombstone(name, oldest)
 
     def adopt(self, name: Name, lock: File, clock_us: int, now_us: int) -> None:
-        """Give a lock its row, because a touch makes it permanent. It is data from then on, which reverts must find."""
+        """Give a lock its row, because it has become data without a new version. Reverts must find it."""
         rule = self.rules.in_force(name)
         if rule is None or not is_unkept_lock(self.index, name, lock):
             return
@@ -387,8 +395,8 @@ class VersionTable:
             flags |= HAS_CONTENT
             content = change.old.content
         charged_bytes = change.kept_bytes()
-        ttl_seconds = FOREVER if self.records_ttls else UNRECORDED
-        if change.old.deadline_us and self.records_ttls:
+        ttl_seconds = self._permanent_ttl
+        if change.old.deadline_us:
             ttl_seconds = ttl_at_end(change.old, change.clock_us, change.date_us)
             if leaf.numbers[at * WIDTH + TTL_SECONDS] == UNRECORDED:
                 change = attrs.evolve(change, old=with_undated_deadline(change.old))
@@ -426,7 +434,7 @@ class VersionTable:
             flags |= NULL
         numbers = (version, version, change.since, change.date_us, 0, 0, 0, size) + LATER_NUMBERS  # noqa: RUF005 - faster
         leaf.insert(at, name, flags, numbers, (content, attributes, change.client, ()), protection)
-        if new is not None and new.deadline_us and self.records_ttls:
+        if new is not None and new.deadline_us:
             leaf.numbers[at * WIDTH + TTL_SECONDS] = new.exptime(change.clock_us)
         self.rows += 1
         self._sum_of_flags += flags

@@ -22,8 +22,8 @@ import cbor2
 
 from fileserver.model.blobs import PACKED_ID, ZEROS, BlobId, Extent, as_blob_id, pack_ids
 from fileserver.model.contents import SHARED_BYTES_MIN, SHARED_PIECES_MIN, Content, Piece, Rope, extents_of
-from fileserver.model.files import PATH_BYTES_MAX, Attributes, Name, StoredFile
-from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.files import PATH_BYTES_MAX, Attributes, Name, StoredFile, as_file
+from fileserver.model.lock_marks import is_lock
 from fileserver.model.metadata_table import Origin
 from fileserver.model.names import path_of
 from fileserver.model.schema import from_json, to_json
@@ -63,6 +63,8 @@ def encode_entry(name: Name, file: StoredFile) -> PageEntry | None:
     version, deadline_us, size, content, attributes, modified_us, origin = file
     is_long = size >= SHARED_BYTES_MIN and isinstance(content, bytes)  # The packer meets these again and again.
     if is_long or not _suits_pages(name):
+        return None
+    if deadline_us and is_lock(as_file(file)):
         return None
     blob_ids = b""
     if isinstance(content, tuple):
@@ -106,7 +108,7 @@ def blob_ids_in(packed: bytes) -> Iterator[BlobId]:
 
 
 def _encode_attributes(attributes: Attributes) -> bytes | None:
-    if len(attributes) > FEW_ATTRIBUTES or LOCK_MARK in attributes:
+    if len(attributes) > FEW_ATTRIBUTES:
         return None
     text = "\0".join(chain(*attributes))
     is_ambiguous = text.count("\0") >= 2 * len(attributes)

@@ -1,0 +1,179 @@
+"""A lock is one version of a file. Only a whole write with the mark and a TTL creates one, and nothing inherits it."""
+
+import json
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from fileserver.model.commands import (
+    ANY_VERSION,
+    AddToCounter,
+    Append,
+    Cas,
+    Copy,
+    CopyVersion,
+    Patch,
+    RenameAll,
+    Revert,
+    SetAttributes,
+    SetRule,
+    SetTags,
+    Touch,
+    Truncate,
+    Write,
+    WriteKeepingExpiry,
+)
+from fileserver.model.errors import Invalid, Reason
+from fileserver.model.keeping.kept import RuleState
+from fileserver.model.lock_marks import LOCK_MARK, is_lock
+from fileserver.model.s3.puts import put_of
+from fileserver.model.versions import LOCK_FIELD_SINCE
+from fileserver.protocol.details import encode_entry
+from fileserver.store.invariants.check import check_invariants
+from fileserver.store.queries.past import Past
+from tests.stage1_fileserver.store.store_commands import (
+    SECOND_US,
+    delete,
+    new_store,
+    propose,
+    rename,
+    restored,
+    run,
+    together,
+    write,
+)
+
+pytestmark = pytest.mark.covered
+NAME = b"d/a"
+OTHER = b"d/b"
+MARK = (LOCK_MARK,)
+LOCK = propose(Write(NAME, b"1", 10, MARK))
+KEEP = propose(SetRule(b"d/", RuleState.KEEPING.value, 0, 0))
+INTO_DATA = {
+    "append": (NAME, propose(Append(NAME, b"+", 100, 10))),
+    "patch": (NAME, propose(Patch(NAME, 0, b"x", 100, MARK))),
+    "truncate": (NAME, propose(Truncate(NAME, 0, 100))),
+    "incr": (NAME, propose(AddToCounter(NAME, 1, 0, 100))),
+    "keep": (NAME, propose(WriteKeepingExpiry(NAME, b"x", attributes=MARK))),
+    "no-ttl": (NAME, propose(Write(NAME, b"x", 0, MARK))),
+    "attributes": (NAME, propose(SetAttributes(NAME, MARK))),
+    "times": (NAME, propose(SetAttributes(NAME, (("mtime", "5"),)))),
+    "tags": (NAME, propose(SetTags(NAME, ANY_VERSION, b"a=b"))),
+    "permanent": (NAME, propose(Touch(NAME, 0))),
+    "copy": (OTHER, propose(Copy(NAME, OTHER))),
+    "rename": (OTHER, rename(NAME, OTHER)),
+    "rename-all": (OTHER, propose(RenameAll(NAME, OTHER))),
+}
+
+
+def shows_mark(store, name=NAME):
+    entry = json.loads(encode_entry(name, store.lookup(name), 0))
+    assert "is_lock" not in entry
+    return LOCK_MARK in entry["attributes"].items()
+
+
+def upgraded_after(*changes):
+    store = new_store(cluster_version=LOCK_FIELD_SINCE - 1)
+    run(store, *changes)
+    store.upgrade(LOCK_FIELD_SINCE)
+    return store
+
+
+@pytest.mark.parametrize(
+    "request_", [LOCK, propose(Cas(NAME, b"1", 0, 10, MARK)), put_of(Write(NAME, b"1", 10, MARK), None)]
+)
+def test_a_write_with_the_mark_and_a_ttl_creates_a_lock_that_renewals_preserve(request_):
+    store = new_store()
+    run(store, write(b"d/"), request_, propose(Touch(NAME, 20)))
+    for each in (store, restored(store.snapshot())):
+        assert is_lock(each.lookup(NAME))
+        assert each.lookup(NAME).attributes == ()
+        assert shows_mark(each)
+
+
+def test_a_small_put_does_not_store_the_mark():
+    store = new_store()
+    run(store, write(b"d/"))
+    run(store, put_of(Write(NAME, b"1", 0, MARK), None))
+    assert store.lookup(NAME).attributes == ()
+
+
+@pytest.mark.parametrize("is_old", [False, True], ids=["new-lock", "old-lock"])
+@pytest.mark.parametrize("rule_first", [True, False], ids=["rule-first", "rule-later"])
+@pytest.mark.parametrize("how", INTO_DATA)
+def test_every_other_change_yields_data_that_is_kept(how, rule_first, is_old):
+    name, change = INTO_DATA[how]
+    first = [KEEP, LOCK] if rule_first else [LOCK]
+    store = upgraded_after(*first) if is_old else new_store()
+    run(store, *([] if is_old else first), change, propose(Touch(name, 30)), KEEP)
+    data = store.lookup(name)
+    assert not is_lock(data)
+    assert not shows_mark(store, name)
+    run(store, delete(name), propose(Revert(name, data.version)))
+    assert store.lookup(name).content == data.content
+    check_invariants(store)
+
+
+def test_no_touch_turns_old_data_with_the_mark_into_a_lock():
+    store = upgraded_after(propose(Write(NAME, b"data", 0, MARK)))
+    run(store, propose(Touch(NAME, 10)), KEEP, delete(NAME))
+    assert Past(store).version(NAME, 1).content == b"data"
+
+
+def test_a_lock_from_before_the_upgrade_stays_one_while_it_is_renewed():
+    store = upgraded_after(KEEP, write(NAME), LOCK)
+    run(store, propose(Touch(NAME, 20)))
+    assert shows_mark(store)
+    refusals = run(store, propose(Revert(NAME, 1)), propose(CopyVersion(NAME, 1, NAME)))
+    assert refusals == [Invalid(Reason.REVERT_OF_LOCK)] * 2
+    run(store, delete(NAME))
+    assert store.kept.usage(b"d/")[0] == 1
+
+
+@pytest.mark.parametrize(
+    ("ending", "clock_us"),
+    [(write(NAME), 0), (delete(NAME), 0), (INTO_DATA["append"][1], 0), (write(OTHER), 20 * SECOND_US)],
+    ids=["shortcut", "delete", "append", "expiry"],
+)
+def test_the_history_shows_that_a_version_was_a_lock(ending, clock_us):
+    store = new_store()
+    run(store, LOCK)
+    run(store, ending, clock_us=clock_us)
+    assert store.history.replaced.with_details(store.history.file(1), 2).attributes == MARK
+
+
+STEPS = st.sampled_from(
+    [change for _, change in INTO_DATA.values()]
+    + [LOCK, propose(Touch(NAME, 10)), delete(NAME), rename(OTHER, NAME), write(NAME, b"2", 10)]
+)
+
+
+@given(before=st.lists(STEPS, max_size=4), after=st.lists(st.lists(STEPS, min_size=1, max_size=3), max_size=8))
+def test_only_the_version_of_a_lock_request_goes_unkept(before, after):
+    store = new_store()
+    requested = set()
+
+    def apply(change):
+        (result,) = run(store, change)
+        if change is LOCK:
+            requested.add(result)
+
+    for change in before:
+        apply(change)
+    run(store, KEEP)
+    data = []
+    for changes in [[write(b"elsewhere")], *after]:
+        if len(changes) == 1:
+            apply(changes[0])
+        else:
+            alone = LOCK, INTO_DATA["tags"][1]
+            run(store, together(*(change for change in changes if change not in alone)))
+        for name in (NAME, OTHER):
+            file = store.lookup(name)
+            if file is not None and not (is_lock(file) and file.version in requested):
+                data.append((name, store.version, file.content))
+        check_invariants(store)
+    run(store, delete(NAME), delete(OTHER))
+    for name, at, content in data:
+        assert Past(store).file(name, at).content == content
