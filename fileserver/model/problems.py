@@ -224,7 +224,7 @@ def _room(status: ServerStatus, server: str) -> _Found:
 
 
 def _with_unlocking(advice: str, status: ServerStatus) -> str:
-    """Extend the advice to purge versions, which a lock may refuse."""
+    """Extend the advice to purge versions, which may be protected."""
     return f"{advice} {UNLOCK_ADVICE}" if status.space.locked_rules else advice
 
 

@@ -17,7 +17,7 @@ CLIENT_PORTS: Final = ("client", "http", "memcached", "s3")
 
 
 @attrs.frozen(kw_only=True)
-class Protection:
+class DeclaredProtection:
     """What a server declares. The defaults stand for a server that has declared nothing."""
 
     encrypted_disks: bool | None = None
@@ -25,14 +25,14 @@ class Protection:
     """The client ports that accept connections without TLS."""
 
     @classmethod
-    def of(cls, config: ClusterConfig, server_id: int) -> Protection:
+    def of(cls, config: ClusterConfig, server_id: int) -> DeclaredProtection:
         """Return what a server's own configuration says."""
         ports = [port for port in CLIENT_PORTS if port in config.server(server_id).addresses]
         plain_ports = tuple(port for port in ports if _accepts_plain(config, port))
         return cls(encrypted_disks=config.encrypted_disks, plain_ports=plain_ports)
 
     @classmethod
-    def parse(cls, fields: object) -> Protection:
+    def parse(cls, fields: object) -> DeclaredProtection:
         """Read a JSON object. Ignore the fields of later releases, and treat anything invalid as no declaration."""
         match fields:
             case {"encrypted_disks": bool(encrypted), "plain_ports": list(ports)}:

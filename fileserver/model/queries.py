@@ -262,7 +262,7 @@ class ListRules:
 
     prefix: Name = b""
     with_protection: bool = False
-    """Whether the rules have their locks, which the clients of release 0.8.0 can't parse."""
+    """Whether the rules have their protection, which the clients of release 0.8.0 can't parse."""
 
 
 @value

@@ -18,7 +18,7 @@ from fileserver.config import Address, ClusterConfig
 from fileserver.host.ports.tls import Encryption
 from fileserver.host.process.free_memory import usable_bytes
 from fileserver.host.process.unreleased import enabled_version
-from fileserver.model.protection import Protection
+from fileserver.model.protection import DeclaredProtection
 from fileserver.server.backend.cluster_backend import ClusterBackend
 from fileserver.server.backend.machine import PREVIOUS, served_versions
 from fileserver.server.backend.members import announcement_of
@@ -144,7 +144,7 @@ async def open_member(
     options = _blob_options(config)
     blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
     blobs = BlobStore(blob_directory, store, node, options, runtime, _log_event)
-    protections = Protections(Protection.of(config, server_id), directory, node, transport)
+    protections = Protections(DeclaredProtection.of(config, server_id), directory, node, transport)
     backend = ClusterBackend(
         config,
         node,
@@ -253,7 +253,7 @@ def _transport(
             addresses=announcement_of(config, server_id),
             supported_version=enabled_version(),
             nonce=random.SystemRandom().randrange(1, 1 << 63),
-            declaration=declaration_of(Protection.of(config, server_id)),
+            declaration=declaration_of(DeclaredProtection.of(config, server_id)),
             oldest_version=PREVIOUS,
         ),
         copies=copy_marks.load(directory),

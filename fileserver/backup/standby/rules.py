@@ -3,7 +3,7 @@
 A rule of the target is never shortened or ended, because that would repeat the one mistake that can't be undone. A new
 rule for a longer prefix takes over the versions of its files, so it mustn't keep less either.
 
-Locks aren't copied. The target can have its own, and those aren't lengthened: only its operator could undo that.
+Protection isn't copied. The target's own locked rules aren't lengthened, since only its operator could undo that.
 
 Ideally the target's user can only write, and its admin sets the rules. A warning then names each rule that is missing.
 """
@@ -39,7 +39,7 @@ class RuleCopier:
         self._denied: Final[set[SetRule]] = set()
         """Denied rules aren't retried, because each attempt would add a line to the target's audit log."""
         self._protections: Final[dict[Side, dict[Name, RuleProtection]]] = {}
-        """The locks in each cluster's latest listing of rules."""
+        """The protection in each cluster's latest listing of rules."""
 
     async def copy(self, *, looks_again: bool = False, is_dry_run: bool = False) -> list[Name]:
         """Add and extend rules in the target, and return their prefixes.

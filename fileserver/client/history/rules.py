@@ -1,4 +1,4 @@
-"""Listing retention rules with their locks, and previewing their changes."""
+"""Listing retention rules with their protection, and previewing their changes."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def blame_rule(error: NoSuchFileError) -> None:
 
 
 async def _check_narrower_rules(session: AnySession, prefix: Name) -> None:
-    """Raise BadRequestError if a rule within a prefix prevents a lock. The server previews only the limits."""
+    """Raise BadRequestError if a rule within a prefix prevents locking. The server previews only the limits."""
     for rule in (await list_rules(session, prefix)).rules:
         is_narrower = len(rule.prefix) > len(prefix)
         if is_narrower and rule.state is not RuleState.ENDED and not rule.keeps_every_version:

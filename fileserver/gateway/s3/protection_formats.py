@@ -25,7 +25,7 @@ _UNTIL_HEADER: Final = "x-amz-object-lock-retain-until-date"
 _HOLD_HEADER: Final = "x-amz-object-lock-legal-hold"
 HEADERS: Final = (_MODE_HEADER, _UNTIL_HEADER, _HOLD_HEADER)
 UPLOAD_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}lock"
-"""Holds the lock of a multipart upload until its version exists."""
+"""Holds the protection of a multipart upload until its version exists."""
 _match_attribute: Final = re.compile(r"([012]) ([0-9]{1,18}) ([01])").fullmatch
 _MODES: Final = {mode.name: mode for mode in (RetentionMode.GOVERNANCE, RetentionMode.COMPLIANCE)}
 _DAYS_PER_YEAR: Final = 365
@@ -74,7 +74,7 @@ def _format_date(date_us: int) -> str:
 
 
 def describe_protection(protection: Protection) -> str:
-    """Say what protects a version now, and how that ends. The text is empty if its own lock doesn't."""
+    """Say what protects a version now, and how that ends. The text is empty without a retention or a hold."""
     sentences = []
     if protection.is_held:
         sentences.append("It has a legal hold, which an admin of the bucket can release.")
@@ -100,7 +100,7 @@ def is_true(headers: Mapping[str, str], name: str) -> bool:
 
 
 def from_headers(headers: Mapping[str, str]) -> Protection | None:
-    """Return the lock that an upload or a copy asks for, if any."""
+    """Return the protection that an upload or a copy asks for, if any."""
     if _MODE_HEADER not in headers and _UNTIL_HEADER not in headers and _HOLD_HEADER not in headers:
         return None
     mode, until, hold = (headers.get(name, "") for name in HEADERS)
@@ -115,7 +115,7 @@ def from_headers(headers: Mapping[str, str]) -> Protection | None:
 
 
 def headers_for(protection: Protection) -> dict[str, str]:
-    """Return the headers that describe the lock of a version."""
+    """Return the headers that describe the protection of a version."""
     headers = {_HOLD_HEADER: "ON"} if protection.is_held else {}
     if protection.mode:
         headers |= {_MODE_HEADER: protection.mode.name, _UNTIL_HEADER: _format_date(protection.until_us)}
@@ -123,7 +123,7 @@ def headers_for(protection: Protection) -> dict[str, str]:
 
 
 def upload_attributes(protection: Protection) -> dict[str, str]:
-    """Return the attributes in which a multipart upload carries a lock."""
+    """Return the attributes in which a multipart upload carries its protection."""
     return {UPLOAD_ATTRIBUTE: f"{protection.mode:d} {protection.until_us} {protection.is_held:d}"}
 
 

@@ -1,7 +1,7 @@
 """The lines of a ``RULES`` reply.
 
-They are those of :mod:`fileserver.model.formats.released.rule_lines`. If a rule has a lock, ``locked <JSON>`` precedes
-its ``keep`` on the same line. Released clients can't parse that, so only ``rules-and-locks`` lists locks.
+They are those of :mod:`fileserver.model.formats.released.rule_lines`. If a rule protects, ``locked <JSON>`` precedes
+its ``keep`` on the same line. Released clients can't parse that, so only ``rules-and-locks`` lists protection.
 """
 
 from __future__ import annotations

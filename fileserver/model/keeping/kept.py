@@ -3,7 +3,7 @@
 Under a rule, every version that is replaced, deleted, renamed away or expires is *kept*, and every deletion leaves a
 *tombstone*. The rule with the longest matching prefix applies. :mod:`fileserver.store.tables.kept` does the keeping.
 
-Locks on rules and on versions *protect* versions from removal (:mod:`fileserver.store.tables.kept.protection`).
+Locked rules, retentions and legal holds *protect* versions (:mod:`fileserver.store.tables.kept.protection`).
 """
 
 from __future__ import annotations

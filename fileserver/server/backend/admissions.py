@@ -30,7 +30,7 @@ from fileserver.model.answers import Status
 from fileserver.model.commands import Proposal, ReserveServerId
 from fileserver.model.errors import Busy, Denied, Error, Reason, invalid
 from fileserver.model.join_tokens import VALID_SECONDS_MAX, JoinToken, Terms, maker_of, pin_of
-from fileserver.model.protection import Protection
+from fileserver.model.protection import DeclaredProtection
 from fileserver.model.users import ANONYMOUS, Author
 from fileserver.server.backend.members import configuration_of, members_of, to_document
 from fileserver.server.backend.unavailability import redirect_to_leader
@@ -99,7 +99,7 @@ class AdmissionDesk:
         node: Node,
         store: Store,
         runtime: Runtime,
-        record_protection: Callable[[int, Protection], None],
+        record_protection: Callable[[int, DeclaredProtection], None],
     ) -> None:
         self._config: Final = config
         self._node: Final = node
@@ -222,7 +222,7 @@ class AdmissionDesk:
                 elif not server_id:
                     server_id = await self._reserve_id(server.server_id)
                     # Otherwise encrypted uploads would be refused until the new server starts.
-                    self._record_protection(server_id, Protection(encrypted_disks=applicant.encrypted_disks))
+                    self._record_protection(server_id, DeclaredProtection(encrypted_disks=applicant.encrypted_disks))
                     continue
                 else:
                     why = node.change_members(_with_learner(present, attrs.evolve(server, server_id=server_id))) or why

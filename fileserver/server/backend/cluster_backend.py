@@ -17,7 +17,7 @@ from fileserver.model.blobs import BlobId, BlobIds, Extent
 from fileserver.model.commands import Proposal
 from fileserver.model.errors import Busy, Error, Invalid, NotApplied, Reason, WrongVersion, invalid
 from fileserver.model.problems import with_problems
-from fileserver.model.protection import Protection
+from fileserver.model.protection import DeclaredProtection
 from fileserver.model.status import ServerStatus
 from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.comparison import Comparison
@@ -76,7 +76,7 @@ class ClusterBackend:
         certificates: Callable[[], Sequence[Mapping[str, object]]] = list,
         duplicates: Callable[[], Sequence[Mapping[str, object]]] = list,
         rivals: Callable[[], Sequence[Mapping[str, object]]] = list,
-        protection_of: Callable[[int], Protection] = lambda _server_id: Protection(),
+        protection_of: Callable[[int], DeclaredProtection] = lambda _server_id: DeclaredProtection(),
     ) -> None:
         """``store`` is what the node's machine changes. ``wall_us`` reads the wall clock, for the dates of files.
 

@@ -15,7 +15,7 @@ from fileserver.config import ClusterConfig
 from fileserver.model.errors import IMPORTING, Explained, NotApplied, Reason
 from fileserver.model.names import path_of
 from fileserver.model.problems import describe_hung_disk
-from fileserver.model.protection import Protection
+from fileserver.model.protection import DeclaredProtection
 from fileserver.model.status import ContentStatus, MemberStatus, Overhead, Room, ServerStatus
 from fileserver.protocol.details import format_date
 from fileserver.server.backend.members import members_of
@@ -45,7 +45,7 @@ def status_of(
     disk: DiskUsage,
     times: AnswerTimes,
     status_times: Histogram,
-    protection_of: Callable[[int], Protection],
+    protection_of: Callable[[int], DeclaredProtection],
 ) -> ServerStatus:
     """Return most of the status. ``clock_us`` is the cluster clock as this server extrapolates it."""
     raft = node.raft
@@ -110,7 +110,7 @@ def status_of(
             kept_bytes=store.kept.charged_bytes,
             upload_bytes=store.multipart.content_bytes + sum(staged.size for staged in store.stagings.staged()),
             log_bytes=node.log_bytes,
-            **_locked_space(store, is_disk_full=node.disk_space.is_full).json,
+            **_protected_space(store, is_disk_full=node.disk_space.is_full).json,
         ),
         content=ContentStatus(
             disk_bytes=blobs.states.size_bytes[BlobState.SAVED],
@@ -128,19 +128,19 @@ def status_of(
     )
 
 
-def _locked_space(store: Store, *, is_disk_full: bool) -> Overhead:
+def _protected_space(store: Store, *, is_disk_full: bool) -> Overhead:
     """Describe locked retention. Summing its bytes takes too long to do it for every status."""
-    locked = store.kept.rules.protected
-    if not locked:
+    protected = store.kept.rules.protected
+    if not protected:
         return Overhead()
     if not is_disk_full:
-        return Overhead(locked_rules=len(locked))
+        return Overhead(locked_rules=len(protected))
     outermost: list[bytes] = []
-    for prefix in sorted(locked):
+    for prefix in sorted(protected):
         if not outermost or not prefix.startswith(outermost[-1]):
             outermost.append(prefix)
     usages = store.kept.usages(outermost).values()
-    return Overhead(locked_rules=len(locked), locked_bytes=sum(size for _, size in usages))
+    return Overhead(locked_rules=len(protected), locked_bytes=sum(size for _, size in usages))
 
 
 def _tls_only_buckets(store: Store) -> list[str]:
@@ -178,7 +178,7 @@ def _role(raft: Raft) -> str:
 
 
 def _status_of_members(
-    node: Node, config: ClusterConfig, protection_of: Callable[[int], Protection]
+    node: Node, config: ClusterConfig, protection_of: Callable[[int], DeclaredProtection]
 ) -> list[MemberStatus]:
     """Return what the status of this server says about each member."""
     raft = node.raft

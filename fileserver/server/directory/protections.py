@@ -22,7 +22,7 @@ import attrs
 import trio
 
 from fileserver.host.durable_file import write_durably
-from fileserver.model.protection import Protection
+from fileserver.model.protection import DeclaredProtection
 from raftnode.attachments import ApplicationMessage
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.network.handshake import Hello
@@ -37,15 +37,15 @@ _BAD_JSON: Final = (ValueError, TypeError, LookupError, OverflowError, Recursion
 
 
 class _Report(NamedTuple):
-    protection: Protection
+    protection: DeclaredProtection
     date_ms: int
     """When some server heard it first-hand."""
 
 
-_NO_REPORT: Final = _Report(Protection(), date_ms=0)
+_NO_REPORT: Final = _Report(DeclaredProtection(), date_ms=0)
 
 
-def declaration_of(protection: Protection) -> str:
+def declaration_of(protection: DeclaredProtection) -> str:
     """Return the text for a server's hellos."""
     return json.dumps(attrs.asdict(protection))
 
@@ -53,7 +53,7 @@ def declaration_of(protection: Protection) -> str:
 class Protections:
     """The last known declaration of each server. Create it before the transport runs, and run `keep_saved`."""
 
-    def __init__(self, own: Protection, directory: Path, node: Node, transport: Transport) -> None:
+    def __init__(self, own: DeclaredProtection, directory: Path, node: Node, transport: Transport) -> None:
         self.on_change: Callable[[], None] = lambda: None
         """Called whenever `all_disks_encrypted` may have changed."""
         self._own: Final = own
@@ -72,7 +72,7 @@ class Protections:
         node.receivers[_REPORTS] = self._hear_reports
         node.on_connected.append(self._report_to)
 
-    def of(self, server_id: int) -> Protection:
+    def of(self, server_id: int) -> DeclaredProtection:
         """Return what a server has last declared."""
         if server_id == self._node.raft.server_id:
             return self._own
@@ -83,7 +83,7 @@ class Protections:
         raft = self._node.raft
         return all(self.of(server_id).encrypted_disks for server_id in (raft.server_id, *raft.configuration.members))
 
-    def record(self, server_id: int, protection: Protection) -> None:
+    def record(self, server_id: int, protection: DeclaredProtection) -> None:
         """Record what a server has just said about itself."""
         previous = self._reports.get(server_id, _NO_REPORT)
         date_ms = max(time.time_ns() // 1_000_000, previous.date_ms + 1)
@@ -101,9 +101,9 @@ class Protections:
                 self._unsaved.set()
 
     def _hear_hello(self, hello: Hello) -> None:
-        protection = Protection()
+        protection = DeclaredProtection()
         with suppress(*_BAD_JSON):  # Older releases declare nothing.
-            protection = Protection.parse(json.loads(hello.declaration))
+            protection = DeclaredProtection.parse(json.loads(hello.declaration))
         self.record(hello.server_id, protection)
 
     def _hear_reports(self, _sender: int, message: ApplicationMessage) -> None:
@@ -143,6 +143,8 @@ def _encode(reports: dict[int, _Report]) -> str:
 def _decode(text: bytes) -> dict[int, _Report]:
     """Return no reports if the text is corrupt. The members then have to declare themselves again."""
     try:
-        return {int(each["id"]): _Report(Protection.parse(each), int(each["date_ms"])) for each in json.loads(text)}
+        return {
+            int(each["id"]): _Report(DeclaredProtection.parse(each), int(each["date_ms"])) for each in json.loads(text)
+        }
     except _BAD_JSON:
         return {}

@@ -92,11 +92,13 @@ def _check_rules(rules: RuleTable) -> None:
     require_same_order("the rules' prefixes", rules._prefixes, prefixes)
     require(set(map(len, prefixes)) <= set(rules._lengths), "the length of a rule's prefix isn't indexed")
     protections = {prefix: rule.protection for prefix, rule in rules.by_prefix.items()}
-    locked = {
+    protected = {
         prefix for prefix, protection in protections.items() if protection.is_locked or protection.has_object_lock
     }
-    require_equal("the locked rules", rules.protected, locked)
-    require_equal("the default retentions", rules.with_defaults, {it for it in locked if protections[it].default_days})
+    require_equal("the protecting rules", rules.protected, protected)
+    require_equal(
+        "the default retentions", rules.with_defaults, {it for it in protected if protections[it].default_days}
+    )
     roots: list[Name] = []
     for prefix in prefixes:
         if not roots or not prefix.startswith(roots[-1]):

@@ -1,4 +1,4 @@
-"""What a change of a retention rule would do: whether a lock forbids it, and which versions it would remove."""
+"""What a change of a retention rule would do: whether protection forbids it, and which versions it would remove."""
 
 from __future__ import annotations
 

@@ -5,7 +5,7 @@ import pytest
 
 from fileserver.config import local_cluster
 from fileserver.config.servers import with_s3
-from fileserver.model.protection import Protection, all_disks_encrypted, why_not_tls_only
+from fileserver.model.protection import DeclaredProtection, all_disks_encrypted, why_not_tls_only
 from fileserver.model.status import MemberStatus
 
 TLS = {"cert": "server.pem", "ca": "ca.pem"}
@@ -24,22 +24,25 @@ TLS = {"cert": "server.pem", "ca": "ca.pem"}
 def test_plain_ports(tls, plain_ports):
     config = local_cluster(nodes=1, host="127.0.0.1", port=8080)
     config = attrs.evolve(config, servers=(with_s3(config.server(1)),), tls=tls)
-    protection = Protection.of(config, 1)
-    assert protection == Protection(encrypted_disks=False, plain_ports=plain_ports)
+    protection = DeclaredProtection.of(config, 1)
+    assert protection == DeclaredProtection(encrypted_disks=False, plain_ports=plain_ports)
     assert protection.promises_anything == (not plain_ports)
 
 
 @pytest.mark.parametrize(
     ("fields", "expected"),
     [
-        ({"encrypted_disks": True, "plain_ports": [], "later": 1}, Protection(encrypted_disks=True, plain_ports=())),
-        ({"encrypted_disks": True, "plain_ports": None}, Protection(encrypted_disks=True)),
-        ({"encrypted_disks": "false"}, Protection()),
-        ([], Protection()),
+        (
+            {"encrypted_disks": True, "plain_ports": [], "later": 1},
+            DeclaredProtection(encrypted_disks=True, plain_ports=()),
+        ),
+        ({"encrypted_disks": True, "plain_ports": None}, DeclaredProtection(encrypted_disks=True)),
+        ({"encrypted_disks": "false"}, DeclaredProtection()),
+        ([], DeclaredProtection()),
     ],
 )
 def test_only_valid_declarations_count(fields, expected):
-    assert Protection.parse(fields) == expected
+    assert DeclaredProtection.parse(fields) == expected
 
 
 def test_a_promise_needs_every_member():

@@ -97,7 +97,7 @@ def test_losses_under_a_wider_rule_do_not_hide_a_locked_folder(locking) -> None:
     assert vault.store.lookup(NAME).content == b"data"
 
 
-def test_losses_from_before_the_lock_stay_unknown() -> None:
+def test_losses_from_before_the_rule_was_locked_stay_unknown() -> None:
     vault = Vault(LIMIT_ON_ALL, *[WRITE] * 3, *many_writes(3, b"out/") * 3, LOCK_RULE)
     assert isinstance(Past(restored(vault.store.snapshot())).file(NAME, 1), Gone)
 

@@ -153,7 +153,7 @@ def test_a_jump_of_the_clocks_ends_no_protection_within_an_hour(vault: Vault) ->
 
 
 @pytest.mark.parametrize("prefix", [b"b/", NAME])
-def test_no_rule_weakens_a_lock(vault: Vault, prefix: bytes) -> None:
+def test_no_rule_weakens_protection(vault: Vault, prefix: bytes) -> None:
     for command in (c.SetRule(prefix, SUSPENDED), c.SetRule(prefix, KEEPING, 0, 5), c.SetRule(b"b/", ENDED)):
         assert vault.refusal(command) in (Reason.RULE_LOCKED, Reason.LOCK_NEEDS_RULE)
     vault.do(c.SetRule(NAME, KEEPING), c.SetRule(NAME, ENDED), c.SetRule(b"", KEEPING, 1, 1), WRITE)

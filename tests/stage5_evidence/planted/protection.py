@@ -39,7 +39,7 @@ class _ProtectionBug(BuggyServer):
         raise NotImplementedError
 
 
-def _without_locks() -> AbstractContextManager[object]:
+def _without_protection() -> AbstractContextManager[object]:
     return patch.multiple(RuleTable, protecting=lambda *_: [], protecting_within=lambda *_: [])
 
 
@@ -49,7 +49,7 @@ def _accepting_rules(is_accepted: Callable[[SetRule], bool]) -> AbstractContextM
     def unchecked(command: SetRule, store: Store) -> object:
         if not is_accepted(command):
             return rule_after(command, store)
-        with _without_locks():
+        with _without_protection():
             return rule_after(command, store)
 
     return patch.object(kept_handlers, "rule_after", unchecked)
@@ -69,7 +69,7 @@ class ShortcutOverwritesProtectedVersion(_ProtectionBug):
     """Plain writes destroy protected versions."""
 
     def mistake(self) -> AbstractContextManager[object]:
-        """Keep nothing under a lock."""
+        """Keep nothing under protection."""
         with_rules = shortcut._with_rules  # noqa: SLF001 - it is wrapped
 
         def unlocked(store: Store, *others: Any) -> object:
@@ -128,15 +128,15 @@ class LimitAppliesToProtectedVersions(_ProtectionBug):
     """A limit of versions lets a few writes push protected ones out."""
 
     def mistake(self) -> AbstractContextManager[object]:
-        """Accept such a rule under a lock."""
+        """Accept such a rule under protection."""
         return _accepting_rules(lambda command: command.versions > 0)
 
 
 class ProtectedRuleCanBeSuspended(_ProtectionBug):
-    """Suspending or disabling a rule gets around its lock."""
+    """Suspending or disabling a rule gets around its protection."""
 
     def mistake(self) -> AbstractContextManager[object]:
-        """Accept such a rule under a lock."""
+        """Accept such a rule under protection."""
         return _accepting_rules(lambda command: command.state != RuleState.KEEPING)
 
 
@@ -144,7 +144,7 @@ class RestoreDropsProtection(_ProtectionBug):
     """Retentions and legal holds don't survive a restore."""
 
     def mistake(self) -> AbstractContextManager[object]:
-        """Import rows without their locks."""
+        """Import rows without their protection."""
         row_from = dumped_rows.row_from
         return patch.object(
             dumped_rows, "row_from", lambda *arguments: row_from(*arguments)._replace(protection=UNPROTECTED)

@@ -105,7 +105,13 @@ CONDITIONS = (
     Conditions(
         15,
         "protectors=3 keepers=2 publishers=1 users=1 folders=0.4 files=2 released-only=no",
-        ("protecti", "Protect", "is_locked", "not age_us", "entry.until_us + age_us"),
+        ("protecti", "Protect", "is_locked", "not age_us", "has_reached", "is_running"),
+    ),
+    Conditions(15, "protectors=3 keepers=1 folders=0.4 files=2 released-only=yes", ("ignores_dates",)),
+    Conditions(
+        30,
+        "protectors=6 keepers=1 clients=1 folders=0.8 files=1 faults=kill-all released-only=no",
+        ("is_too_early", "old.until_clock_us"),
     ),
     Conditions(20, "faults=kill-all,power-cut,clock-jump", ("TOLERANCE_US < offset_us",)),
     Conditions(

@@ -46,7 +46,7 @@ def print_preview(client: Client, change: SetRule, *, locks: bool, as_json: bool
         return
     print_line(f"would remove {_describe_removals(removals)} from {shown_prefix(change.name)}")
     rules = run(list_rules(client.session, change.name)).rules
-    if locks or any(_extends_lock(change, rule) for rule in rules):
+    if locks or any(_extends_protection(change, rule) for rule in rules):
         print_line(f"would protect {_describe_protection(change)}")
 
 
@@ -56,8 +56,8 @@ def set_rule(client: Client, change: SetRule, *, locks: bool) -> None:
     with suppress(DeniedError):  # Setting the rule will be denied too, with a better message.
         rules = run(list_rules(client.session, change.name)).rules
     looser = [rule for rule in _replaced_rules(rules, change.name) if _is_tighter(change, rule)]
-    extends_lock = any(_extends_lock(change, rule) for rule in rules)
-    confirm(client, change, locks=locks, extends_lock=extends_lock)
+    extends_protection = any(_extends_protection(change, rule) for rule in rules)
+    confirm(client, change, locks=locks, extends_protection=extends_protection)
     command = LockRule(change.name, change.age_us) if locks else change
     run(client.session.call(Proposal((command,))))
     if looser:
@@ -65,11 +65,11 @@ def set_rule(client: Client, change: SetRule, *, locks: bool) -> None:
             f"versions in {shown_prefix(change.name)} were kept {describe_limits(ruled(looser[0]))}; "
             "those beyond the new limits are now removed for good"
         )
-    if extends_lock:
+    if extends_protection:
         warn(f"the rule is locked, and now protects {_describe_protection(change)}")
 
 
-def confirm(client: Client, change: SetRule, *, locks: bool = False, extends_lock: bool = False) -> None:
+def confirm(client: Client, change: SetRule, *, locks: bool = False, extends_protection: bool = False) -> None:
     """On a terminal, ask before removing or locking versions, and exit unless the answer is yes."""
     if not is_terminal(sys.stdin):
         return
@@ -78,7 +78,7 @@ def confirm(client: Client, change: SetRule, *, locks: bool = False, extends_loc
     removals = run(preview_rule(client.session, change, locks=locks))
     if removals.versions:
         effects.append(f"This permanently removes {_describe_removals(removals)} from {prefix}.")
-    if locks or extends_lock:
+    if locks or extends_protection:
         effects.append(f"The lock protects {_describe_protection(change)}, even if the disks fill up.")
         effects.append("Only the operator, on a server's machine, can undo that.")
     _ask(effects)
@@ -121,6 +121,6 @@ def _is_tighter(new: SetRule, old: KeepRule) -> bool:
     return 0 < new.age_us < (old.age_us or math.inf) or 0 < new.versions < (old.versions or math.inf)
 
 
-def _extends_lock(new: SetRule, old: KeepRule) -> bool:
+def _extends_protection(new: SetRule, old: KeepRule) -> bool:
     is_longer = 0 < old.age_us < (new.age_us or math.inf)
     return old.prefix == new.name and old.protection.is_locked and is_longer

@@ -134,11 +134,11 @@ async def create_bucket(call: S3Call) -> Response:
     tag_list = settings.pop("Tags", None)
     if settings:
         raise S3Error("NotImplemented", f"A bucket can't have the setting {min(settings)}.")
-    needs_lock = await _needs_object_lock(call)
+    needs_object_lock = await _needs_object_lock(call)
     await _prepare_settings(call, "" if tag_list is None else tags.from_elements(tag_list, tags.ON_BUCKET_MAX))
     with suppress(BadRequestError, VersionError):  # Another protocol may have removed such a bucket.
         await _discard_uploads(call)
-    if needs_lock:  # Before the marker, so that a failure leaves no unprotected bucket.
+    if needs_object_lock:  # Before the marker, so that a failure leaves no unprotected bucket.
         await object_lock.enable(call, protection_formats.DefaultRetention())
     try:
         await call.commit(Cas(target.marker, b"", 0))

@@ -113,7 +113,7 @@ async def write_conditionally(
     """Create or replace the target if its bucket exists and the request's conditions are met. Raises S3Error.
 
     ``write`` has to commit a transaction that begins with the checks that it is given. It is called again if that
-    is refused because any file is missing or has another version. The new version gets ``lock``.
+    is refused because any file is missing or has another version. The new version gets ``protection``.
     """
     target = call.target
     conditions = Conditions.of(call.request.headers)

@@ -348,7 +348,7 @@ async def _complete(call: S3Call, choices: Sequence[_Choice]) -> tuple[Attribute
 
 
 def _protection_of(call: S3Call, upload: MultipartUpload) -> Protection | None:
-    """Return the lock with which an upload began. A client may repeat its headers when it completes the upload."""
+    """Return the protection with which an upload began. A client may repeat its headers on completion."""
     protection = protection_formats.from_upload(upload.attributes)
     if protection_formats.from_headers(call.request.headers) not in (None, protection):
         raise S3Error("InvalidRequest", "Send the Object Lock headers when you create the upload.")

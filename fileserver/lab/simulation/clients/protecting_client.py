@@ -1,4 +1,4 @@
-"""A client that locks rules and versions. All the other clients then work on protected files."""
+"""A client that locks rules and protects versions. All the other clients then work on protected files."""
 
 from __future__ import annotations
 

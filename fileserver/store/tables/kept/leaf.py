@@ -70,7 +70,7 @@ class Leaf:
     others: list[Any] = attrs.Factory(list)
     """The content, attributes, client and origin of one row after the other."""
     protections: list[Protection] = attrs.Factory(list)
-    """The lock of each row. The list stays empty until a row has one."""
+    """The protection of each row. The list stays empty until a row has any."""
     kept: int = 0
     """How many of the rows are kept versions."""
     charged_bytes: int = 0
@@ -116,7 +116,7 @@ class Leaf:
         return as_row((self.names[at], self.flags[at], *numbers, *others, protection))
 
     def all_protections(self) -> list[Protection]:
-        """Return the lock of each row."""
+        """Return the protection of each row."""
         return self.protections or [UNPROTECTED] * len(self.names)
 
     def numbers_of(self, at: int) -> tuple[int, ...]:

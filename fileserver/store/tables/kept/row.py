@@ -91,6 +91,6 @@ class Row(NamedTuple):
 NUMBERS: Final = slice(Row._fields.index("id"), Row._fields.index("content"))
 """The fields of a row that take eight bytes each."""
 OTHERS: Final = slice(NUMBERS.stop, Row._fields.index("protection"))
-"""The fields after them, which are objects. The lock comes last, and has its own column, since few rows have one."""
+"""The fields after them, which are objects. The protection comes last, in its own column, since few rows have any."""
 as_row: Final[Callable[[tuple[Any, ...]], Row]] = partial(tuple.__new__, Row)
 """Make a row of all its fields, twice as fast as ``Row(*fields)``."""

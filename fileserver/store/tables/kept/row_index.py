@@ -31,7 +31,7 @@ from fileserver.store.tables.kept.row import ANY_ROW, CURRENT, KEPT, NULL, TOMBS
 LEAF_ROWS_MAX: Final = 96
 LEAF_ROWS_MIN: Final = 24
 _LEAVES_AT_ONCE: Final = 128
-"""Outlining or unlocking this many leaves takes a few milliseconds."""
+"""Outlining this many leaves, or clearing their protection, takes a few milliseconds."""
 _IS_KEPT: Final = selector(KEPT)
 
 Place: TypeAlias = tuple[int, int]

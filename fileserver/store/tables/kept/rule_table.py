@@ -6,7 +6,7 @@ Theory of operation
     name, so that one busy file or one purge doesn't end the past of its neighbours. Older gaps count for all files of
     their rule, and those that are close together become one, which bounds their memory.
 
-    A narrower rule inherits these gaps, since they may be older than it. A rule with a lock copies them once instead,
+    A narrower rule inherits these gaps, since they may be older than it. A protecting rule copies them once instead,
     so that later losses outside its prefix can't hide its past.
 """
 
@@ -151,7 +151,7 @@ class RuleTable:
         return map(self.by_prefix.__getitem__, takewhile(lambda each: each.startswith(prefix), following))
 
     def protecting(self, name: Name) -> list[KeepRule]:
-        """Return the rules whose locks apply to a name or prefix."""
+        """Return the rules whose protection applies to a name or prefix."""
         return [
             rule
             for rule in self.covering(name)
@@ -159,7 +159,7 @@ class RuleTable:
         ]
 
     def protecting_within(self, prefix: Name) -> list[KeepRule]:
-        """Return the rules with longer prefixes that have a lock."""
+        """Return the rules with longer prefixes that are locked or have Object Lock."""
         if not self.protected:
             return []
         return [rule for rule in self.within(prefix) if rule.prefix in self.protected]
@@ -211,7 +211,7 @@ class RuleTable:
                 self.with_defaults.add(prefix)
 
     def set_protection(self, prefix: Name, protection: RuleProtection) -> None:
-        """Replace the lock of a rule, which takes over the gaps that it has inherited so far."""
+        """Replace the protection of a rule, which takes over the gaps that it has inherited so far."""
         if prefix not in self.protected:
             self._add_to_rule(prefix, tuple(self._spans_up_to_protection(self.covering(prefix))))
         self.put(self.by_prefix[prefix]._replace(protection=protection))

@@ -324,7 +324,7 @@ class VersionTable:
         old = change.old
         state = rule.state
         if state is not _KEEPING and self.rules.protected and self.rules.protecting(name):
-            state = _KEEPING  # Commands can't weaken a lock with such a rule, but an import can bring any rules.
+            state = _KEEPING  # Commands can't weaken protection with such a rule, but an import can bring any rules.
         number, leaf, end, has_row = self._open_end(change)
         missing_row = None
         if old is not None and not has_row:  # The file is older than its rule.

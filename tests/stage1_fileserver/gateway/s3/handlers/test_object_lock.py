@@ -57,16 +57,16 @@ class Locked(Versioned):
     def destroy(self, version, key="k", **more):
         self.delete_object(Key=key, VersionId=version, **more)
 
-    def upload(self, how, **lock):
+    def upload(self, how, **protection):
         """Give the key ``k`` a new version, and return its id."""
         if how == "multipart":
-            upload = {"Key": "k", "UploadId": self.create_multipart_upload(Key="k", **lock)["UploadId"]}
+            upload = {"Key": "k", "UploadId": self.create_multipart_upload(Key="k", **protection)["UploadId"]}
             part = {"PartNumber": 1, "ETag": self.upload_part(**upload, PartNumber=1, Body=b"1")["ETag"]}
             return self.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})["VersionId"]
         if how == "copy":
             self.add("source")
-            return self.copy_object(Key="k", CopySource=f"{self.name}/source", **lock)["VersionId"]
-        return self.add("k", bytes(2 << 20 if how == "large put" else 1), **lock)
+            return self.copy_object(Key="k", CopySource=f"{self.name}/source", **protection)["VersionId"]
+        return self.add("k", bytes(2 << 20 if how == "large put" else 1), **protection)
 
 
 each_upload = pytest.mark.parametrize("how", ["put", "large put", "copy", "multipart"])
@@ -131,7 +131,7 @@ def test_versioning_from_a_wider_rule_counts_and_keeps_its_days(s3, files):
     assert {rule.prefix: rule.days for rule in files.rules("wide")} == {b"wide": 7, b"wider/": 7}
 
 
-def test_nothing_turns_the_lock_off(server, bucket):
+def test_nothing_turns_object_lock_off(server, bucket):
     bucket.configure(Mode="GOVERNANCE", Years=2)
     assert error_of(bucket.set_status, "Suspended") == "InvalidBucketState"
     for configuration in ({}, {"ObjectLockEnabled": "Disabled"}, {"ObjectLockEnabled": "Enabled", "Rule": {}}):
@@ -154,7 +154,7 @@ def test_bad_defaults(bucket):
     assert error_of(bucket.configure, Mode="governance", Days=1) == "MalformedXML"
 
 
-def test_an_emptied_bucket_can_be_deleted_and_its_successor_has_no_lock(bucket):
+def test_an_emptied_bucket_can_be_deleted_and_its_successor_has_no_object_lock(bucket):
     bucket.configure(Mode="GOVERNANCE", Days=1)
     bucket.destroy(bucket.add("k"), **BYPASS)
     bucket.delete_bucket()
@@ -167,7 +167,7 @@ def requests_for_protection(bucket):
     return [*uploads, partial(bucket.hold, "ON"), partial(bucket.retain, "COMPLIANCE", DATE)]
 
 
-def test_a_bucket_without_the_lock_promises_no_protection(plain):
+def test_a_bucket_without_object_lock_promises_no_protection(plain):
     plain.set_status("Enabled")
     version = plain.add("k")
     for request in (*requests_for_protection(plain), partial(plain.get_object_legal_hold, Key="k")):
@@ -221,14 +221,14 @@ def test_a_completion_can_only_repeat_the_headers(server, bucket):
 
 
 def test_bad_headers_store_nothing(server, bucket):
-    for lock in (
+    for protection in (
         {"ObjectLockMode": "COMPLIANCE"},
         {"ObjectLockRetainUntilDate": DATE},
         {"ObjectLockLegalHoldStatus": "yes"},
         COMPLIANCE | {"ObjectLockMode": "STRICT"},
         COMPLIANCE | {"ObjectLockRetainUntilDate": DATE.replace(year=2020)},
     ):
-        assert error_of(bucket.add, "k", **lock) == "InvalidArgument", lock
+        assert error_of(bucket.add, "k", **protection) == "InvalidArgument", protection
     assert raw(server, "PUT", f"/{bucket.name}/k", {"x-amz-object-lock-event-hold": "ON"}, body=b"1")[0] == 501
     assert not bucket.versions()
 
@@ -248,7 +248,7 @@ def test_the_default_covers_other_protocols_but_no_marker_or_earlier_version(buc
 
 
 @pytest.mark.parametrize("ttl_seconds", [0, 1000])
-def test_a_lock_belongs_to_one_version(bucket, files, ttl_seconds):
+def test_protection_belongs_to_one_version(bucket, files, ttl_seconds):
     name = f"{bucket.name}/k"
     files.write(name, "1", expires_in_seconds=ttl_seconds)
     locked = bucket.copy_object(Key="k", CopySource=name, **COMPLIANCE, **HOLD)["VersionId"]
@@ -264,9 +264,9 @@ def test_a_lock_belongs_to_one_version(bucket, files, ttl_seconds):
 # Protection
 
 
-@pytest.mark.parametrize("lock", [COMPLIANCE, HOLD, GOVERNANCE | HOLD])
-def test_no_way_of_deleting_destroys_a_version(server, bucket, files, lock):
-    version = bucket.add("k", b"1", **lock)
+@pytest.mark.parametrize("protection", [COMPLIANCE, HOLD, GOVERNANCE | HOLD])
+def test_no_way_of_deleting_destroys_a_version(server, bucket, files, protection):
+    version = bucket.add("k", b"1", **protection)
     assert error_of(bucket.destroy, version, **BYPASS) == "AccessDenied"
     files.delete_all(f"{bucket.name}/")
     assert error_of(bucket.destroy, version, **BYPASS) == "AccessDenied"
@@ -275,12 +275,12 @@ def test_no_way_of_deleting_destroys_a_version(server, bucket, files, lock):
         with pytest.raises(BadRequestError):
             request(f"{bucket.name}/")
     assert bucket.get("k", VersionId=version) == b"1"
-    assert bucket.protection_of(VersionId=version) == lock
+    assert bucket.protection_of(VersionId=version) == protection
 
 
 def test_delete_objects_judges_each_version(bucket):
-    locks = {"free": {}, "governed": GOVERNANCE, "strict": COMPLIANCE}
-    objects = [{"Key": key, "VersionId": bucket.add(key, **lock)} for key, lock in locks.items()]
+    protections = {"free": {}, "governed": GOVERNANCE, "strict": COMPLIANCE}
+    objects = [{"Key": key, "VersionId": bucket.add(key, **protection)} for key, protection in protections.items()]
     for options, left in (({}, ["governed", "strict"]), (BYPASS, ["strict"])):
         errors = bucket.delete_objects(Delete={"Objects": objects}, **options)["Errors"]
         assert {each["Key"]: each["Code"] for each in errors} == dict.fromkeys(left, "AccessDenied")
@@ -412,11 +412,11 @@ def test_mc(server, s3, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("lock", "advice"),
+    ("protection", "advice"),
     [(HOLD, "can release"), (GOVERNANCE, "x-amz-bypass-governance-retention"), (COMPLIANCE, "until 2140-01-01")],
 )
-def test_a_refused_deletion_says_how_the_protection_ends(bucket, lock, advice):
-    version = bucket.put_object(Key="k", **lock)["VersionId"]
+def test_a_refused_deletion_says_how_the_protection_ends(bucket, protection, advice):
+    version = bucket.put_object(Key="k", **protection)["VersionId"]
     with pytest.raises(ClientError, match=f"AccessDenied.*{advice}"):
         bucket.destroy(version)
 
