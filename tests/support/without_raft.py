@@ -9,7 +9,8 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -39,6 +40,8 @@ from tests.support.processes import Process
 
 ROOT = Path(__file__).resolve().parents[2]
 _OPERATOR_TOKEN = "for-the-tests"
+CLOCK_ERROR_VARIABLE = "TEST_CLOCK_ERROR_FILE"
+"""Names a file with the microseconds by which the server's wall clock is ahead. The gateway's clock stays right."""
 
 
 class Server:
@@ -75,10 +78,20 @@ def server_without_raft(**settings: object) -> Iterator[Server]:
             process.kill()  # The gateway follows.
 
 
+def _wall_clock() -> Callable[[], int]:
+    error_file = os.environ.get(CLOCK_ERROR_VARIABLE)
+
+    def read_us() -> int:
+        error_us = int(Path(error_file).read_text()) if error_file else 0
+        return time.time_ns() // 1000 + error_us
+
+    return read_us
+
+
 async def _serve(file: Path) -> None:
     config, runtime = load_config(file), TrioRuntime()
     loop, store = EventLoop(runtime.now_us), Store(History(config.history_bytes))
-    backend = AloneBackend(loop.now_us, loop.wake, store, config.max_file_bytes)
+    backend = AloneBackend(loop.now_us, loop.wake, store, config.max_file_bytes, _wall_clock())
     service = Service(
         backend,
         loop.now_us,

@@ -101,6 +101,20 @@ def test_a_minority_is_never_believed(error_us, others):
 
 
 @either_way
+def test_the_latest_date_allows_for_a_jump_ahead_being_a_correction(error_us):
+    server = Server()
+    server.write()
+    server.set_clock(error_us)
+    assert server.date.latest_us() == server.true_us + max(error_us, 0)
+
+
+def test_the_latest_date_ignores_a_clock_that_is_outvoted():
+    server = Server(0, (0, 0))
+    server.restart(AHEAD_US)
+    assert server.date.latest_us() == server.true_us
+
+
+@either_way
 def test_a_start_with_a_wrong_clock_deletes_nothing_and_spoils_no_later_date(error_us):
     server = Server()
     server.write(b"b/old")

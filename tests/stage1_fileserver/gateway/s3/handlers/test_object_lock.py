@@ -18,7 +18,7 @@ from tests.stage1_fileserver.gateway.s3.handlers.test_api import error_of, raw
 from tests.stage1_fileserver.gateway.s3.handlers.test_versions import MISSING_ID, Versioned, wait_until
 from tests.support.forms import CONTENT_TYPE, form_body
 from tests.support.s3_clients import s3_client
-from tests.support.without_raft import server_without_raft
+from tests.support.without_raft import CLOCK_ERROR_VARIABLE, server_without_raft
 
 pytestmark = pytest.mark.full
 BUCKETS = (f"locked-{number}" for number in itertools.count())
@@ -426,3 +426,23 @@ def test_a_bypass_under_a_locked_rule_is_not_advised_again(bucket, files):
     version = bucket.put_object(Key="k", **GOVERNANCE)["VersionId"]
     with pytest.raises(ClientError, match="locked rule"):
         bucket.destroy(version, **BYPASS)
+
+
+def test_a_default_counts_from_the_upload_although_the_date_is_stale(tmp_path, monkeypatch):
+    error_file = tmp_path / "error"
+    error_file.write_text(str(-10 * DAY // timedelta(microseconds=1)))
+    monkeypatch.setenv(CLOCK_ERROR_VARIABLE, str(error_file))
+    with server_without_raft() as server, s3_client(server.address(port="s3").port, "any", "any") as s3:
+        bucket = Locked(s3, next(BUCKETS))
+        bucket.create_bucket(ObjectLockEnabledForBucket=True)
+        bucket.configure(Mode="COMPLIANCE", Days=7)
+        (tmp_path / "corrected").write_text("0")
+        (tmp_path / "corrected").replace(error_file)
+        before = datetime.now(UTC)
+        version = bucket.add("k")
+        until = bucket.protection_of()["ObjectLockRetainUntilDate"]
+        assert abs(until - (before + 7 * DAY)) < timedelta(minutes=1)
+        assert error_of(bucket.destroy, version) == "AccessDenied"
+        assert error_of(bucket.retain, "COMPLIANCE", until - DAY) == "AccessDenied"
+        bucket.retain("COMPLIANCE", until)
+        assert bucket.protection_of()["ObjectLockRetainUntilDate"] == until
