@@ -195,6 +195,6 @@ EXCUSED = (
     "kept: unless earlier.file.identity != last.file.identity",
     "purging: if entry is None and (not 0 < command.version < model.version)",
     "model: unless (tombstone := self.kept.tombstone_of(former, entry))",
-    "writing: unless old.version < model.draft.first_version",
+    "writing: unless old.version < draft.first_version",
 )
 """The branches that runs needn't reach."""

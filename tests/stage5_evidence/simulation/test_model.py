@@ -12,7 +12,6 @@ from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Proposal, RequestId, Staged, Write
 from fileserver.model.files import File, with_flags
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.users import Author
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.store import Store
@@ -170,27 +169,3 @@ def test_the_past_of_a_file_is_kept_by_index() -> None:
         (0, b""),
     ]
     assert model.state_at(b"b", 5).version == 0
-
-
-LOCK_CHANGES = st.one_of(
-    st.builds(c.Write, NAMES, CONTENTS, EXPTIMES, st.just((LOCK_MARK,))),
-    st.builds(c.WriteKeepingExpiry, NAMES, CONTENTS, attributes=st.just((LOCK_MARK,))),
-    st.builds(c.Rename, NAMES, NAMES),
-    st.builds(c.RenameAll, NAMES, NAMES),
-    st.builds(c.Touch, NAMES, EXPTIMES),
-)
-
-
-@given(st.lists(LOCK_CHANGES, min_size=4, max_size=10), st.integers(PREVIOUS_VERSION, SUPPORTED_VERSION))
-def test_the_model_and_the_store_turn_the_same_locks_into_data(changes: list[c.Command], cluster_version: int) -> None:
-    model, store = FilesModel(), Store()
-    store.upgrade(cluster_version)
-    model.cluster_version = cluster_version
-    rules = [c.SetRule(prefix, RuleState.KEEPING.value, 0, 0) for prefix in (b"a", b"ba")]
-    locks = [c.Write(name, b"holder", 9, (LOCK_MARK,)) for name in (b"a", b"b", b"ba")]
-    for index, command in enumerate([*rules, *locks, *changes], 1):
-        payload = encode(Proposal((command,)), cluster_version=cluster_version, date_us=index)
-        store.apply(SECOND_US, 1, BytesIO(payload))
-        model.apply(index, SECOND_US, 1, payload)
-        assert_same(model, store)
-        assert store.kept.usage(b"") == model.kept.usage(b"")[::-1]

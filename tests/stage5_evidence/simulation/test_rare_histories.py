@@ -11,6 +11,7 @@ from fileserver.lab.simulation.checks.blobs import BlobBytes
 from fileserver.lab.simulation.checks.kept_rows import check_rows, check_rules
 from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.model import commands as c
+from fileserver.model.files import File
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.versions import KEPT_DEADLINES_SINCE, SUPPORTED_VERSION
@@ -107,7 +108,7 @@ def compare(changes_by_cluster_version: dict[int, list[c.Command | c.Proposal]])
             payload = encode(change, cluster_version=cluster_version, date_us=clock_us)
             (result,) = store.apply(clock_us, 1, BytesIO(payload))
             (applied,) = model.apply(index, clock_us, 1, payload)
-            assert result == applied.outcome
+            assert (result.version if isinstance(result, File) else result) == applied.outcome
             assert_same(model, store)
             check_rules(1, store, model.kept)
             check_rows(1, store, model.kept, BlobBytes())

@@ -25,7 +25,7 @@ class FileState:
     """The cluster time at which it began."""
     flags: int = 0
     attributes: Attributes = ()
-    """Without the flags."""
+    """As replies show them: without the flags, and with the mark of a lock."""
     modified_us: int = 0
     """0 if no batch has had a date until then."""
     renamed_us: int = 0
@@ -39,6 +39,8 @@ class FileState:
     """Whether it was kept with a deadline of which nothing says when it was set."""
     former_identity: int = 0
     """The identity of a renamed file whose deadline a write has taken over."""
+    is_recorded_lock: bool = False
+    """Whether the store has recorded it as a lock, instead of storing the mark."""
 
     @property
     def identity(self) -> int:
@@ -52,8 +54,9 @@ class FileState:
         origin = Origin(self.made_by, self.renamed_us, deadline_since=since, deadline_set_us=date_us)
         since, date_us = self.persisted
         origin = origin._replace(permanent_since=since, permanent_set_us=date_us, deadline_undated=self.is_undated)
-        origin = origin._replace(former_identity=self.former_identity)
-        return with_flags(self.flags, self.attributes), origin.packed
+        origin = origin._replace(former_identity=self.former_identity, is_lock=self.is_recorded_lock)
+        stored = self.unmarked() if self.is_recorded_lock else self
+        return with_flags(self.flags, stored.attributes), origin.packed
 
     @property
     def seconds_left(self) -> int:
@@ -62,8 +65,9 @@ class FileState:
 
     @property
     def is_lock(self) -> bool:
-        """Whether it is a lock, and not merely a marked file that a touch has given a deadline."""
-        return bool(self.deadline_us) and LOCK_MARK in self.attributes and self.touched == (0, 0)
+        """Whether it is a lock. A version that stores the mark is one unless it began without a deadline."""
+        began_expiring = bool(self.deadline_us) and self.touched == (0, 0)
+        return self.is_recorded_lock or (LOCK_MARK in self.attributes and began_expiring)
 
     @property
     def is_number(self) -> bool:
@@ -82,7 +86,10 @@ class FileState:
 
     def unmarked(self) -> FileState:
         """Return the same version as ordinary data."""
-        return attrs.evolve(self, attributes=tuple(pair for pair in self.attributes if pair != LOCK_MARK))
+        if LOCK_MARK not in self.attributes and not self.is_recorded_lock:
+            return self
+        attributes = tuple(pair for pair in self.attributes if pair != LOCK_MARK)
+        return attrs.evolve(self, attributes=attributes, is_recorded_lock=False)
 
     def is_like(self, other: FileState) -> bool:
         """Return whether two files have the same content, flags and attributes."""

@@ -27,6 +27,8 @@ from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import Request, Violation
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.events import EventKind
+from fileserver.model.files import with_flags
+from fileserver.model.lock_marks import shown_attributes
 from fileserver.model.queries import Log, Read, ReadEntry
 from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import CHANGES_MIN, GRACE_US, HISTORY_BYTES_DEFAULT, History
@@ -222,7 +224,8 @@ class HistoryChecker:
                 file := history.file(version) or search.replaced_file(history, name, version)
             ):
                 file = search.with_details(history, name, file)
-                if (file.modified_us, file.attributes) != (last.modified_us, last.details[0]):
+                shown = shown_attributes(file.attributes, file.origin)
+                if (file.modified_us, shown) != (last.modified_us, with_flags(last.flags, last.attributes)):
                     raise Violation(f"server {server_id} remembers other attributes or dates of version {version}")
 
     # Called as clients get replies

@@ -140,6 +140,8 @@ class KeptModel:
     """The versions that a new cluster has jumped over while there were rules."""
     gone_locks: frozenset[int] = frozenset()
     """The versions that the past lacks without any gap, because they were locks."""
+    unmarked: frozenset[int] = frozenset()
+    """The versions that have lost the mark of a lock during their lives. The past shows them without it."""
     omitted: frozenset[tuple[bytes, int, int]] = frozenset()
     """Like `gaps`, for the times in which the past has no file in place of a temporary one."""
     protections: Protections = attrs.Factory(Protections)
@@ -317,7 +319,7 @@ class KeptModel:
             self.gone_locks |= {version}
 
     def adopt(self, name: bytes, lock: FileState, clock_us: int) -> None:
-        """Give a lock an entry, since a touch has made it permanent."""
+        """Give a lock an entry, since it has become data without a new version."""
         if not self.is_unkept_lock(name, lock):
             return
         entries = [*self.of(name)]

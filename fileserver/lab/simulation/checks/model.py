@@ -2,8 +2,8 @@
 
 It follows the documentation and ignores speed. This module executes entries and proposals: expiry, retries,
 permissions, quotas and stagings. The state is in ``model_state``, and the commands are in ``writing``, ``renaming``,
-``reverting``, ``purging``, ``multipart``, ``locking`` and ``protecting``. They describe today's behaviour. Only
-``version_8`` knows what an earlier cluster version does.
+``reverting``, ``purging``, ``multipart``, ``locking`` and ``protecting``. ``marks`` says which versions are locks.
+They all describe today's behaviour. Only ``version_8`` knows what an earlier cluster version does.
 
 It shares only the model's types and the decoding of batches with the product. Simulated servers check that each batch
 decodes to what they have put into it, and the consistency checker compares that with what clients have sent.
@@ -248,6 +248,7 @@ class FilesModel(ModelState):
             outcome = OVER_QUOTA_KEPT if any(map(self.kept.overlaps, exceeded)) else OVER_QUOTA
             self.over_quota.add((proposal.author or ANONYMOUS).name)
         if isinstance(outcome, int):
+            self.kept.unmarked |= self.draft.unmarked
             for name, lock in self.draft.former_locks.items():
                 self.kept.adopt(name, lock, self.clock_us)
             for effect in self.draft.effects:

@@ -16,6 +16,7 @@ import attrs
 from fileserver.lab.simulation.checks.file_state import NEVER_WAS, FileState
 from fileserver.lab.simulation.checks.kept import Effect, KeptModel
 from fileserver.lab.simulation.checks.leases import LeasesModel
+from fileserver.lab.simulation.checks.marks import Marks
 from fileserver.lab.simulation.checks.protecting import Protecting
 from fileserver.lab.simulation.checks.users import UsersModel
 from fileserver.lab.simulation.checks.version_8 import Version8Marks
@@ -24,7 +25,7 @@ from fileserver.model.errors import Error
 from fileserver.model.events import EventKind
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.users import BY_SERVER
-from fileserver.model.versions import PREVIOUS_VERSION
+from fileserver.model.versions import LOCK_FIELD_SINCE, PREVIOUS_VERSION
 
 Outcome: TypeAlias = int | Error | Aborted
 """A result, with a version in place of a file."""
@@ -114,6 +115,8 @@ class Draft:
     """The reverts, which only an exceeded quota refuses."""
     former_locks: dict[bytes, FileState] = attrs.Factory(dict)
     """The older locks that it has turned into data."""
+    unmarked: set[int] = attrs.Factory(set)
+    """The versions that it has taken the mark from."""
     undo: dict[bytes, tuple[int, FileState]] = attrs.Factory(dict)
     """How many states each file had before the proposal changed it, and the last of them."""
 
@@ -185,9 +188,9 @@ class ModelState:
         self.expiring: set[bytes] = set()
 
     @property
-    def marks(self) -> Version8Marks:
+    def marks(self) -> Marks | Version8Marks:
         """What decides which versions are locks."""
-        return Version8Marks(self.kept)
+        return Marks() if self.cluster_version >= LOCK_FIELD_SINCE else Version8Marks(self.kept)
 
     def is_held(self, file: FileState) -> bool:
         """Return whether a current file is a lock, which reverts and lifecycle rules have to spare."""
@@ -210,13 +213,19 @@ class ModelState:
     def files_at(self, prefix: bytes, at: int, kept: KeptModel | None = None) -> dict[bytes, FileState]:
         """Return the files with a prefix after the transaction that has a version, whether or not they were kept."""
         last = next((versions[-1] for versions in reversed(self.transactions) if at in versions), at)
-        files = {change.name: change.left for version, change in self.changes.items() if version <= last}
         if kept is None:
             kept = self.kept
+
+        def left_by(version: int) -> FileState:
+            left = self.changes[version].left
+            return left.unmarked() if version in kept.unmarked else left
+
+        versions = {change.name: version for version, change in self.changes.items() if version <= last}
+        files = {name: left_by(version) for name, version in versions.items() if name.startswith(prefix)}
         return {
-            name: kept.shown(name, file, at, lambda version: self.changes[version].left)
+            name: kept.shown(name, file, at, left_by)
             for name, file in files.items()
-            if file.version and name.startswith(prefix) and not kept.hides(name, file, at)
+            if file.version and not kept.hides(name, file, at)
         }
 
     def uploads_since(self, index: int) -> list[tuple[int, Uploads]]:
@@ -280,9 +289,7 @@ class ModelState:
         self.draft.undo.setdefault(name, (len(past), past[-1]))
         if past[-1].index == self.index:
             past.pop()  # States within an entry are invisible.
-        details = like.flags, like.attributes, like.modified_us, like.renamed_us, like.made_by
-        touches = like.touched, like.persisted, like.is_undated, like.former_identity
-        past.append(FileState(self.index, version, like.content, like.deadline_us, self.clock_us, *details, *touches))
+        past.append(attrs.evolve(like, index=self.index, version=version, clock_us=self.clock_us))
         if like.deadline_us:
             self.expiring.add(name)
         else:

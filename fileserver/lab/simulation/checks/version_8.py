@@ -18,7 +18,7 @@ from fileserver.model.lock_marks import LOCK_MARK
 
 @attrs.frozen
 class Version8Marks:
-    """See the module's docstring."""
+    """Takes the place of :class:`~fileserver.lab.simulation.checks.marks.Marks`."""
 
     _kept: KeptModel
 
@@ -31,6 +31,10 @@ class Version8Marks:
         if self.is_held(file) and self._removes_mark(command, name):
             return file.unmarked()
         return file
+
+    def same_version(self, _old: FileState, new: FileState) -> FileState:
+        """Return a version as it is stored after a touch or a change of its tags. Neither affects the mark."""
+        return new
 
     def _removes_mark(self, command: Command | None, name: bytes) -> bool:
         is_kept = self._kept.state_for(name) is RuleState.KEEPING

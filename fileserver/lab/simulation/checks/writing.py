@@ -16,6 +16,7 @@ from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import NOT_FOUND, TOO_LARGE, Error, Invalid, Reason, WrongVersion
 from fileserver.model.events import EventKind
 from fileserver.model.files import Attributes, flags_of
+from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.store.commands.changes import LOOSE_ZEROS_MAX
 
 FileChange: TypeAlias = c.Write | c.Cas | c.Delete | c.Append | c.Touch | c.Extend | c.Prepend | c.Increment | c.Fetch
@@ -116,7 +117,8 @@ def use_identity(model: ModelState, command: c.CheckIdentity | c.SetAttributes) 
     new = attrs.evolve(file, attributes=_merged(file.attributes, command.attributes), made_by=file.identity)
     version = model.link(command.name, new, is_moved=True)
     is_locked = model.kept.protections.applying_to(command.name)
-    only_times = all(key in ("atime", "ctime", "mtime") for key, _ in {*file.attributes} ^ {*new.attributes})
+    differences = {*file.attributes} ^ {*model.past[command.name][-1].attributes}
+    only_times = all(key in ("atime", "ctime", "mtime") for key, _ in differences)
     model.draft.effects[-1] = model.draft.effects[-1]._replace(is_append=True, only_times=only_times and not is_locked)
     return version
 
@@ -130,10 +132,7 @@ def set_tags(model: ModelState, command: c.SetTags) -> int | Error:
     file = model.kept.version_of(name, wanted, current)
     if file is None:
         return NOT_FOUND
-    merged = dict(file.attributes) | {TAGS: tags}
-    if not tags:
-        del merged[TAGS]
-    attributes = tuple(sorted(merged.items()))
+    tagged = _tagged(file, tags)
     entry = model.kept.find(name, file.version)
     is_locked = model.kept.protections.locked_rules(name)
     if is_locked and file is current and not model.kept.is_unkept_lock(name, file):
@@ -142,16 +141,19 @@ def set_tags(model: ModelState, command: c.SetTags) -> int | Error:
         return error
     model.has_new_tags = True
     if file is current:
-        model.become(name, attrs.evolve(file, attributes=attributes), file.version)
+        _change_in_place(model, name, model.marks.same_version(file, tagged))
     else:
-        tagged = attrs.evolve(file, attributes=attributes)
         model.kept.entries[name] = tuple(
             other._replace(file=tagged) if other is entry else other for other in model.kept.of(name)
         )
     for version in {file.version, entry.id if entry else file.version} & model.changes.keys():
         change = model.changes[version]
-        model.changes[version] = change._replace(left=attrs.evolve(change.left, attributes=attributes))
+        model.changes[version] = change._replace(left=_tagged(change.left, tags))
     return file.version
+
+
+def _tagged(file: FileState, tags: str) -> FileState:
+    return attrs.evolve(file, attributes=_merged(file.attributes, ((TAGS, tags),)))
 
 
 def overwriting(model: ModelState, name: bytes, new: Attributes) -> Attributes:
@@ -175,10 +177,19 @@ def _touch(model: ModelState, name: bytes, new: FileState) -> int:
             new = attrs.evolve(new, persisted=(model.draft.first_version, model.date_us))
     elif not old.deadline_us:
         new = attrs.evolve(new, touched=(model.draft.first_version, model.date_us) if has_rule else (0, 0))
-    if old.is_lock and not new.deadline_us:
-        if old.version < model.draft.first_version:
-            model.draft.former_locks[name] = old
-        model.draft.effects = [it._replace(new=new) if it.version == old.version else it for it in model.draft.effects]
+    return _change_in_place(model, name, model.marks.same_version(old, new))
+
+
+def _change_in_place(model: ModelState, name: bytes, new: FileState) -> int:
+    """Change a file without a new version. If a lock becomes data, rules begin to keep it."""
+    old = model.past[name][-1]
+    draft = model.draft
+    if LOCK_MARK in old.attributes and LOCK_MARK not in new.attributes:
+        draft.unmarked.add(old.version)
+    if old.is_lock and not new.is_lock:
+        if old.version < draft.first_version:
+            draft.former_locks[name] = old
+        draft.effects = [it._replace(new=new) if it.version == old.version else it for it in draft.effects]
     return model.become(name, new, old.version).version
 
 

@@ -24,6 +24,7 @@ from fileserver.lab.simulation.programs.program import Program
 from fileserver.model.commands import ANY_VERSION, Append, Proposal, SetTags, Write
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MTIME_ATTRIBUTE, SOURCE_ATTRIBUTE, TAGS_ATTRIBUTE, Attributes, File, with_flags
+from fileserver.model.lock_marks import LOCK_MARK
 
 _ADDRESS: Final = Address("127.0.0.1", 7000)
 _LIFE_SECONDS_MAX: Final = 30
@@ -216,4 +217,6 @@ def _shows_work(file: File) -> bool:
 
 
 def _own(attributes: Attributes) -> Attributes:
-    return tuple(pair for pair in attributes if pair[0] not in (MTIME_ATTRIBUTE, SOURCE_ATTRIBUTE))
+    """Return the attributes that a copy must have. A target at cluster version 9 stores no lock's mark."""
+    copied = (pair for pair in attributes if pair != LOCK_MARK)
+    return tuple(pair for pair in copied if pair[0] not in (MTIME_ATTRIBUTE, SOURCE_ATTRIBUTE))

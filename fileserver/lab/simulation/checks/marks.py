@@ -1,0 +1,34 @@
+"""How the model tells locks from data.
+
+A lock is one version, which a whole write with the mark and a TTL has created. It stays one while it is renewed. Any
+other change yields data, and removes the mark.
+"""
+
+from __future__ import annotations
+
+import attrs
+
+from fileserver.lab.simulation.checks.file_state import FileState
+from fileserver.model import commands as c
+from fileserver.model.commands import Command
+from fileserver.model.lock_marks import LOCK_MARK
+
+
+class Marks:
+    """See the module's docstring."""
+
+    def is_held(self, file: FileState) -> bool:
+        """Return whether a current file counts as a lock."""
+        return file.is_lock
+
+    def new_version(self, command: Command | None, _name: bytes, file: FileState) -> FileState:
+        """Return a version as it is stored, given the command that creates it."""
+        if isinstance(command, c.Write | c.Cas) and command.exptime > 0 and LOCK_MARK in command.attributes:
+            return attrs.evolve(file, is_recorded_lock=True)
+        return file.unmarked()
+
+    def same_version(self, old: FileState, new: FileState) -> FileState:
+        """Return a version as it is stored after a touch or a change of its tags."""
+        has_same_attributes = (new.flags, new.attributes) == (old.flags, old.attributes)
+        is_renewal = old.is_lock and new.deadline_us and has_same_attributes
+        return new if is_renewal else new.unmarked()
