@@ -75,6 +75,8 @@ class Load:
     """The fraction of requests that copy, rename, or use folders; and of files with odd names, or with attributes."""
     edits: float = 0.0
     """The fraction of requests that patch or truncate files."""
+    marks: float = 0.0
+    """The fraction of requests that write the mark of a lock, or change a file that has it."""
     programs: int = 0
     """The number of programs that make requests with the product's client, and cancel some."""
     tunnel: bool = False

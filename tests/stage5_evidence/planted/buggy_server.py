@@ -33,7 +33,8 @@ USUAL = settings.parse(
     "expires=0.0 pipelined=0.0 greedy=0.0 big=0.0 medium=0.0 lists=0.0 folders=0.0 edits=0.0 "
     "programs=0 followers=0 lockers=0 memcached=0 careless=0 verifiers=0 uploaders=0 keepers=0 publishers=0 "
     "mounts=0 cached-mounts=0 old-servers=0.0 shared=0.0 corner-cases=no old-majority=no tunnel=no standbys=0 "
-    "released-only=no updaters=0 services=0 sites=none racers=0 keyed=0 protectors=0 bandwidth=none bad-links=none"
+    "released-only=no updaters=0 services=0 sites=none racers=0 keyed=0 protectors=0 bandwidth=none bad-links=none "
+    "marks=0.0"
 )
 """The conditions of all runs that look for a bug. Each bug changes a few of them, so that it shows soon."""
 

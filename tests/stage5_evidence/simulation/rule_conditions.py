@@ -20,7 +20,7 @@ CALM = (
     "halfway=0 heartbeat-us=60000 election-us-min=300000 election-us-max=600000 state-checked-every=7 "
     "snapshot-log-bytes=67108864 snapshot-chunk-bytes=245760 append-bytes=1048576 inflight-messages=256 "
     "clients=2 think-us=300000 files=3 initial-files=0 greedy=0 big=0 medium=0 edits=0 shared=0.2 corner-cases=yes "
-    "standbys=0 updaters=0 services=0 sites=none racers=0 keyed=0 protectors=0 "
+    "standbys=0 updaters=0 services=0 sites=none racers=0 keyed=0 protectors=0 marks=0 "
     "watchers=0 users=0 followers=0 programs=0 lockers=0 memcached=0 careless=0 verifiers=0 uploaders=0 keepers=0 "
     "publishers=0 mounts=0 tunnel=no"
 )
@@ -124,6 +124,16 @@ CONDITIONS = (
             "not entries[-1].until",
             "self.state_for(name) is RuleState.KEEPING",
         ),
+    ),
+    Conditions(
+        15,
+        "marks=0.6 keepers=2 publishers=1 clients=3 folders=0.2 released-only=no",
+        ("retention: ", "marks: ", "LOCK_MARK"),
+    ),
+    Conditions(
+        15,
+        "marks=0.6 keepers=2 publishers=1 clients=3 folders=0.2 released-only=yes",
+        ("version_8: ", "LOCK_FIELD_SINCE"),
     ),
     Conditions(5, "lockers=2 released-only=no", ("unless self._covering",)),
     Conditions(

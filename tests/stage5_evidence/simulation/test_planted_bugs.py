@@ -59,6 +59,12 @@ def test_nothing_is_found_where_no_bug_is_planted(name: str) -> None:
     assert short_run(name, is_planted=False) is None
 
 
+def test_data_that_is_not_kept_is_found_even_if_the_model_makes_the_same_mistake() -> None:
+    finding = find(BUGS["lock-inferred-from-mark"])
+    assert finding is not None
+    assert "which was no lock" in str(finding.failure)
+
+
 def test_every_bug_says_what_it_means_for_users() -> None:
     assert len(BUGS) >= 40
     for name, bug in BUGS.items():

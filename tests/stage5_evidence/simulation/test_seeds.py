@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.full, pytest.mark.computing]
 SECOND_US = 1_000_000
 AS_FOUND = settings.parse(
     "shared=0 corner-cases=no old-majority=no tunnel=no standbys=0 updaters=0 services=0 sites=none racers=0 "
-    "keyed=0 bandwidth=none bad-links=none"
+    "keyed=0 marks=0 bandwidth=none bad-links=none"
 )
 """Switches off what seeds didn't draw yet when they were chosen for what they do."""
 
@@ -88,6 +88,15 @@ def test_racing_updates_keep_their_deadlines(conditions: str) -> None:
 def test_services_outlast_faults(conditions: str) -> None:
     values = USUAL | settings.parse(f"services=3 clients=1 faults=kill,partition,power-cut {conditions}")
     assert run(Trial(seed=1, duration_us=15 * SECOND_US, values=values)).failure is None
+
+
+MARKS = "marks=0.5 keepers=2 publishers=1 lockers=2 clients=3 shared=0.1 folders=0.2 faults=rolling-restart"
+
+
+@pytest.mark.parametrize("conditions", ["released-only=no", "released-only=yes", "old-servers=1"])
+def test_clients_change_locks_and_marked_data(conditions: str) -> None:
+    values = USUAL | settings.parse(f"{MARKS} {conditions}")
+    assert run(Trial(seed=1, duration_us=10 * SECOND_US, values=values)).failure is None
 
 
 def test_idempotency_keys_outlast_faults() -> None:

@@ -47,7 +47,9 @@ from fileserver.lab.simulation.checks.requests import (
     in_one_piece,
     unescaped,
 )
+from fileserver.lab.simulation.checks.retention import RetentionChecker
 from fileserver.model.commands import (
+    AddToCounter,
     Append,
     Cas,
     Command,
@@ -114,14 +116,14 @@ class ConsistencyChecker:
         self.models = [self.model]
         """One for each cluster, if a majority was lost."""
         self.past = HistoryChecker(self.model, clock_bound_us, self._history_limits)
+        self._retention = RetentionChecker(self.model)
         self.max_file_bytes: set[int] = set()
         """The limits that any server has had."""
         self.applied_index = 0
         self.known_index = 0
         """The highest index that a client can know."""
-        self.replies = 0
-        self.served = 0
-        """The number of replies that tell an outcome."""
+        self.replies = self.served = 0
+        """The number of all replies, and of those that tell an outcome."""
         self.changes_acknowledged = 0
         self.scripted_changes: dict[RequestId | None, Applied] = {}
         """By identity: attempts with a key, and the commands for multipart uploads, kept versions, buckets and tags."""
@@ -172,6 +174,7 @@ class ConsistencyChecker:
         """Compute what a batch leads to."""
         self._is_next(index, clock_us)
         applied = self.model.apply(index, clock_us, session, payload, count)
+        self._retention.note(applied)
         self._results[index] = [command.receipt or command.outcome for command in applied]
         for command in applied:
             staged = command.proposal.staged
@@ -186,6 +189,7 @@ class ConsistencyChecker:
         if index > self.applied_index:
             self._is_next(index, clock_us)
             self.model.advance(index, clock_us)
+            self._retention.note(())
 
     def session_ended(self, index: int, session: int) -> None:
         """Drop the uploads of a session that has ended."""
@@ -198,6 +202,7 @@ class ConsistencyChecker:
         if index == self.applied_index and store.version != self.model.version:
             raise Violation(f"entry {index}: version {store.version}, and it should be {self.model.version}")
         if index == self.applied_index:
+            self._retention.check(server_id, store)
             self._check_uploads(server_id, store)
             check_quotas(server_id, store)
         moment = self.model.moment_at(index)
@@ -246,6 +251,7 @@ class ConsistencyChecker:
         """Begin again without entries, since a majority has lost them. What clients have asked for stays known."""
         self.model = FilesModel(self.blob_bytes.promised)
         self.models.append(self.model)
+        self._retention = RetentionChecker(self.model)
         earlier = self.past
         self.past = HistoryChecker(self.model, self._clock_bound_us, self._history_limits)
         self.past.limits_vary = earlier.limits_vary
@@ -357,7 +363,9 @@ class ConsistencyChecker:
 
     def _as_sent(self, command: Command) -> Command:
         """Return a command with its content in one piece, and without the limit that a server has added."""
-        has_limit = isinstance(command, Append | Patch | Truncate) and command.size_max in self.max_file_bytes
+        has_limit = (
+            isinstance(command, Append | Patch | Truncate | AddToCounter) and command.size_max in self.max_file_bytes
+        )
         return in_one_piece(replace(command, size_max=0) if has_limit else command)
 
     # Called as clients send requests and get replies

@@ -12,6 +12,7 @@ from fileserver.lab.simulation.environment import Environment
 from fileserver.model.commands import (
     ANY_VERSION,
     KEEP_EXPTIME,
+    AddToCounter,
     Append,
     Cas,
     CheckIdentity,
@@ -25,11 +26,14 @@ from fileserver.model.commands import (
     RequestId,
     SetAttributes,
     Touch,
+    TransactionCommand,
     Truncate,
     Write,
+    WriteKeepingExpiry,
 )
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import Attributes, with_flags
+from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, ReadRange, Stat
 from fileserver.model.values import replace
 
@@ -121,6 +125,8 @@ class RequestSource:
     def _any_operation(self) -> Operation:
         rng = self._rng
         load = self._environment.load
+        if load.marks and rng.random() < load.marks:
+            return self._on_marked()
         if load.contested and rng.random() < load.shared:
             return self._on_contested(rng.choice(load.contested))
         if load.edits and rng.random() < load.edits:
@@ -177,6 +183,62 @@ class RequestSource:
                 with_marker = self._change(Write, self._any_name()), Write(folder, b"")
                 return rng.choice((DeleteAll(folder), RenameAll(folder, self._top_name() + b"/"), with_marker))
         return self._operation(rng.choices(KINDS, load.weights)[0], name)
+
+    def _on_marked(self) -> Operation:
+        """Write a lock or marked data, or change a file that has the mark. That may be the lock of the lockers."""
+        rng = self._rng
+        load = self._environment.load
+        files = self._environment.consistency.model.present()
+        marked = [name for name, file in files.items() if LOCK_MARK in file.attributes]
+        usable = [name for name in marked if name in load.contested or self._is_ordinary(name)]
+        if not usable or rng.random() < 0.3:
+            name = self._any_name()
+            first = self._marked_write(name)
+            if rng.random() < 0.7:
+                return first
+        else:
+            name = rng.choice(usable)
+            change = self._change_of_marked(name)
+            is_recognizable = not isinstance(change, SetAttributes | Truncate)
+            if is_recognizable and rng.random() < 0.6:
+                return change
+            return self._change(Write, self._any_name()), change
+        if rng.random() < 0.1:
+            return first, Write(name, b"7", rng.randint(1, 8), (LOCK_MARK,)), AddToCounter(name, size_max=0)
+        return first, *(self._change_of_marked(name) for _ in range(rng.randint(1, 2)))
+
+    def _is_ordinary(self, name: bytes) -> bool:
+        """Return whether all clients may change a file in any way."""
+        names = self._environment.load.names
+        return name.startswith(b"file-") and not name.startswith((names.lock, names.mounted))
+
+    def _marked_write(self, name: bytes) -> Write | Cas:
+        """Write a lock, or now and then data with the mark."""
+        rng = self._rng
+        write = self._change(rng.choice((Write, Write, Cas)), name)
+        assert isinstance(write, Write | Cas), "that was asked for"
+        exptime = rng.randint(1, 8) if rng.random() < 0.8 else 0
+        return replace(write, exptime=exptime, attributes=tuple(sorted((*write.attributes, LOCK_MARK))))
+
+    def _change_of_marked(self, name: bytes) -> TransactionCommand:
+        """Draw a change that could pass a file's mark on to data."""
+        rng = self._rng
+        append = self._change(Append, name)
+        content = bytes_in(append)
+        attributes = rng.choice(((), (LOCK_MARK,)))
+        other = self._any_name()
+        changes: tuple[TransactionCommand, ...] = (
+            append,
+            Patch(name, rng.randrange(4), content, 0, attributes),
+            Truncate(name, rng.randrange(4), 0),
+            Copy(name, other),
+            Copy(name, other, attributes, keeps_attributes=False),
+            Rename(name, other),
+            SetAttributes(name, rng.choice((attributes, (("mtime", "2.5"),), (("uid", "8"),)))),
+            WriteKeepingExpiry(name, content, attributes=(LOCK_MARK,)),
+            Touch(name, rng.choice((0, 4, 8))),
+        )
+        return rng.choice(changes)
 
     def _by_identity(self) -> tuple[CheckIdentity | SetAttributes, ...]:
         """Change attributes, mostly on condition that a version which was seen has made the file."""

@@ -73,6 +73,9 @@ FIRST_SEED_WITH_PACKING: Final = 100
 PROTECTION: Final = 0.5
 FIRST_SEED_WITH_PROTECTION: Final = 100
 """In this share of the runs with rules, from this seed on, a client protects versions."""
+MARKS: Final = 0.5
+FIRST_SEED_WITH_MARKS: Final = 100
+"""In this share of the runs with rules, from this seed on, ordinary clients write locks and change them."""
 RELEASED_ONLY: Final = 0.25
 """In this share of the runs, the servers don't opt in to the open cluster version."""
 SHARED_NAMES: Final = 0.75
@@ -287,6 +290,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("flagged", _Part.LOAD, "flagged", _Share()),
         Setting("folders", _Part.LOAD, "folders", _Share()),
         Setting("edits", _Part.LOAD, "edits", _Share()),
+        Setting("marks", _Part.LOAD, "marks", _Share()),
         Setting("programs", _Part.LOAD, "programs", _Whole(0, 1_000)),
         Setting("tunnel", _Part.LOAD, "tunnel", _YesOrNo()),
         Setting("followers", _Part.LOAD, "followers", _Whole(0, 1_000)),
@@ -357,7 +361,7 @@ def draw(seed: int) -> Scenario:
         load = attrs.evolve(load, updaters=3)
     if seed >= FIRST_SEED_WITH_SERVICES and Random(f"services {seed}").random() < SERVICES and not load.initial_files:
         load = attrs.evolve(load, services=3)
-    load = _with_protection(_with_keys(load, seed), seed)
+    load = _with_marks(_with_protection(_with_keys(load, seed), seed), seed)
     options, load = _with_sites(options, load, seed)
     rng = Random(f"blobs {seed}")
     options = options.with_tiny_blobs(rng)
@@ -400,6 +404,12 @@ def _with_protection(load: Load, seed: int) -> Load:
     if seed < FIRST_SEED_WITH_PROTECTION or not load.keepers or Random(f"protection {seed}").random() >= PROTECTION:
         return load
     return attrs.evolve(load, protectors=1)
+
+
+def _with_marks(load: Load, seed: int) -> Load:
+    if seed < FIRST_SEED_WITH_MARKS or not load.keepers or Random(f"marks {seed}").random() >= MARKS:
+        return load
+    return attrs.evolve(load, marks=0.3)
 
 
 def _with_sites(options: RunOptions, load: Load, seed: int) -> tuple[RunOptions, Load]:

@@ -50,6 +50,7 @@ CALM: Mapping[str, Value] = {
     "publishers": 0,
     "mounts": 0,
     "edits": 0.0,
+    "marks": 0.0,
     "shared": 0.0,
     "corner-cases": False,
     "old-majority": False,
