@@ -73,7 +73,7 @@ from fileserver.model.files import (
 from fileserver.model.formats.released.origins import ORIGIN_KEY
 from fileserver.model.skew import DoubtfulDate
 from fileserver.model.users import ANONYMOUS, Author
-from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE, PROPOSAL_ADDRESSES_SINCE
+from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE, PREVIOUS_VERSION, PROPOSAL_ADDRESSES_SINCE
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
 from fileserver.store.formats.fields import check_proposal, match_note
@@ -238,7 +238,8 @@ def _encode_keyed_run(proposals: Sequence[Any], buffers: list[bytes], cluster_ve
     """Do what `_encode_run` does, for writes that each have a `KeyedId`."""
     keys = [each.once.client for each in proposals]
     notes = [each.once.note for each in proposals]
-    _check_notes(notes, cluster_version)
+    # The store of a server that has just started may be behind, but no cluster serves at an earlier version.
+    _check_notes(notes, max(cluster_version, PREVIOUS_VERSION))
     buffers += _SECTION.pack(_KEYED, len(keys)), bytes(map(len, keys)), *keys, bytes(map(len, notes)), *notes
     return _encode_run(proposals, buffers)
 

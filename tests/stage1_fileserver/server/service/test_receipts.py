@@ -124,6 +124,11 @@ def test_the_log_refuses_what_a_server_could_not_replay(store: Store) -> None:
         run(store, KeepReceipt(), KeyedId(b"key", 0, b"two words"))
 
 
+def test_a_server_that_has_not_replayed_its_log_can_propose_a_key(store: Store) -> None:
+    batch = encode_batch([Proposal((Write(b"a", b""),), KEY)], Store().cluster_version)
+    assert [*store.apply(1, 1, BytesIO(batch))] == [1]
+
+
 def test_only_the_gateway_can_send_a_key() -> None:
     proposal = Proposal((Write(b"a", b"x"),), KEY)
     request = b"".join(encode_request(proposal))
