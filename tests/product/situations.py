@@ -286,7 +286,6 @@ SITUATIONS = {
         [call("switch_over")],
         lambda world: world.here is world.other and not world.other.is_spoilt,
         steps={"outlast_protection", "repeat_within_the_hour"},
-        varied=(),
     ),
     "keyed-requests": Situation([write(NAME)], _file_is(_is_ordinary), steps=_steps_of("retries")),
     "packed-files": _in_use(_steps_of("packing")),
