@@ -168,7 +168,7 @@ CONDITIONS = (
     Conditions(
         40,
         f"{_THREE} faults=partition fault-pause-us=10000000 clients=4 think-us=2000000",
-        ("unless payload", "if not payload", "last.index == index"),
+        ("unless payload", "if not payload", "last.index == self.index"),
     ),
     Conditions(
         10,
