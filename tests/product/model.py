@@ -50,7 +50,7 @@ class File(NamedTuple):
 
     @property
     def is_lock(self) -> bool:
-        """A copy of a lock has the mark too, but never expires."""
+        """In cluster version 8, a copy of a lock has the mark too, but never expires."""
         return self.has_lock_mark and self.expires
 
     def __repr__(self) -> str:
@@ -185,6 +185,8 @@ class Model:
     """Files that a program may have created and removed between two instants."""
     expiries: set[tuple[int, str]] = attrs.Factory(set)
     """The files that have expired, each with the version of the first instant without it."""
+    converted_locks: set[bytes] = attrs.Factory(set)
+    """The content of files that have been both a lock and data. Neither a touch nor tags create a new version."""
     known_since: int | None = None
     """The version from which a rule has kept every instant."""
     permissions: dict[str, tuple[str, str]] = attrs.Factory(dict)

@@ -16,7 +16,7 @@ from tests.product.search import Failure, Search
 from tests.product.situations import ELSEWHERE, NEIGHBOURS, SITUATIONS, Situation, write
 from tests.product.steps import Call, call
 
-QUANTITIES = {"size", "offset", "number", "by", "count", "place", "delay_ms", "free_bytes", "keep"}
+QUANTITIES = {"size", "offset", "number", "by", "count", "place", "delay_ms", "free_bytes", "keep", "rule"}
 """Arguments whose values take turns. If a step is varied, each value of any other argument gets a meeting."""
 _ROUTES = ("way", "command", "how", "action")
 """Arguments that choose between different code. Each of their values has to be reached."""

@@ -32,6 +32,7 @@ from tests.support import forms
 from tests.support.s3_clients import s3_client
 
 _WRONG_VERSION = 10**12
+_MARK = {"quintet-lock": "1"}
 
 
 class Refused(Exception):
@@ -41,7 +42,7 @@ class Refused(Exception):
 METHODS_WITH_CONTENT = {
     *("write", "write_expiring", "write_keeping_expiry", "write_if_missing"),
     *("create", "create_lock_file", "replace", "append", "prepend", "patch", "upload"),
-    *("append_with_key", "exchange"),
+    *("append_with_key", "exchange", "write_marked"),
 }
 REFUSALS = (Refused, ClientError, S3Error, MemcacheError, OSError)
 
@@ -88,7 +89,14 @@ class Blocking(Way):
         self.call("cas", path, 0, content)
 
     def create_lock_file(self, path, content):
-        self.call("cas", path, 0, content, expires_in_seconds=DAY_SECONDS, attributes={"quintet-lock": "1"})
+        self.call("cas", path, 0, content, expires_in_seconds=DAY_SECONDS, attributes=_MARK)
+
+    def write_marked(self, path, expiry, content):
+        """Write a file with a lock's mark but no TTL. ``expiry`` says whether to ``keep`` or ``drop`` its deadline."""
+        self.call("write", path, content, keep_expiry=expiry == "keep", attributes=_MARK)
+
+    def add_mark(self, path):
+        self.call("set_attributes", path, _MARK)
 
     def replace(self, path, which, content):
         """Replace a file on the condition that it has its ``current`` version, or a ``wrong`` one."""

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 from unittest.mock import patch
 
 from fileserver.client import Client, ClientError
+from fileserver.model.versions import LOCK_FIELD_SINCE
 from tests.product import audit, clusters
 from tests.product.clusters import PATIENCE_SECONDS, Cluster, Login, eventually
 from tests.product.limits import PROGRAM, small_limits
@@ -418,17 +419,27 @@ class World(ExitStack):
 
         return eventually(dump, f"{cluster.name} can't be read")
 
-    def edited(self, name: str, old: File, content: bytes) -> File:
-        """Return a file after an edit, which turns a lock into data wherever a rule keeps versions."""
-        if old.is_lock and self._rule_skipping_locks(name) is not None:
-            old = old._replace(has_lock_mark=False)
-        return old._replace(content=content)
-
-    def moved(self, name: str, file: File, target: str) -> File:
-        """Return a file after a rename, which turns a lock into data if it comes under another rule."""
-        if file.is_lock and self._rule_skipping_locks(target) not in (None, self._rule_skipping_locks(name)):
+    def derived(self, file: File) -> File:
+        """Return what any change but a renewal inherits from a file: everything except being a lock."""
+        if file.has_lock_mark and self.cluster_version >= LOCK_FIELD_SINCE:
             return file._replace(has_lock_mark=False)
         return file
+
+    def touched(self, file: File, seconds: int) -> File:
+        """Return a file after a touch, which renews a lock or turns it into data."""
+        return file._replace(expires=True) if seconds else self.derived(file)._replace(expires=False)
+
+    def edited(self, name: str, old: File, content: bytes) -> File:
+        """Return a file after an edit. In cluster version 8, a lock stays one unless a rule keeps versions."""
+        if old.is_lock and self._rule_skipping_locks(name) is not None:
+            old = old._replace(has_lock_mark=False)
+        return self.derived(old)._replace(content=content)
+
+    def moved(self, name: str, file: File, target: str) -> File:
+        """Return a file after a rename. In cluster version 8, a lock stays one unless it comes under another rule."""
+        if file.is_lock and self._rule_skipping_locks(target) not in (None, self._rule_skipping_locks(name)):
+            return file._replace(has_lock_mark=False)
+        return self.derived(file)
 
     def _rule_skipping_locks(self, name: str) -> bytes | None:
         """Return the prefix of the rule that keeps a file's versions unless they are locks."""
@@ -477,6 +488,10 @@ class World(ExitStack):
         if not model.instants or now.tree != model.tree:
             self.note(before=f"V{cluster.name}{len(model.instants)}=$(version {cluster.name})")
             model.instants.append(now)
+        for name, file in now.tree.files.items():
+            old = model.tree.files.get(name)
+            if old and old.has_lock_mark and old.content == file.content and old.is_lock != file.is_lock:
+                model.converted_locks.add(file.content)
         model.tree = now.tree
 
 

@@ -94,7 +94,7 @@ def touch_version(world, way, name, seconds, is_current):
     version = _version_of(world, name) if is_current else 10**12
     result = world.via(way, "touch_version", world.top + name, seconds, version)
     if is_current:
-        new = old._replace(expires=seconds > 0)
+        new = world.touched(old, seconds)
         world.expect(result, Intent({name: new}, needs_folder=False))
     else:
         world.expect(result, Intent(obstacle="the version is wrong"))

@@ -117,14 +117,14 @@ def delete(world, way, name):
 
 @step("touch", way=("fs", *ways_to("touch")), name=NAMES, seconds=(DAY_SECONDS, 0))
 def touch(world, way, name, seconds):
-    _change(world, way, "touch", name, seconds, new=lambda old: old._replace(expires=seconds > 0))
+    _change(world, way, "touch", name, seconds, new=lambda old: world.touched(old, seconds))
     if seconds and not world.last.status:
         _check_lives_for_a_day(world, name)
 
 
 @step(weight=0.5, way=ways_to("make_private"), name=NAMES)
 def make_private(world, way, name):
-    _change(world, way, "make_private", name, new=lambda old: old._replace(is_private=True))
+    _change(world, way, "make_private", name, new=lambda old: world.derived(old)._replace(is_private=True))
 
 
 @step(weight=0.2, name=NAMES)
@@ -158,7 +158,7 @@ def _transfer(world, way, method, name, target):
     elif method == "rename":
         world.expect(result, Intent({name: None, target: world.moved(name, file, target)}))
     else:
-        world.expect(result, Intent({target: file._replace(expires=False)}))
+        world.expect(result, Intent({target: world.derived(file)._replace(expires=False)}))
 
 
 @step(way=ways_to("rename"), name=NAMES, target=NAMES)

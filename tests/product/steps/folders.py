@@ -47,7 +47,8 @@ def move_or_copy(world, command, source, target):
     targets = {}
     for name, file in sources.items():
         new_name = new_prefix + name.removeprefix(source)
-        targets[new_name] = world.moved(name, file, new_name) if command == "mv" else file._replace(expires=False)
+        copy = world.derived(file)._replace(expires=False)
+        targets[new_name] = world.moved(name, file, new_name) if command == "mv" else copy
     result = world.fs(command, *["-r"] * (is_folder and command == "cp"), world.top + source, world.top + target)
     if (is_folder and new_prefix.startswith(source)) or sources.keys() & targets:
         world.expect(result, Intent(obstacle="the target overlaps the source"))

@@ -69,6 +69,7 @@ def check_followed_directory(world):
 
     # A touch turns a lock into data without a change that a watch would show.
     assume(all(file.expires for file in tree.files.values() if file.has_lock_mark))
+    assume(world.model.converted_locks.isdisjoint(file.content for file in tree.files.values()))
     wanted = _contents(tree.data_under(""))
     eventually(is_equal, "the directory is out of date")
 

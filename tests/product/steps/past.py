@@ -54,7 +54,7 @@ def _as_kept(model, then):
 def _has_touched_lock(model, then):
     """Return whether a marked file may be kept or not, because it has been both permanent and expiring."""
     permanent = (file for it in model.instants for file in it.tree.files.values() if not file.expires)
-    marked = {file.content for file in permanent if file.has_lock_mark}
+    marked = {file.content for file in permanent if file.has_lock_mark} | model.converted_locks
     return any(file.is_lock and file.content in marked for file in then.tree.files.values())
 
 

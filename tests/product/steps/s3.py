@@ -63,7 +63,8 @@ def tag(world, name, colour):
         result = ask(world, "put_object_tagging", Key=name, Tagging={"TagSet": tags})
     else:
         result = ask(world, "delete_object_tagging", Key=name)
-    new = world.model.tree.files[name]._replace(tags=colour and f"colour={colour}")
+    old, text = world.model.tree.files[name], colour and f"colour={colour}"
+    new = old if text == old.tags else world.derived(old)._replace(tags=text)
     world.expect(result, Intent({name: new}, needs_folder=False))
     require(result.status or answer(world, "get_object_tagging", Key=name)["TagSet"] == tags, "other tags are shown")
 
