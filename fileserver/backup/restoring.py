@@ -46,6 +46,7 @@ from fileserver.model.formats.record_kinds import records_of
 from fileserver.model.formats.released.origins import fold_origin
 from fileserver.model.formats.settings import settings_lines
 from fileserver.model.keeping.kept import Instant
+from fileserver.model.lock_marks import as_data
 from fileserver.model.metadata_table import Origin
 from fileserver.model.queries import GetRights
 from fileserver.model.rule_set import SKIPPED, skipped_between
@@ -278,7 +279,8 @@ def _fits_into(dump: DumpedFiles, cluster_version: int) -> bool:
             return False
     for page in dump.pages():
         for name, file in page.files:
-            if file.origin and not schema_of(Origin).fits_into(Origin(*file.origin), cluster_version):
+            # A lock needs no field there, because a dump also gives it the mark.
+            if file.origin and not schema_of(Origin).fits_into(Origin(*as_data(file).origin), cluster_version):
                 return False
             if SEPARATOR in name and not row_fits_into(name, cluster_version):
                 return False
