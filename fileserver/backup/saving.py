@@ -22,13 +22,12 @@ from fileserver.model import queries
 from fileserver.model.answers import FilePage
 from fileserver.model.commands import NoteBackup
 from fileserver.model.contents import loaded_pieces
-from fileserver.model.dump_formats import has_named_fields
+from fileserver.model.dump_formats import NEWEST_REQUEST, has_named_fields
 from fileserver.model.errors import Reason
-from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file
 from raftnode import portable
 
-EVERYTHING: Final = queries.Dump(with_settings=True, with_kept=True, dump_format=SUPPORTED_VERSION)
+EVERYTHING: Final = queries.Dump(with_settings=True, with_kept=True, dump_format=NEWEST_REQUEST)
 ATTEMPTS: Final = 3
 """How often to begin. If a server stops in the middle, the backup starts again with another one."""
 

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from fileserver.model.versions import NAMED_FIELDS_SINCE, PROTECTION_SINCE
+from fileserver.model.versions import NAMED_FIELDS_SINCE, PROTECTION_SINCE, SUPPORTED_VERSION
 
 WITHOUT_ORIGINS: Final = 0
 WITH_ORIGINS: Final = 1
 """The format of releases 0.5.0 to 0.8.0. Files have their identities and the dates of their renames."""
 WITH_PROTECTION: Final = PROTECTION_SINCE
 """The first format that has locked rules, retentions and legal holds."""
+NEWEST_REQUEST: Final = SUPPORTED_VERSION + 1
+"""What this build sends to get every field that it knows; see `readable_format`."""
 
 
 def has_named_fields(dump_format: int) -> bool:
@@ -22,7 +24,16 @@ def has_named_fields(dump_format: int) -> bool:
     return dump_format >= NAMED_FIELDS_SINCE
 
 
-def agreed_format(requested: int, cluster_version: int) -> int:
+def readable_format(requested: int) -> int:
+    """Return the newest format that a client can read, given the number in its request.
+
+    The builds that followed release 0.9.0 send 9, although they know only the fields of format 8. So from there on,
+    the number names the first format that the client can't read.
+    """
+    return requested - 1 if requested > NAMED_FIELDS_SINCE else requested
+
+
+def agreed_format(readable: int, cluster_version: int) -> int:
     """Return the most complete format that a client can read, and that the cluster's own release could restore."""
-    newest = min(requested, cluster_version)
-    return newest if has_named_fields(newest) else min(requested, WITH_ORIGINS)
+    newest = min(readable, cluster_version)
+    return newest if has_named_fields(newest) else min(readable, WITH_ORIGINS)

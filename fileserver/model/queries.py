@@ -289,7 +289,7 @@ class Dump:
     with_kept: bool = False
     """Whether to include the rules, and the kept versions as files (:mod:`fileserver.store.formats.dumped_rows`)."""
     dump_format: int = 0
-    """The most complete of the :mod:`~fileserver.model.dump_formats` that the client can read."""
+    """Says which formats the client can read; see :func:`~fileserver.model.dump_formats.readable_format`."""
     with_keys: bool = False
     """Whether the users have their secret keys for S3."""
     known: bytes | None = None

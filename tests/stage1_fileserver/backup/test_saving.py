@@ -20,7 +20,7 @@ from tests.support.scripted_server import Script, in_thread, scripted
 
 FILE = b"FILE 1 3 0 a\r\nabc\r\n"
 STOPPED = b"DUMP 3 9\r\n" + FILE + b"ERR_BUSY 0 closes\r\n"
-NEWEST_REQUEST = b"salvage-all %d\r\n" % SUPPORTED_VERSION
+NEWEST_REQUEST = b"salvage-all %d\r\n" % (SUPPORTED_VERSION + 1)
 WHOLE = b"DUMP 2 1\r\n" + FILE + b"END\r\n"
 
 

@@ -11,10 +11,11 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
+import trio
 
 from fileserver.client import Client, Leader
 from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION
-from tests.support.clusters import ROOT, Cluster, MakeCluster, eventually
+from tests.support.clusters import ROOT, Cluster, MakeCluster, eventually, program_command, program_environment
 from tests.support.kept_versions import kept_versions_in, use_kept_versions
 from tests.support.processes import Process
 from tests.support.steady_work import more_than, steady_work
@@ -214,3 +215,27 @@ async def test_the_clients_of_all_releases_exclude_each_other(
         assert versions_in(client, "kept/own/") == held
         assert {each.ask("release") for each in contenders.values()} == {"released"}
         assert not client.list()
+
+
+@pytest.mark.parametrize("is_old_program", [True, False], ids=["old-program", "todays-program"])
+async def test_a_backup_with_a_held_lock_restores_into_the_released_version(
+    make_cluster: MakeCluster, main_after_0_9: Path, tmp_path: Path, is_old_program: bool
+) -> None:
+    async def run_fs(cluster: Cluster, *arguments: str | Path) -> None:
+        command = program_command("fs", "--servers", *addresses_of(cluster), *arguments)
+        environment = program_environment(main_after_0_9 if is_old_program else ROOT)
+        await trio.run_process(command, env=environment, cwd=tmp_path, capture_stdout=True)
+
+    source, target = make_cluster(1), make_cluster(1)
+    for cluster, unreleased, version in ((source, "1", SUPPORTED_VERSION), (target, "0", RELEASED_VERSION)):
+        cluster.variables = {"QUINTET_UNRELEASED": unreleased}
+        await cluster.start()
+        await wait_for_version(cluster, version)
+    with Client(addresses_of(source)) as client, client.lock("lock", lease_seconds=600) as held:
+        await run_fs(source, "backup", tmp_path / "backup")
+    await run_fs(target, "restore", tmp_path / "backup")
+    with Client(addresses_of(target)) as client:
+        restored = client.info("lock")
+    assert restored.version == held.version
+    assert restored.expires_in_seconds
+    assert restored.attributes == {"quintet-lock": "1"}

@@ -22,7 +22,7 @@ import attrs
 from fileserver.model.answers import Contents, DumpHead, EventPage, FilePage, Fingerprints, LostFile, StreamItem
 from fileserver.model.blobs import Extent
 from fileserver.model.contents import extents_of
-from fileserver.model.dump_formats import WITH_PROTECTION, agreed_format, has_named_fields
+from fileserver.model.dump_formats import WITH_PROTECTION, agreed_format, has_named_fields, readable_format
 from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Invalid, NotApplied, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
@@ -41,7 +41,7 @@ from fileserver.model.queries import (
 )
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import LIST, Rights, is_within
-from fileserver.model.versions import FIRST_RELEASES
+from fileserver.model.versions import FIRST_RELEASES, PROTECTION_IN_CLUSTER_TIME_SINCE
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller
@@ -57,6 +57,8 @@ from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.name_index import name_range
 from fileserver.store.tables.kept.dump_view import DumpView, next_of_both
+from fileserver.store.tables.kept.protection import retained_until_us
+from fileserver.store.tables.kept.row import Row
 from fileserver.store.tables.kept.row_index import RowIndex
 
 PAGE_ITEMS: Final = 300
@@ -285,7 +287,7 @@ class Streams:
             return
         store = self._store
         clock_us = self._backend.clock_us()
-        dump_format = agreed_format(query.dump_format, store.cluster_version)
+        dump_format = agreed_format(readable_format(query.dump_format), store.cluster_version)
         if query.with_kept and store.kept.rules.protected and dump_format < WITH_PROTECTION:
             yield Invalid(Reason.BACKUP_LACKS_LOCKS, (FIRST_RELEASES[WITH_PROTECTION],))
             return
@@ -294,7 +296,7 @@ class Streams:
             self._access.record(caller, "backup with keys begun" if query.with_keys else "backup begun")
         index = store.kept.index if query.with_kept else RowIndex()
         view = store.view(prefixes)
-        kept = DumpView(index, partial(dumped_row, clock_us=clock_us, dump_format=dump_format))
+        kept = DumpView(index, partial(_dumped_row, clock_us, self._backend.latest_date_us(), dump_format))
         self._dumps[view] = query.with_settings
         try:
             version = store.version
@@ -435,3 +437,12 @@ def _joined(caller: Caller, lines: Iterator[bytes]) -> Generator[None, None, byt
         caller.resume()
         yield None
     return b"".join(pages + page)
+
+
+def _dumped_row(clock_us: int, date_us: int, dump_format: int, row: Row) -> tuple[Name, File]:
+    """Return a row as a file. An older format has only the date of a default retention, so that must be correct."""
+    protection = row.protection
+    if protection.until_clock_us and dump_format < PROTECTION_IN_CLUSTER_TIME_SINCE:
+        until_us = retained_until_us(protection, clock_us, date_us)
+        row = row._replace(protection=protection._replace(until_us=until_us))
+    return dumped_row(row, clock_us, dump_format)

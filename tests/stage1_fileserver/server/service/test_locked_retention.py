@@ -10,7 +10,7 @@ from fileserver.model.keeping.kept import NO_RULE_PROTECTION, Protection, Retent
 from fileserver.protocol.details import parse_version
 from tests.stage1_fileserver.server.service import test_permissions
 from tests.stage1_fileserver.server.service.test_permissions import DENIED, OK, ask
-from tests.support.fake_backend import OPERATOR_TOKEN, Client
+from tests.support.fake_backend import OPERATOR_TOKEN, Client, ManualBackend
 
 pytestmark = pytest.mark.covered
 
@@ -71,3 +71,17 @@ def test_a_preview_counts_and_changes_nothing(anna: Client, root: Client) -> Non
     assert ask(root, b"rules") == rules
     ask(root, b"lock-rule 1000000000 conf/")
     assert b"the rule for 'conf/' is locked" in ask(root, b"preview-keep 1 0 1 conf/b/")
+
+
+@pytest.mark.parametrize("request_", [b"salvage-all 8", b"salvage-all 9"], ids=["0.9.0", "main-after-0.9.0"])
+def test_released_programs_get_a_default_retention_as_the_date_that_replies_show(
+    root: Client, monkeypatch: pytest.MonkeyPatch, request_: bytes
+) -> None:
+    ask(root, b"keep 1 0 0 conf/")
+    assert ask(root, b"object-lock conf/ 2 1") == OK
+    written = int(ask(root, b"write conf/new 2\r\nxx\r\n").split()[1])
+    monkeypatch.setattr(ManualBackend, "latest_date_us", lambda _self: FUTURE_US)  # The clock has been corrected.
+    shown = parse_version(content_of(ask(root, b"version conf/new %d" % written))).protection
+    assert shown.until_us > FUTURE_US
+    assert b'{"mode":2,"until_us":%d}' % shown.until_us in ask(root, request_)
+    assert b'"is_date_estimated":true' in ask(root, b"salvage-all 10")
