@@ -390,8 +390,7 @@ class Changes:
 
     def _updated(self, name: Name, old: File, deadline_us: int, attributes: Attributes) -> File:
         new = old._replace(deadline_us=deadline_us, attributes=attributes)
-        is_renewal = deadline_us and attributes == old.attributes and is_lock(old)
-        if is_renewal:
+        if deadline_us and is_lock(old):  # A renewal, or a memcached read that has set hidden flags.
             return new
         if bool(deadline_us) != bool(old.deadline_us):
             new = new._replace(origin=self._origin_after_touch(name, new))
@@ -437,12 +436,13 @@ class Changes:
     def update_version(self, name: Name, version: int, attributes: Attributes) -> int:
         """Change the attributes of a current or kept version, which must exist, and return its number.
 
-        Under a locked rule, a current file gets a new version instead. This has no place in a transaction.
+        A lock, or a current file under a locked rule, gets a new version instead. This has no place in a transaction.
         """
         file = self.open(name)
         kept = self._state.kept
         if file is not None and file.version == version:
-            if kept.rules.is_locked(name) and self._state.row_with_id(name, version):
+            is_protected = kept.rules.is_locked(name) and self._state.row_with_id(name, version)
+            if is_protected or self._ends_lock(file, attributes):
                 return self.set_attributes(name, file, attributes).version
             self.update(name, file.deadline_us, attributes)
         else:
@@ -453,6 +453,10 @@ class Changes:
                 self._state.refuse_if_protected(row)
             kept.put(row._replace(attributes=attributes))
         return version
+
+    def _ends_lock(self, file: File, attributes: Attributes) -> bool:
+        """Return whether other attributes turn a lock into data. Only a new version lets its holder notice that."""
+        return is_lock(file) and attributes != file.attributes
 
     def _authorize_kept(self, name: Name) -> None:
         """Let only an admin alter a kept version, because nothing could undo that."""

@@ -8,23 +8,27 @@ from hypothesis import strategies as st
 
 from fileserver.model.commands import (
     ANY_VERSION,
+    KEEP_EXPTIME,
     AddToCounter,
     Append,
     Cas,
     Copy,
     CopyVersion,
+    Fetch,
     Patch,
     RenameAll,
     Revert,
+    RevertAll,
     SetAttributes,
     SetRule,
     SetTags,
     Touch,
+    TouchVersion,
     Truncate,
     Write,
     WriteKeepingExpiry,
 )
-from fileserver.model.errors import Invalid, Reason
+from fileserver.model.errors import Invalid, Reason, WrongVersion
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.lock_marks import LOCK_MARK, is_lock
 from fileserver.model.s3.puts import put_of
@@ -64,6 +68,11 @@ INTO_DATA = {
     "copy": (OTHER, propose(Copy(NAME, OTHER))),
     "rename": (OTHER, rename(NAME, OTHER)),
     "rename-all": (OTHER, propose(RenameAll(NAME, OTHER))),
+}
+RENEWALS = {
+    "touch": propose(Touch(NAME, 10)),
+    "memcached-flags": propose(Fetch(NAME, KEEP_EXPTIME, add_flags=1 << 33)),
+    "no-tags": propose(SetTags(NAME, ANY_VERSION, b"")),
 }
 
 
@@ -115,6 +124,28 @@ def test_every_other_change_yields_data_that_is_kept(how, rule_first, is_old):
     check_invariants(store)
 
 
+@pytest.mark.parametrize("is_old", [False, True], ids=["new-lock", "old-lock"])
+def test_the_holder_of_a_tagged_lock_cannot_renew_it(is_old):
+    store = upgraded_after(LOCK) if is_old else new_store()
+    run(store, *([] if is_old else [LOCK]))
+    assert run(store, INTO_DATA["tags"][1], propose(TouchVersion(NAME, 10, 1))) == [2, WrongVersion(2)]
+    assert store.lookup(NAME).deadline_us == 10 * SECOND_US, "the next holder has to wait for the lease"
+
+
+def test_tags_leave_a_lock_and_its_version_in_cluster_version_8():
+    store = upgraded_after(LOCK, INTO_DATA["tags"][1])
+    assert run(store, propose(TouchVersion(NAME, 10, 1))) == [1]
+    assert is_lock(store.lookup(NAME))
+
+
+@pytest.mark.parametrize("how", RENEWALS)
+def test_a_lock_survives_what_changes_no_visible_attribute(how):
+    store = new_store()
+    assert run(store, KEEP, LOCK, RENEWALS[how], propose(TouchVersion(NAME, 10, 1)))[-1] == 1
+    assert is_lock(store.lookup(NAME))
+    assert run(store, propose(RevertAll(b"d/", 0))) == [0]
+
+
 def test_no_touch_turns_old_data_with_the_mark_into_a_lock():
     store = upgraded_after(propose(Write(NAME, b"data", 0, MARK)))
     run(store, propose(Touch(NAME, 10)), KEEP, delete(NAME))
@@ -145,7 +176,7 @@ def test_the_history_shows_that_a_version_was_a_lock(ending, clock_us):
 
 STEPS = st.sampled_from(
     [change for _, change in INTO_DATA.values()]
-    + [LOCK, propose(Touch(NAME, 10)), delete(NAME), rename(OTHER, NAME), write(NAME, b"2", 10)]
+    + [LOCK, *RENEWALS.values(), delete(NAME), rename(OTHER, NAME), write(NAME, b"2", 10)]
 )
 
 
@@ -155,7 +186,11 @@ def test_only_the_version_of_a_lock_request_goes_unkept(before, after):
     requested = set()
 
     def apply(change):
+        held = store.lookup(NAME)
         (result,) = run(store, change)
+        file = store.lookup(NAME)
+        if held and is_lock(held) and file and file.version == held.version and file.deadline_us:
+            assert is_lock(file), "its holder can still renew it"
         if change is LOCK:
             requested.add(result)
 
@@ -167,7 +202,7 @@ def test_only_the_version_of_a_lock_request_goes_unkept(before, after):
         if len(changes) == 1:
             apply(changes[0])
         else:
-            alone = LOCK, INTO_DATA["tags"][1]
+            alone = LOCK, INTO_DATA["tags"][1], RENEWALS["no-tags"], RENEWALS["memcached-flags"]
             run(store, together(*(change for change in changes if change not in alone)))
         for name in (NAME, OTHER):
             file = store.lookup(name)

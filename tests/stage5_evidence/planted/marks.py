@@ -64,5 +64,5 @@ class PermanentLockGetsNoRow(BuggyServer):
     conditions = _MARKS
 
     def patched(self) -> AbstractContextManager[object]:
-        """Ignore the touches and tags that turn a lock into data."""
+        """Ignore the touches that turn a lock into data."""
         return patch.object(KeptChanges, "_note_former_lock", lambda _changes, _update: None)

@@ -21,6 +21,10 @@ class Marks:
         """Return whether a current file counts as a lock."""
         return file.is_lock
 
+    def ends_with_tags(self, file: FileState) -> bool:
+        """Return whether other tags turn a file from a lock into a new version."""
+        return file.is_lock
+
     def new_version(self, command: Command | None, _name: bytes, file: FileState) -> FileState:
         """Return a version as it is stored, given the command that creates it."""
         if isinstance(command, c.Write | c.Cas) and command.exptime > 0 and LOCK_MARK in command.attributes:
@@ -29,6 +33,5 @@ class Marks:
 
     def same_version(self, old: FileState, new: FileState) -> FileState:
         """Return a version as it is stored after a touch or a change of its tags."""
-        has_same_attributes = (new.flags, new.attributes) == (old.flags, old.attributes)
-        is_renewal = old.is_lock and new.deadline_us and has_same_attributes
+        is_renewal = old.is_lock and new.deadline_us
         return new if is_renewal else new.unmarked()

@@ -26,6 +26,10 @@ class Version8Marks:
         """Return whether a current file counts as a lock. It also does if only a touch has given it a deadline."""
         return bool(file.deadline_us) and LOCK_MARK in file.attributes
 
+    def ends_with_tags(self, _file: FileState) -> bool:
+        """Return False, because a tagged lock keeps its version and its mark."""
+        return False
+
     def new_version(self, command: Command | None, name: bytes, file: FileState) -> FileState:
         """Return a version as it is stored, given the command that creates it."""
         if self.is_held(file) and self._removes_mark(command, name):

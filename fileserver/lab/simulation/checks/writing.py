@@ -135,7 +135,9 @@ def set_tags(model: ModelState, command: c.SetTags) -> int | Error:
     tagged = _tagged(file, tags)
     entry = model.kept.find(name, file.version)
     is_locked = model.kept.protections.locked_rules(name)
-    if is_locked and file is current and not model.kept.is_unkept_lock(name, file):
+    is_protected = is_locked and not model.kept.is_unkept_lock(name, file)
+    ends_lock = tagged.attributes != file.attributes and model.marks.ends_with_tags(file)
+    if file is current and (is_protected or ends_lock):
         return use_identity(model, c.SetAttributes(name, ((TAGS, tags),)))
     if is_locked and file is not current and entry and (error := model.protecting.refusal([(name, entry)])):
         return error

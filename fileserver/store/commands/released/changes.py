@@ -110,6 +110,9 @@ class ReleasedChanges(Changes):
             self._spend(len(new.content))
         return new
 
+    def _ends_lock(self, file: File, attributes: Attributes) -> bool:
+        return False
+
     def _updated(self, name: Name, old: File, deadline_us: int, attributes: Attributes) -> File:
         new = old._replace(deadline_us=deadline_us, attributes=attributes)
         if bool(deadline_us) != bool(old.deadline_us) and self.has(KEPT_DEADLINES_SINCE):
