@@ -36,6 +36,7 @@ from fileserver.model.versions import LOCK_FIELD_SINCE
 from fileserver.protocol.details import encode_entry
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.past import Past
+from fileserver.store.tables.files.packed import entries
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     delete,
@@ -150,6 +151,12 @@ def test_no_touch_turns_old_data_with_the_mark_into_a_lock():
     store = upgraded_after(propose(Write(NAME, b"data", 0, MARK)))
     run(store, propose(Touch(NAME, 10)), KEEP, delete(NAME))
     assert Past(store).version(NAME, 1).content == b"data"
+
+
+def test_old_data_with_the_mark_stays_unpacked_as_release_0_9_demands():
+    store = upgraded_after(propose(Write(NAME, b"data", 0, MARK)), write(OTHER))
+    assert entries.encode_entry(NAME, store.lookup(NAME)) is None
+    assert entries.encode_entry(OTHER, store.lookup(OTHER)) is not None
 
 
 def test_a_lock_from_before_the_upgrade_stays_one_while_it_is_renewed():

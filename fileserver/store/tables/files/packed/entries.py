@@ -23,7 +23,7 @@ import cbor2
 from fileserver.model.blobs import PACKED_ID, ZEROS, BlobId, Extent, as_blob_id, pack_ids
 from fileserver.model.contents import SHARED_BYTES_MIN, SHARED_PIECES_MIN, Content, Piece, Rope, extents_of
 from fileserver.model.files import PATH_BYTES_MAX, Attributes, Name, StoredFile, as_file
-from fileserver.model.lock_marks import is_lock
+from fileserver.model.lock_marks import LOCK_MARK, is_lock
 from fileserver.model.metadata_table import Origin
 from fileserver.model.names import path_of
 from fileserver.model.schema import from_json, to_json
@@ -65,6 +65,8 @@ def encode_entry(name: Name, file: StoredFile) -> PageEntry | None:
     if is_long or not _suits_pages(name):
         return None
     if deadline_us and is_lock(as_file(file)):
+        return None
+    if LOCK_MARK in attributes:  # Snapshots contain pages, and release 0.9.0 reports such an entry as corrupt.
         return None
     blob_ids = b""
     if isinstance(content, tuple):
