@@ -45,6 +45,7 @@ from fileserver.client.options import setting
 from fileserver.config import Address, ClusterConfig, ConfigError, ServerConfig, load_config
 from fileserver.config.addresses import is_host, is_loopback
 from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
+from fileserver.host.durable_file import make_server_directory
 from fileserver.host.logs import server_log
 from fileserver.host.ports import binding
 from fileserver.host.process import collector, heap, shutdown
@@ -393,7 +394,7 @@ def run_member(
         fail(missing, Exit.TRY_AGAIN)
     notify.status("reading the data")
     try:
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_server_directory(directory)
         with (
             pidfile.held(directory / "pid"),
             server_log.configure(

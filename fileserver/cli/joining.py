@@ -9,6 +9,7 @@ import attrs
 
 from fileserver.client import Client, ClientError
 from fileserver.config import ClusterConfig, ConfigError, load_config
+from fileserver.host.durable_file import make_server_directory
 from fileserver.host.process.programs import as_typed
 from fileserver.model.status import ServerStatus
 from fileserver.server.directory import members_file
@@ -34,7 +35,7 @@ def load_with_server(config_file: Path, server_id: int, directory: Path) -> Clus
         members = members_file.read(directory, config)
         if members is None or server_id not in members.servers:
             members = _ask(config, server_id)
-            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            make_server_directory(directory)
             members_file.write(directory, members)
         own = config.completed(members.servers[server_id])
         servers = sorted([*config.servers, own], key=lambda server: server.server_id)

@@ -79,6 +79,13 @@ def make_directories(path: Path, *, is_personal: bool = False, parent_mode: int 
         flush_directory(each.parent)
 
 
+def make_server_directory(path: Path) -> None:
+    """Create a private directory with ordinary parents, and flush its name even if somebody else has created it."""
+    make_directories(path, parent_mode=0o777)
+    path.mkdir(exist_ok=True)  # Raises FileExistsError for a file.
+    flush_directory(path.parent)
+
+
 def _check_free(path: Path, replace: bool) -> None:
     if os.path.lexists(path) and not (replace and os.path.isfile(path)):
         raise FileExistsError(f"{path} exists already" if os.path.isfile(path) else f"{path} isn't a regular file")

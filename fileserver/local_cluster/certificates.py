@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from fileserver.config import ClusterConfig
-from fileserver.host.durable_file import write_durably
+from fileserver.host.durable_file import make_server_directory, write_durably
 from fileserver.model.names import is_forbidden
 from fileserver.model.users import USER_BYTES_MAX
 from fileserver.platforms import probes
@@ -72,7 +72,7 @@ def make_certificates(
     hosts = {f"server-{each.server_id}": hosts_of(each, config) for each in config.servers} if config else {}
     hosts |= {name: set() for name in clients}
     try:
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_server_directory(directory)
         made = []
         ca = directory / "ca.pem"
         if not probes.exists(ca):

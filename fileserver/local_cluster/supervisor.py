@@ -23,6 +23,7 @@ import trio
 
 from fileserver.client import ClientError
 from fileserver.config import ClusterConfig, ServerConfig
+from fileserver.host.durable_file import make_server_directory
 from fileserver.host.process import shutdown
 from fileserver.host.process.programs import how_it_ended, program
 from fileserver.local_cluster import registry
@@ -147,7 +148,7 @@ class _Supervisor:
         for server in wanted.servers:
             if server not in cluster.config.servers:
                 place = cluster.directory_of(server.server_id)
-                place.mkdir(mode=0o700, exist_ok=True)
+                make_server_directory(place)
                 members_file.write(place, members)
                 if server.server_id in cluster.ended():  # The server has just left, and now joins again.
                     cluster.forget(server.server_id)
