@@ -58,6 +58,7 @@ def check(argument: Path | None, option: Path | None) -> None:
         if contents is None:
             fail(f"{directory} has no files of a server")
         is_damaged |= bool(contents.damaged_snapshots or contents.damaged_content or contents.broken_invariant)
+        is_damaged |= bool(contents.damaged_state)
         _describe(directory, contents)
     if is_unusable:
         print(as_typed(WHAT_TO_DO))
@@ -70,6 +71,8 @@ def _describe(directory: Path, contents: DirectoryContents) -> None:
         state = "content is DAMAGED"
     elif contents.damaged_snapshots:
         state = "one snapshot is DAMAGED"
+    elif contents.damaged_state:
+        state = "a state file is DAMAGED"
     elif contents.broken_invariant:
         state = "INCONSISTENT"
     else:
@@ -85,7 +88,7 @@ def _describe(directory: Path, contents: DirectoryContents) -> None:
             print("    The log still has this content: remove the damaged file, and the server writes it again.")
     if not all(damage.is_in_log for damage in contents.damaged_content):
         print(f"  {CONTENT_ADVICE}")
-    for error in contents.damaged_snapshots:
+    for error in (*contents.damaged_snapshots, *contents.damaged_state):
         print(f"  {error}\n  The server doesn't need it, and replaces it: just start the server.")
     if contents.torn is not None:
         print(

@@ -26,7 +26,7 @@ from fileserver.local_cluster.registry import tls_of
 from fileserver.model.problems import named
 from fileserver.model.status import ServerStatus
 from fileserver.platforms import probes
-from fileserver.server.directory import identity, members_file, new_cluster
+from fileserver.server.directory import members_file, new_cluster
 from fileserver.server.directory.check import DirectoryContents
 from fileserver.server.directory.check import check as check_directory
 from fileserver.server.directory.last_state import ReplayDiverged
@@ -69,9 +69,9 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
     try:
         contents = check_directory(directory)
         config = None if config_file is None else load_config(config_file)
-        members = members_file.read(directory, config)
-        if contents is None or members is None:
+        if contents is None:
             fail(f"{directory} has no files of a server")
+        members = members_file.read(directory, config) or _members_without_record(directory, contents, config)
         if contents.server_id not in members.servers and contents.members is not None:
             members = Members(contents.members, contents.index)  # The file is written later than the log.
         recorded = members
@@ -83,7 +83,7 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
                 "use the directory of a member, or restore a backup"
             )
         tls = _tls_for(directory, config, contents.server_id)
-        ask = partial(_statuses, contents.server_id, identity.read_cluster_id(directory), members, recorded, tls)
+        ask = partial(_statuses, contents.server_id, contents.cluster_id, members, recorded, tls)
         _refuse_if_the_cluster_works(contents.server_id, ask)
         require_not_replaced(directory)
         _ask(directory, contents, members, yes=yes)
@@ -137,6 +137,15 @@ def _tls_for(directory: Path, config: ClusterConfig | None, server_id: int) -> T
         return config.tls_files("client", server_id)
     server = LocalServer.read(directory)
     return None if server is None else server.tls
+
+
+def _members_without_record(directory: Path, contents: DirectoryContents, config: ClusterConfig | None) -> Members:
+    """Return the members according to the log, or else the configuration."""
+    if contents.members is not None:
+        return Members(contents.members, contents.index)
+    if config is None:
+        fail(f"{directory / members_file.MEMBERS_NAME} is damaged or missing: add --config cluster.json")
+    return first_members(None, config)
 
 
 def _statuses(

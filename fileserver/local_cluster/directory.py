@@ -17,7 +17,7 @@ from typing import BinaryIO, Final
 import attrs
 
 from fileserver.config import ClusterConfig, load_config, with_s3
-from fileserver.host.durable_file import write_durably
+from fileserver.host.durable_file import make_server_directory, write_durably
 from fileserver.host.logs.server_log import LOG_NAME
 from fileserver.host.ports import binding
 from fileserver.host.ports.tls import Encryption
@@ -66,7 +66,7 @@ def prepare(
     """
     path = directory / CONFIG_NAME
     try:
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_server_directory(directory)
         is_stored = probes.exists(path)
     except FileExistsError:
         raise Unusable(f"{directory}: is not a directory") from None
@@ -95,7 +95,7 @@ def prepare(
         if config != stored:
             write_durably(path, config.to_json())
         for place in places:
-            place.mkdir(mode=0o700, exist_ok=True)
+            make_server_directory(place)
             if is_new:
                 identity.mark_founder(place)
             open_log(place).close()
@@ -117,7 +117,7 @@ def with_members(directory: Path, config: ClusterConfig) -> ClusterConfig:
     """Return the configuration with the servers that were members last, as far as the servers' directories tell.
 
     Raises:
-        ConfigError: a record of the members is damaged, or dates from an early version and has others.
+        ConfigError: a record of the members dates from an early version, and has others.
         OSError: a record can't be read.
     """
     found = [members_file.read(path.parent, config) for path in directory.glob(f"server-*/{members_file.MEMBERS_NAME}")]
@@ -160,7 +160,7 @@ def _check_not_running(directory: Path, config: ClusterConfig) -> None:
 def _check_same_cluster(directory: Path, config: ClusterConfig) -> None:
     """Raise Unusable if servers have the data of different clusters. They would refuse each other for ever."""
     places = [server_directory(directory, server.server_id) for server in config.servers]
-    ids = {place: cluster_id for place in places if (cluster_id := identity.read_cluster_id(place))}
+    ids = identity.cluster_ids_among(places)
     first = next(iter(ids), directory)
     others = [str(place) for place in ids if ids[place] != ids[first]]
     if others:

@@ -13,10 +13,10 @@ from typing import Final
 
 from fileserver.config import Address, ConfigError
 from fileserver.config.addresses import is_loopback, resolve
+from fileserver.host.state_format import CONTACT_NAME, content_of
 from fileserver.model.values import frozen
 from raftnode.network.tls.files import TlsFiles
 
-CONTACT_NAME: Final = "contact.json"
 _LOOPBACK_OF: Final = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 """Where to connect to a server that listens on all interfaces."""
 
@@ -37,18 +37,18 @@ class LocalServer:
     def read(cls, directory: Path) -> LocalServer | None:
         """Return the server in a directory; None if it has no server, or the caller may not read its files."""
         with suppress(OSError, ValueError, KeyError, TypeError, AttributeError):
-            contact = json.loads((directory / CONTACT_NAME).read_bytes())
+            contact = json.loads(content_of((directory / CONTACT_NAME).read_bytes()))
             tls = contact["tls"] and TlsFiles(*contact["tls"])
             return cls(directory, Address.parse(contact["configured"]), Address.parse(contact["listening"]), tls)
         return None
 
     def write(self) -> None:
         """Record the server in its directory. Raises OSError."""
-        from fileserver.host.durable_file import write_durably  # noqa: PLC0415 - clients only read
+        from fileserver.server.directory import state_files  # noqa: PLC0415 - clients only read
 
         tls = self.tls and [each and str(each.absolute()) for each in (self.tls.cert, self.tls.key, self.tls.ca)]
         contact = {"configured": str(self.configured), "listening": str(self.listening), "tls": tls}
-        write_durably(self.directory / CONTACT_NAME, json.dumps(contact) + "\n")
+        state_files.write(self.directory / CONTACT_NAME, json.dumps(contact) + "\n")
 
     @property
     def address(self) -> Address:

@@ -21,7 +21,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from fileserver.config import Address, ConfigError
-from fileserver.local_cluster.local_server import CONTACT_NAME, LocalServer
+from fileserver.host.state_format import CONTACT_NAME
+from fileserver.local_cluster.local_server import LocalServer
 from raftnode.network.tls.files import TlsFiles
 
 USUAL_SERVERS: Final = tuple(Address("127.0.0.1", port) for port in range(8080, 8085))

@@ -25,7 +25,7 @@ from fileserver.server.backend.members import announcement_of
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.options import BlobOptions
-from fileserver.server.directory import copy_marks, identity, members_file
+from fileserver.server.directory import copy_marks, identity, members_file, state_check, state_files
 from fileserver.server.directory.member_watch import has_moved, watch_members
 from fileserver.server.directory.members_file import Members, first_members
 from fileserver.server.directory.protections import Protections, declaration_of
@@ -117,6 +117,7 @@ async def open_member(
     stack: AsyncExitStack, config: ClusterConfig, server_id: int, directory: Path, listen_on: Address
 ) -> Member:
     """Recover a server from its directory. The stack closes what this opens."""
+    await run_in_thread(state_check.remove_damaged, directory)
     recorded = members_file.read(directory, config)
     members = first_members(recorded, config)
     renewing = await run_in_thread(_renew_certificate, config, server_id)
@@ -138,6 +139,7 @@ async def open_member(
     )
     store, storage, node = await recover(config, server_id, directory, make_node)
     stack.callback(storage.close)
+    transport.set_cluster_id(await run_in_thread(identity.proven_cluster_id, storage, node))
     # A server that has lost its disk may know only the members of long ago.
     transport.is_quorum = lambda ids: not node.raft.may_have_forgotten and node.raft.configuration.is_quorum(ids)
     node.count_changes_with(lambda: store.version)
@@ -145,6 +147,8 @@ async def open_member(
     blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
     blobs = BlobStore(blob_directory, store, node, options, runtime, _log_event)
     protections = Protections(DeclaredProtection.of(config, server_id), directory, node, transport)
+    stack.enter_context(state_files.remembering(directory))
+    await run_in_thread(state_check.adopt, directory)
     backend = ClusterBackend(
         config,
         node,
@@ -247,7 +251,6 @@ def _transport(
         identity=Hello(
             cluster=config.cluster,
             server_id=server_id,
-            cluster_id=identity.read_cluster_id(directory),
             members_index=members.index,
             members_hash=hash_members(members.configuration.electors),
             addresses=announcement_of(config, server_id),

@@ -137,7 +137,7 @@ class SnapshotStore:
         If the iteration ends normally, nothing is missing. Raises SnapshotCorrupt, SnapshotGone, DiskFailed.
         """
         with self._reading(meta.path) as handle:
-            yield from _read_chunks(self._filesystem, handle, meta.path, self._cluster_hash, (meta.index, meta.term))
+            yield from read_chunks(self._filesystem, handle, meta.path, self._cluster_hash, (meta.index, meta.term))
 
     def check(self, meta: SnapshotMeta) -> None:
         """Read the whole snapshot. Raises SnapshotCorrupt, SnapshotGone, DiskFailed."""
@@ -225,7 +225,7 @@ class SnapshotStore:
     def read_received(self, file: _TemporaryFile, index: int, term: int) -> Iterator[bytes]:
         """Yield the chunks of a received file. Called by receivers. Raises SnapshotCorrupt, DiskFailed."""
         with self._health.critical("reading", file.path):
-            yield from _read_chunks(self._filesystem, file.handle, file.path, self._cluster_hash, (index, term))
+            yield from read_chunks(self._filesystem, file.handle, file.path, self._cluster_hash, (index, term))
 
 
 def _by_index(meta: SnapshotMeta) -> tuple[int, int]:
@@ -417,7 +417,7 @@ def _check_ends(
     return footer, checksum
 
 
-def _read_chunks(
+def read_chunks(
     filesystem: FileSystem, handle: int, path: Path, cluster_hash: bytes, entry: tuple[int, int]
 ) -> Iterator[bytes]:
     """Yield the chunks of a snapshot after checking them. Raises SnapshotCorrupt, OSError."""

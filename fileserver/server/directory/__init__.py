@@ -3,6 +3,8 @@
 ``pidfile`` keeps a second server out. ``recovery`` loads everything at the start. ``identity`` and ``members_file``
 say which cluster the data belongs to and who its members are; ``member_watch`` keeps both up to date.
 
+``state_files`` reads and writes the small files with a checksum, and ``state_check`` finds and repairs their damage.
+
 ``quarantine`` keeps a server from serving whose files differ from those of the others, or have been replaced.
 ``copy_marks`` records clones and recovery drills.
 ``last_state`` detects a build that replays the log to a different result.

@@ -9,7 +9,7 @@ import attrs
 from fileserver.host.process.unreleased import enabled_version
 from fileserver.model.blobs import BlobId
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.directory import last_state
+from fileserver.server.directory import last_state, state_check
 from fileserver.server.directory.content_check import Damage, find_damage
 from fileserver.server.directory.quarantine import require_sound
 from fileserver.server.directory.replay import replay
@@ -41,6 +41,9 @@ class DirectoryContents:
     damaged_snapshots: tuple[SnapshotCorrupt, ...]
     """Snapshots that aren't needed, since there are others."""
     damaged_content: tuple[Damage, ...]
+    damaged_state: tuple[str, ...]
+    """Describes the small files that a start would replace."""
+    cluster_id: int
     broken_invariant: str | None
     """How the replayed store contradicts itself. That isn't damage to the files, so it doesn't prevent a recovery."""
 
@@ -109,6 +112,8 @@ def check(directory: Path) -> DirectoryContents | None:
         torn=log.torn,
         damaged_snapshots=tuple(damaged),
         damaged_content=tuple(damaged_content),
+        damaged_state=tuple(map(str, state_check.find_damage(directory))),
+        cluster_id=replica.cluster_id,
         broken_invariant=_find_broken_invariant(files),
     )
 

@@ -17,8 +17,8 @@ from typing import Final
 
 import trio
 
-from fileserver.host.durable_file import write_durably
 from fileserver.platforms import probes
+from fileserver.server.directory import state_files
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.network.copies import Copies, Recovery
 
@@ -32,11 +32,12 @@ def load(directory: Path) -> Copies:
     """Return what the directory records. Ignore damaged files, since probes still expose most copies."""
     copies = Copies(is_copy=probes.exists(directory / DUPLICATE_NAME))
     with suppress(OSError, ValueError):
-        for line in (directory / DRILLS_NAME).read_bytes().splitlines():
+        for line in (state_files.read(directory / DRILLS_NAME) or b"").splitlines():
             cluster_id, server_id = map(int, line.split())
             copies.drills.add((cluster_id, server_id))
     with suppress(OSError, ValueError):
-        cluster_id, server_id, date_ms = map(int, (directory / RECOVERED_NAME).read_bytes().split())
+        record = state_files.read(directory / RECOVERED_NAME) or b""
+        cluster_id, server_id, date_ms = map(int, record.split())
         age_seconds = max(time.time() - date_ms / 1000, 0)
         copies.recovery = Recovery(cluster_id, server_id, trio.current_time() - age_seconds)
     return copies
@@ -45,7 +46,7 @@ def load(directory: Path) -> Copies:
 def record_recovery(directory: Path, old_cluster_id: int, server_id: int) -> None:
     """Record that the directory has just become a new cluster, and so duplicates nobody. Raises OSError."""
     (directory / DUPLICATE_NAME).unlink(missing_ok=True)
-    write_durably(directory / RECOVERED_NAME, f"{old_cluster_id} {server_id} {time.time_ns() // 1_000_000}\n")
+    state_files.write(directory / RECOVERED_NAME, f"{old_cluster_id} {server_id} {time.time_ns() // 1_000_000}\n")
 
 
 async def keep_saved(directory: Path, copies: Copies) -> None:
@@ -55,10 +56,10 @@ async def keep_saved(directory: Path, copies: Copies) -> None:
         copies.changed = trio.Event()
         try:
             if copies.is_copy:
-                await run_in_thread(write_durably, directory / DUPLICATE_NAME, "")
+                await run_in_thread(state_files.write_verbatim, directory / DUPLICATE_NAME, "")
             if copies.drills:
                 lines = [f"{cluster_id} {server_id}\n" for cluster_id, server_id in sorted(copies.drills)]
-                await run_in_thread(write_durably, directory / DRILLS_NAME, "".join(lines))
+                await run_in_thread(state_files.write, directory / DRILLS_NAME, "".join(lines))
         except OSError:  # The disk may be full.
             await trio.sleep(_RETRY_SECONDS)
             copies.changed.set()

@@ -20,7 +20,7 @@ from zlib import crc32
 import attrs
 
 from fileserver.build import full_version
-from fileserver.host.durable_file import write_durably
+from fileserver.server.directory import state_files
 from fileserver.store.store import Store
 from raftnode.sessions.replica import Replica
 from raftnode.storage.errors import StorageError
@@ -101,13 +101,21 @@ def read(directory: Path) -> LastState | None:
     """Return the record, or None if it is missing or damaged."""
     path = directory / LAST_STATE_NAME
     try:
-        text, checksum = path.read_bytes().splitlines()
-        if crc32(text) != int(checksum):
-            return None
-        fields = json.loads(text)
-        return LastState(path, fields["build"], Position(**fields["position"]), Totals(**fields["totals"]))
-    except (OSError, ValueError, KeyError, TypeError):
+        return LastState(path, *parse(path.read_bytes()))
+    except (OSError, ValueError):
         return None
+
+
+def parse(data: bytes) -> tuple[str, Position, Totals]:
+    """Return the build, the position and the totals in the file. Raises ValueError."""
+    text, _, checksum = data.partition(b"\n")
+    if checksum != b"%d\n" % crc32(text):
+        raise ValueError("its checksum is wrong")
+    try:
+        fields = json.loads(text)
+        return fields["build"], Position(**fields["position"]), Totals(**fields["totals"])
+    except (KeyError, TypeError) as error:
+        raise ValueError("it has other fields") from error
 
 
 def record(directory: Path, store: Store, replica: Replica) -> None:
@@ -124,6 +132,6 @@ def record(directory: Path, store: Store, replica: Replica) -> None:
     totals = Totals.of(store)
     text = json.dumps({"build": current_build(), "position": attrs.asdict(position), "totals": attrs.asdict(totals)})
     try:
-        write_durably(directory / LAST_STATE_NAME, f"{text}\n{crc32(text.encode())}\n")
+        state_files.write_verbatim(directory / LAST_STATE_NAME, f"{text}\n{crc32(text.encode())}\n")
     except OSError as error:
         _log.warning("the last state wasn't recorded", extra={"why": str(error)})

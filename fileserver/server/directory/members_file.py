@@ -14,9 +14,9 @@ from typing import Any, Final
 import attrs
 
 from fileserver.config import ClusterConfig, ConfigError, ServerConfig
-from fileserver.host.durable_file import write_durably
 from fileserver.model.status import ServerStatus
 from fileserver.server.backend.members import configuration_of, members_of, parse_document, to_document
+from fileserver.server.directory import state_files
 from raftnode.storage.errors import FULL_ERRORS, TEMPORARY_ERRORS, DiskFailed
 from statemachine.interface.configuration import Configuration
 
@@ -38,30 +38,38 @@ class Members:
 
 
 def read(directory: Path, config: ClusterConfig | None) -> Members | None:
-    """Return the members as the server last knew them; None if it has never run.
+    """Return the members as the server last knew them; None if it has never run, or the file is damaged.
 
     ``config`` is only needed for files of early versions.
 
     Raises:
-        ConfigError: the file is damaged, or was written by an early version for other servers than ``config`` has.
+        ConfigError: the file was written by an early version for other servers than ``config`` has.
         OSError: the file can't be read.
     """
     path = directory / MEMBERS_NAME
     try:
-        document = json.loads(path.read_bytes())
-        if not isinstance(document, list):
-            index = document.pop("index")
-            return Members(parse_document(document, may_clash=True), int(index))
-    except FileNotFoundError:
+        document = parse(state_files.read(path) or b"")
+    except ValueError:
         return None
-    except (ConfigError, ValueError, TypeError, LookupError, AttributeError, RecursionError) as error:
-        why = f"{path} is damaged; if the configuration names all servers of the cluster, delete the file"
-        raise ConfigError("servers", why) from error
+    if isinstance(document, Members):
+        return document
     if config is None:
         raise ConfigError(
             "servers", f"{path} was written by an early version, without addresses: add --config cluster.json"
         )
     return _of_early_version(directory, document, config)
+
+
+def parse(content: bytes) -> Members | list[int]:
+    """Return the members in the file, or only their ids if an early version wrote it. Raises ValueError."""
+    try:
+        document = json.loads(content)
+        if isinstance(document, list):
+            return document
+        index = document.pop("index")
+        return Members(parse_document(document, may_clash=True), int(index))
+    except (ConfigError, ValueError, TypeError, LookupError, AttributeError, RecursionError) as error:
+        raise ValueError("it isn't a list of members") from error
 
 
 def _of_early_version(directory: Path, ids: list[int], config: ClusterConfig) -> Members:
@@ -89,7 +97,7 @@ def write(directory: Path, members: Members) -> None:
     path = directory / MEMBERS_NAME
     document = {"index": members.index, **to_document(members.configuration)}
     try:
-        write_durably(path, json.dumps(document, indent=1) + "\n")
+        state_files.write(path, json.dumps(document, indent=1) + "\n")
     except OSError as error:
         if error.errno in TEMPORARY_ERRORS:
             raise

@@ -1,6 +1,7 @@
 """The token of the operator: anyone who can read the files of a server may do everything.
 
 So a lost token locks nobody out for good, and ``bin/fs`` can add the first users. The token changes with each start.
+Scripts read the file, so it has no checksum.
 """
 
 from __future__ import annotations
@@ -10,9 +11,11 @@ import secrets
 from pathlib import Path
 from typing import Final
 
-from fileserver.host.durable_file import write_durably
+from fileserver.server.directory import state_files
 
 TOKEN_NAME: Final = "operator-token"
+_RANDOM_BYTES: Final = 24
+_TOKEN_LENGTH: Final = _RANDOM_BYTES * 4 // 3
 
 _log: Final = logging.getLogger(__name__)
 
@@ -20,10 +23,11 @@ _log: Final = logging.getLogger(__name__)
 def write_operator_token(directory: Path) -> bytes:
     """Write a new token to a file that only the server's user can read. Return the file's token; empty without one."""
     try:
-        write_durably(directory / TOKEN_NAME, f"{secrets.token_urlsafe(24)}\n", mode=0o600)
+        state_files.write_verbatim(directory / TOKEN_NAME, f"{secrets.token_urlsafe(_RANDOM_BYTES)}\n", mode=0o600)
     except OSError as error:  # On a full disk, the operator needs the earlier token to delete files.
         _log.warning("can't replace the operator's token", extra={"why": str(error)})
-    return (read_operator_token(directory) or "").encode()
+    token = read_operator_token(directory) or ""
+    return token.encode() if len(token) == _TOKEN_LENGTH else b""  # A truncated token would be easy to guess.
 
 
 def read_operator_token(directory: Path) -> str | None:

@@ -21,8 +21,8 @@ from typing import Final, NamedTuple
 import attrs
 import trio
 
-from fileserver.host.durable_file import write_durably
 from fileserver.model.protection import DeclaredProtection
+from fileserver.server.directory import state_files
 from raftnode.attachments import ApplicationMessage
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.network.handshake import Hello
@@ -64,7 +64,7 @@ class Protections:
         self._unsaved = trio.Event()
         with suppress(OSError):
             if own.promises_anything:
-                self._reports = _decode(self._file.read_bytes())
+                self._reports = _decode(state_files.read(self._file) or b"")
             else:
                 self._file.unlink()  # This run won't keep it up to date.
         transport.on_greeted = self._hear_hello
@@ -95,7 +95,7 @@ class Protections:
             await self._unsaved.wait()
             self._unsaved = trio.Event()
             try:
-                await run_in_thread(write_durably, self._file, _encode(self._reports))
+                await run_in_thread(state_files.write, self._file, _encode(self._reports))
             except OSError:  # The disk may be full.
                 await trio.sleep(_RETRY_SECONDS)
                 self._unsaved.set()

@@ -11,11 +11,12 @@ from typing import Final
 
 from fileserver.client.access.users import token_setting
 from fileserver.config import ConfigError
-from fileserver.host.durable_file import write_durably
 from fileserver.model.commands import Cas, Proposal, RemoveUser, SetBucket, SetKey, SetUser
 from fileserver.model.errors import Explained
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author, User
+from fileserver.server.directory import state_files
+from fileserver.server.directory.state_check import ADMINS_NAME
 from fileserver.server.member import Member
 from fileserver.server.resources.own_batches import execute_batch
 from fileserver.setup.standalone.buckets import with_download, without_default_cors, without_download
@@ -23,8 +24,6 @@ from fileserver.setup.standalone.environment import BUCKETS, USER, Environment, 
 from fileserver.store.formats.batches import encode_batch
 from raftnode.eventloop.threads import run_in_thread
 
-ADMINS_NAME: Final = "standalone-admins"
-"""Lists the users that came from the variables, to tell a former admin from users that were added by hand."""
 CORS_NAME: Final = "standalone-cors"
 """An empty file. Without it, the volume's buckets date from a release that had no default CORS rule."""
 
@@ -58,6 +57,7 @@ async def _exempt_old_buckets(member: Member) -> None:
     """Keep an upgrade from opening existing buckets to other sites."""
     done = member.directory / CORS_NAME
     if await run_in_thread(done.exists):
+        await run_in_thread(state_files.remember, done)
         return
     store = member.backend.store
     markers = {bucket_of(name) for name in store.table.names_with(b"")}
@@ -66,7 +66,7 @@ async def _exempt_old_buckets(member: Member) -> None:
         new = without_default_cors(old)
         if new != old:
             await _execute(member, BUCKETS, SetBucket(marker, old.checksum, new.encoded))
-    await run_in_thread(write_durably, done, "")
+    await run_in_thread(state_files.write_verbatim, done, "")
 
 
 async def _update_bucket(member: Member, marker: bytes, environment: Environment) -> None:
@@ -108,11 +108,9 @@ async def _execute(member: Member, variable: str, command: Cas | RemoveUser | Se
 def record_admins(directory: Path, names: set[bytes]) -> None:
     """Save the names in a server's directory, if they have changed."""
     if names != _recorded_admins(directory):
-        write_durably(directory / ADMINS_NAME, "".join(f"{name.decode()}\n" for name in sorted(names)))
+        state_files.write(directory / ADMINS_NAME, "".join(f"{name.decode()}\n" for name in sorted(names)))
 
 
 def _recorded_admins(directory: Path) -> set[bytes]:
-    try:
-        return set((directory / ADMINS_NAME).read_bytes().split())
-    except FileNotFoundError:
-        return set()
+    names = state_files.read(directory / ADMINS_NAME) or b""
+    return set(names.split())

@@ -122,7 +122,7 @@ def test_running_servers_are_left_alone(data: Path) -> None:
 
 def test_a_new_cluster_has_one_member_and_skips_versions(data: Path) -> None:
     place = data / "server-2"
-    old_id = identity.read_cluster_id(place)
+    old_id = int((place / "birth-mark").read_text())
     status, said = check("recover", "--yes", "--config", data / "cluster.json", place)
     assert status == 0
     assert "Changes that only other servers have will be lost" in said

@@ -12,7 +12,7 @@ import pytest
 
 from fileserver.config import ConfigError, local_cluster
 from fileserver.server.backend.members import configuration_of
-from fileserver.server.directory import members_file
+from fileserver.server.directory import members_file, state_check
 from fileserver.server.directory.member_watch import with_addresses
 from fileserver.server.directory.members_file import Members, first_members
 from raftnode.storage.errors import DiskFailed
@@ -74,10 +74,10 @@ def test_the_ids_that_early_versions_wrote_must_be_those_of_the_configuration(tm
 
 
 @pytest.mark.parametrize("text", ["", "{}", "7", '{"index": 1, "voters": [7], "learners": []}', "\0\0\0"])
-def test_a_damaged_file_is_reported(tmp_path: Path, text: str) -> None:
+def test_a_damaged_file_is_reported_and_counts_as_missing(tmp_path: Path, text: str) -> None:
     (tmp_path / members_file.MEMBERS_NAME).write_text(text)
-    with pytest.raises(ConfigError, match=rf"^servers: {tmp_path}/members\.json is damaged"):
-        members_file.read(tmp_path, FIVE)
+    assert [damage.path.name for damage in state_check.find_damage(tmp_path)] == [members_file.MEMBERS_NAME]
+    assert members_file.read(tmp_path, FIVE) is None
 
 
 def refusing(number: int) -> object:
