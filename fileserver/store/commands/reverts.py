@@ -5,6 +5,9 @@ A revert writes a new version with the content and attributes of an old one. The
 
 * A lock never comes back, and a revert never replaces one.
 * An existing file keeps its deadline. A deleted file comes back with the TTL that the chosen version had left.
+
+The commit then keeps the replaced versions, as for any write. It lets a revert cross a quota, since the mistake that is
+being undone may have used that up.
 """
 
 from __future__ import annotations
@@ -97,6 +100,7 @@ def _refuse_locks(name: Name, chosen: File, changes: Changes) -> None:
 
 
 def _was_lock(name: Name, file: File, state: State) -> bool:
+    """Return whether a chosen version was a lock. Its TTL only matters if it is older than the field that says so."""
     return is_lock(file, ttl_at_end_of(name, file, state))
 
 
