@@ -140,6 +140,9 @@ def restart_from_snapshots(world):
         crowd.write(f"{folder}keyed", 10)
         before = _description(world.admin(world.here), folder)
         crowd.do("write_expiring", f"{folder}brief", _SHORT_TTL_SECONDS, data=world.data(9))
+        for path in sorted(crowd.files)[1::4]:  # These come last, since a write would close the gaps in its page.
+            crowd.do("delete", path)
+            del crowd.files[path], before[path]
         _restart_after_snapshots(world, f"{folder}keyed")
         # Unlike a read, a quota counts an overdue file until the store has really removed it.
         world.note("sleep", _SHORT_TTL_SECONDS)
