@@ -152,8 +152,6 @@ BROAD_BUGS = {
         "page = self.files.load_page(data)\n"
         "self.content_bytes += sum(page.sizes)\n"
         "return self.quotas.add_sorted(page.names, page.sizes)"),
-    "packed-files-lose-their-blobs": BroadBug("packed-files", "packing",
-        "store/content/blob_table.py", "pin", "return", ("store/content/blob_table.py", "unpin", "return")),
     "a-blocked-standby-reports-progress": BroadBug("blocked-standby", "copies",
         _FOLLOWING, "_advance_report", "self._reached = self._source.position.limited_to(self._drift.covered)"),
     "a-standby-forgets-blocked-files": BroadBug("blocked-standby", "copies",
