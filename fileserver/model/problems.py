@@ -33,6 +33,7 @@ SEVERITIES: Final = {
     "memory_full": CRITICAL,
     "disk_nearly_full": WARNING,
     "content_damaged": WARNING,
+    "storage_damaged": WARNING,
     "peer_refused": WARNING,
     "duplicate_server": WARNING,
     "certificate_refused": WARNING,
@@ -51,6 +52,9 @@ BEHIND_ENTRIES_MAX: Final = 1000
 HUNG_DISK_SECONDS: Final = 3
 """A flush that has been pending for this long counts as hung."""
 STANDBY_LAG_SECONDS_MAX: Final = 300
+REWRITING_ADVICE: Final = (
+    "Keep the server running: it rewrites them from memory, which takes a leader and free disk space. Test its disk."
+)
 _DAY_SECONDS: Final = 86_400
 _EXPIRING_SECONDS: Final = 30 * _DAY_SECONDS
 _EXPIRING_SHARE: Final = 1 / 4
@@ -263,6 +267,9 @@ def _content(status: ServerStatus, server: str) -> _Found:
             "Rewrite or delete those, and then drop their earlier versions with `bin/fs purge NAME`."
         )
         yield "content_damaged", message, _with_unlocking(advice, status)
+    if status.damaged:
+        message = f"{server} has damaged files that it hasn't rewritten yet: {', '.join(status.damaged)}"
+        yield "storage_damaged", message, REWRITING_ADVICE
 
 
 def _peers(status: ServerStatus, server: str) -> _Found:

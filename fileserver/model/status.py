@@ -116,6 +116,9 @@ class CheckpointStatus(_JsonObject):
     large_bytes: int
     unreadable: str | None
     digest: str | None
+    scrubbed_bytes: int = 0
+    damaged: Sequence[str] = ()
+    """The server's own files that it has found damaged, whether or not it has repaired them since."""
 
 
 class StandbyStatus(_JsonObject):
@@ -185,6 +188,8 @@ class ServerStatus(_JsonObject):
     memory: Room = _nested(Room, "memory", {})
     space: Overhead = _nested(Overhead, "space", {})
     content: ContentStatus = _nested(ContentStatus, "content", {})
+    damaged: Sequence[str] = ()
+    """The segments, snapshots and state files that the server has yet to repair."""
     awaits_vote: bool = False
     members_index: int = 0
     servers: Sequence[MemberStatus] = _nested(MemberStatus, "servers", [])
@@ -213,7 +218,7 @@ HIDDEN: Final = "(hidden)"
 _is_public_text: Final = partial(
     re.fullmatch,
     "cluster|cluster_id|predecessors|release|build|role|state_hash|failure|last_backup|date|client|peer|http|memcached"
-    "|s3|s3_url|why|name|digest|ports|plain_ports|refused|address|addresses|host|kind|severity|message|advice",
+    "|s3|s3_url|why|name|digest|ports|plain_ports|refused|address|addresses|host|kind|severity|message|advice|damaged",
 )
 
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Final
 
 from raftnode.runtime import Runtime
 from raftnode.storage.errors import EntriesGone, LogCorrupt
@@ -16,12 +18,22 @@ from statemachine.interface.events import EntriesRead, Event
 from statemachine.interface.ready import EntriesToRead
 from statemachine.raft import Raft
 
+RETRY_US: Final = 100_000
+
 
 class EntryReader:
     """Reads entries in the order in which they are requested."""
 
-    def __init__(self, raft: Raft, storage: Storage, step: Callable[[Event], None], runtime: Runtime) -> None:
-        """``step`` is called with the result of each request."""
+    def __init__(
+        self,
+        raft: Raft,
+        storage: Storage,
+        step: Callable[[Event], None],
+        suspect: Callable[[Path], None],
+        runtime: Runtime,
+    ) -> None:
+        """``step`` is called with the result of each request, and ``suspect`` with a segment that seems damaged."""
+        self._suspect = suspect
         self._raft = raft
         self._storage = storage
         self._ahead: Sequence[bytes] = ()
@@ -51,7 +63,7 @@ class EntryReader:
         self._work.set()
 
     async def run(self) -> None:
-        """Read requested entries until cancelled. Raises LogCorrupt, DiskFailed."""
+        """Read requested entries until cancelled. Raises DiskFailed."""
         while True:
             await self._work.wait()
             self._work = self._runtime.signal()
@@ -64,8 +76,12 @@ class EntryReader:
                     )
                 except EntriesGone:
                     pass
-                except LogCorrupt:
-                    if term == self._raft.current_term:
-                        raise
+                except LogCorrupt as error:
+                    if term == self._raft.current_term and wanted.first_index > self._raft.log.base_index:
+                        # The follower waits until the repair has replaced these entries with a snapshot.
+                        self._suspect(error.path)
+                        await self._runtime.sleep(RETRY_US)
+                        self._queue.append((term, wanted))
+                        continue
                 if term == self._raft.current_term:  # Otherwise another leader may have replaced uncommitted entries.
                     self._step(EntriesRead(wanted.to, wanted.first_index, entries))

@@ -23,8 +23,8 @@ is enough to go on.
 to a new file, and an early snapshot replaces the older files. The previous snapshot is no fallback without its log, but
 it stays, so that uploads can't take the room for the next one.
 
-**Damage.** A follower that asks for a snapshot again after receiving all of it couldn't use it. Then the file is
-checked, and replaced by a new snapshot if it is damaged.
+**Damage.** A follower that asks for a snapshot again after receiving all of it couldn't use it. Then the
+scrubber checks the file (:mod:`raftnode.disk_tasks.scrubber`).
 
 **Attachments** (:mod:`raftnode.attachments`) are on disk before a snapshot gets its name. A follower fetches those that
 it lacks before it reports the snapshot as installed, so it never counts for data that it doesn't have.
@@ -41,6 +41,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
+from pathlib import Path
 
 import attrs
 
@@ -112,6 +113,8 @@ class SnapshotKeeper:
     """Called after a received snapshot has replaced the replica's state."""
     _set_lacks_room: Callable[[bool], None]
     """Called with whether a snapshot is waiting for room."""
+    _suspect: Callable[[Path], None]
+    """Called with a snapshot that seems damaged."""
     _runtime: Runtime
     installing: bool = attrs.field(default=False, init=False)
     attachments: Attachments | None = attrs.field(default=None, init=False)
@@ -138,11 +141,11 @@ class SnapshotKeeper:
     _memory_bytes_max: int = attrs.field(init=False)
     _wanted: Signal = attrs.field(init=False)
     _received: Signal = attrs.field(init=False)
-    _doubted: Signal = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self._memory_bytes_max = self._log_bytes_max // MEMORY_FRACTION
-        self._wanted, self._received, self._doubted = (self._runtime.signal() for _ in range(3))
+        self._wanted = self._runtime.signal()
+        self._received = self._runtime.signal()
         latest = self._storage.snapshots.latest
         self._set_due(0 if latest is None else latest.size_bytes)
 
@@ -213,17 +216,21 @@ class SnapshotKeeper:
         transfer = (wanted.to, meta.index, meta.term)
         if header.offset == 0 and transfer in self._sent_whole:
             self._sent_whole.discard(transfer)
-            self._doubted.set()
+            self._suspect(meta.path)
         if header.done:
             self._sent_whole.add(transfer)
         try:
-            return self._storage.snapshots.read_raw(meta, header.offset, wanted.length)
+            data = self._storage.snapshots.read_raw(meta, header.offset, wanted.length)
         except SnapshotGone:
+            data = None
+        if data is None or len(data) < wanted.length:
+            self._suspect(meta.path)
             return None
+        return data
 
     def tasks(self) -> tuple[Callable[[], Awaitable[None]], ...]:
         """Return the tasks to run until cancelled. They raise DiskFailed."""
-        return self._make_when_wanted, self._check_when_doubted, self._install_when_received
+        return self._make_when_wanted, self._install_when_received
 
     # Making snapshots
 
@@ -276,8 +283,10 @@ class SnapshotKeeper:
                     await self._drop_log(last_index)
             except DiskFull as error:
                 self._say("no room for a snapshot", why=str(error))
-            except (SnapshotCorrupt, SnapshotGone):
-                self._doubted.set()
+            except SnapshotCorrupt as error:
+                self._suspect(error.path)
+            except SnapshotGone:
+                pass  # A newer one has replaced it, or the scrubber will miss it.
 
     def _is_worth_shortening(self) -> bool:
         storage = self._storage
@@ -331,21 +340,6 @@ class SnapshotKeeper:
                     await run_blocking(storage.compact, latest.index + 1)
         await run_blocking(storage.remove_spares)
         return storage.log_bytes < log_bytes
-
-    async def _check_when_doubted(self) -> None:
-        while True:
-            await self._doubted.wait()
-            self._doubted = self._runtime.signal()
-            meta = self._storage.snapshots.latest
-            if meta is None or self.installing:
-                continue
-            try:
-                await self._runtime.run_blocking(self._storage.snapshots.check, meta)
-            except SnapshotGone:
-                continue
-            except SnapshotCorrupt as error:
-                self._say("a snapshot is damaged: another is made", why=str(error))
-                self.request()
 
     async def _make(self) -> None:
         """Make a snapshot, and then shorten the log. Raises DiskFull, DiskFailed."""

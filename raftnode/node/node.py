@@ -26,8 +26,10 @@ from raftnode.cluster_clock import MISSED_US_MIN, ClusterClock
 from raftnode.cluster_id import new_nonce
 from raftnode.disk_tasks.disk_space import DiskSpace
 from raftnode.disk_tasks.entry_reader import EntryReader
+from raftnode.disk_tasks.repairer import Repairer
 from raftnode.disk_tasks.saved_clock import keep_clock, latest_time_us
 from raftnode.disk_tasks.saver import DiskSpeed, Saver
+from raftnode.disk_tasks.scrubber import Scrubber
 from raftnode.disk_tasks.snapshot_keeper import SnapshotKeeper, load_at_start
 from raftnode.network import codec
 from raftnode.network.date_report import DateReport
@@ -164,7 +166,8 @@ class Node:
         )
         if self.raft.configuration is not options.configuration:
             self.raft.choose_peers()
-        self._entry_reader = EntryReader(self.raft, storage, self._step, runtime)
+        self.scrubber: Final = Scrubber(storage, options.scrub_pause_us, log, runtime)
+        self._entry_reader = EntryReader(self.raft, storage, self._step, self.scrubber.suspect, runtime)
         clock_us = latest_time_us(recovered, self.raft.log, self.replica, self._entry_reader.backwards())
         self.clock: Final = ClusterClock(self._now_us, clock_us)
         self._pacer = Pacer(self._now_us, runtime.busy_us)
@@ -194,7 +197,11 @@ class Node:
             _snapshot_log_bytes(options, generator),
             self._snapshot_installed,
             self._snapshot_lacks_room,
+            self.scrubber.suspect,
             runtime,
+        )
+        self._repairer = Repairer(
+            self.raft, self.replica, storage, self._saver, self._snapshots, self.scrubber, self._step, runtime
         )
         self._attachments: Attachments | None = None
         self._gate: EntryGate | None = None
@@ -368,13 +375,16 @@ class Node:
     def tasks(self) -> tuple[Callable[[], Awaitable[None]], ...]:
         """Return the tasks to run alongside the turns, until cancelled.
 
-        They raise DiskFailed when the disk failed for good, or LogCorrupt.
+        They raise DiskFailed when the disk failed for good.
         """
         return (
             self._saver.run,
             self.disk_space.run,
             self._entry_reader.run,
             *self._snapshots.tasks(),
+            self.scrubber.scrub_regularly,
+            self.scrubber.check_suspects,
+            self._repairer.run,
             partial(keep_clock, self.clock, self.raft, self._storage, self._runtime),
             partial(self.catching_up.watch, self._runtime),
         )

@@ -67,6 +67,13 @@ class ClockFile:
         except FileNotFoundError:
             return self._filesystem.open(self._path, OpenMode.CREATE)
 
+    def reopen(self) -> bool:
+        """Let the next reading create the file again. Return whether any reading has been saved."""
+        was_open = self._handle is not None
+        self.close()
+        self._handle = None
+        return was_open
+
     def close(self) -> None:
         """Close the file."""
         if self._handle is not None:

@@ -25,7 +25,7 @@ from raftnode.storage.log_format import (
     SegmentHeader,
     decode_header,
 )
-from raftnode.storage.snapshots import SnapshotMeta, read_chunks
+from raftnode.storage.snapshots import last_entry_of, read_chunks
 
 PIECE_BYTES: Final = 256 << 10
 """About how much one step reads. Checking small frames holds the interpreter's lock, so steps have to be short."""
@@ -54,6 +54,8 @@ class WrittenSegment:
     path: Path
     number: int
     size_bytes: int
+    end_index: int | None
+    """All its entries that still count have lower indexes. None for the segment that is being written."""
 
     def check(self, filesystem: FileSystem) -> Steps:
         """Check the header and every frame."""
@@ -82,20 +84,14 @@ class WrittenSegment:
 class WrittenSnapshot:
     """A snapshot that is kept."""
 
-    meta: SnapshotMeta
+    path: Path
     cluster_hash: bytes
-
-    @property
-    def path(self) -> Path:
-        """The snapshot's file."""
-        return self.meta.path
 
     def check(self, filesystem: FileSystem) -> Steps:
         """Check the header, the footer and every chunk."""
-        entry = self.meta.index, self.meta.term
         read_bytes = 0
         with opened(filesystem, self.path, OpenMode.VERIFY) as handle:
-            for chunk in read_chunks(filesystem, handle, self.path, self.cluster_hash, entry):
+            for chunk in read_chunks(filesystem, handle, self.path, self.cluster_hash, last_entry_of(self.path)):
                 read_bytes += len(chunk)
                 if read_bytes >= PIECE_BYTES:
                     yield read_bytes

@@ -38,6 +38,7 @@ from raftnode.storage.log_format import (
 )
 from raftnode.storage.log_index import read_entries
 from raftnode.storage.log_recovery import FoundLog
+from raftnode.storage.read_back import WrittenSegment
 from raftnode.storage.reserve import Reserve
 from raftnode.storage.segments import (
     Blank,
@@ -58,6 +59,10 @@ _AVERAGED_SAVES = 16
 _SMALL_SEGMENT_BYTES = 4096
 
 _NEVER_VOTED = HardState(0, None)
+
+
+class _BlankGone(DiskFull):
+    """Somebody has deleted the file for the next segment, and with it the space that it held."""
 
 
 @attrs.define
@@ -256,6 +261,18 @@ class SegmentedLog:
                 return False
         return not self._prepare_lock.locked() and not self._closed and self._health.failure is None
 
+    @property
+    def cluster_hash(self) -> bytes:
+        """What stands for the cluster's name in all headers."""
+        return self._identity.cluster_hash
+
+    def written(self) -> list[WrittenSegment]:
+        """Return what each segment contains by now, the oldest first."""
+        with self._segments_lock:
+            *earlier, last = self._segments
+            complete = [WrittenSegment(each.path, each.number, each.size_bytes, each.end_index) for each in earlier]
+            return [*complete, WrittenSegment(last.path, last.number, self._position.offset, end_index=None)]
+
     def save(
         self, hard_state: HardState | None, stretches: Sequence[Stretch], reset: tuple[int, int] | None = None
     ) -> None:
@@ -317,6 +334,8 @@ class SegmentedLog:
                     raise EntriesGone(f"entry {first_index} is no longer in the log") from error
             if isinstance(error, LogCorrupt):
                 raise
+            if isinstance(error, FileNotFoundError):
+                raise LogCorrupt(segment.path, 0, "it is missing") from error
             raise self._health.failed("reading", segment.path, error) from error
 
     def _require_open(self) -> None:
@@ -346,9 +365,10 @@ class SegmentedLog:
         """Write a frame after the last one, in a new segment if necessary. Raises DiskFull, DiskFailed."""
         blank = self._blank
         if blank is not None and self._position.offset + body.frame_bytes > self._position.capacity_bytes:
-            self._start_segment(blank, body)
-        else:
-            self._append(body)
+            with contextlib.suppress(_BlankGone):
+                self._start_segment(blank, body)
+                return
+        self._append(body)
 
     def _write_with_reserve(self, body: FrameBody) -> None:
         self.reserve.free_first_half()
@@ -397,19 +417,23 @@ class SegmentedLog:
         try:
             write_blank(self._filesystem, blank, [header.encode(), *buffers])
             self._filesystem.rename(blank.path, path)
+        except FileNotFoundError as error:
+            self._filesystem.close(blank.handle)
+            self._blank = None
+            raise _BlankGone(f"{blank.path} is missing") from error
         except OSError as error:
             raise self._write_error(path, error, blank.handle, blank.size_bytes) from error
         with self._health.critical("flushing", self._directory):
             self._filesystem.flush_directory(self._directory)
             self._filesystem.close(old.handle)
+        offset = HEADER_BYTES + body.frame_bytes
         with self._segments_lock:
             self._segments[-1].size_bytes = old.offset
             self._segments[-1].end_index = self._next_index
             self._segments.append(Segment(header.number, path, 0, 0))
-        offset = HEADER_BYTES + body.frame_bytes
-        self._position = _Position(
-            blank.handle, header.salt, header.checksum, offset, blank.size_bytes, check, old.sequence + 1
-        )
+            self._position = _Position(
+                blank.handle, header.salt, header.checksum, offset, blank.size_bytes, check, old.sequence + 1
+            )
         self._blank = None
 
     def _write_error(self, path: Path, error: OSError, handle: int, size_bytes: int) -> Exception:

@@ -19,6 +19,7 @@ import re
 import threading
 from collections import deque
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import attrs
@@ -103,7 +104,12 @@ def _write_zeros(filesystem: FileSystem, handle: int, size_bytes: int) -> None:
 def discard(filesystem: FileSystem, blank: Blank) -> None:
     """Remove a blank that isn't needed. Raises OSError."""
     filesystem.close(blank.handle)
-    filesystem.unlink(blank.path)
+    _remove(filesystem, blank.path)
+
+
+def _remove(filesystem: FileSystem, path: Path) -> None:
+    with suppress(FileNotFoundError):  # Somebody else has deleted it.
+        filesystem.unlink(path)
 
 
 def write_blank(filesystem: FileSystem, blank: Blank, buffers: Sequence[Chunk]) -> None:
@@ -139,20 +145,26 @@ class SpareSegments:
         """Take a segment out of the log. Keep at most SPARES_MAX. Raises OSError, and the segment stays then."""
         with self._lock:
             if (segment_number(segment.name) or 0) < self.first_number:
-                self._filesystem.unlink(segment)
+                _remove(self._filesystem, segment)
                 return
             path = segment.with_suffix(".tmp")
-            self._filesystem.rename(segment, path)
+            try:
+                self._filesystem.rename(segment, path)
+            except FileNotFoundError:
+                return
             self._paths.append(path)
             if len(self._paths) > SPARES_MAX:
-                self._filesystem.unlink(self._paths.popleft())
+                _remove(self._filesystem, self._paths.popleft())
 
     def take(self, size_bytes: int) -> Blank | None:
         """Return a file of at least ``size_bytes``, or None. Remove smaller ones. Raises OSError."""
         with self._lock:
             while self._paths:
                 path = self._paths.popleft()
-                handle = self._filesystem.open(path, OpenMode.WRITE)
+                try:
+                    handle = self._filesystem.open(path, OpenMode.WRITE)
+                except FileNotFoundError:
+                    continue
                 try:
                     length_bytes = self._filesystem.size(handle)
                     if length_bytes >= size_bytes:
@@ -163,11 +175,11 @@ class SpareSegments:
                     self._filesystem.close(handle)
                     raise
                 self._filesystem.close(handle)
-                self._filesystem.unlink(path)
+                _remove(self._filesystem, path)
         return None
 
     def remove_all(self) -> None:
         """Free their disk space. Raises OSError."""
         with self._lock:
             while self._paths:
-                self._filesystem.unlink(self._paths.popleft())
+                _remove(self._filesystem, self._paths.popleft())

@@ -427,9 +427,9 @@ class SimulatedDisk:
     def lock(self, path: Path) -> int:
         """See FileSystem."""
         with self._call(Call.LOCK, path.name):
-            if path in self._locks.values():
-                raise BlockingIOError(errno.EWOULDBLOCK, "it is locked", str(path))
             directory = self._directory(path.parent)
+            if any(self._opened(handle)[1] is directory.visible.get(path.name) for handle in self._locks):
+                raise BlockingIOError(errno.EWOULDBLOCK, "it is locked", str(path))
             if path.name not in directory.visible:
                 directory.change((path.name, _File()))
             handle = self._add_handle(path, self._file(path))

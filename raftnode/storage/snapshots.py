@@ -72,6 +72,12 @@ def snapshot_path(directory: Path, index: int, term: int) -> Path:
     return directory / f"snapshot-{index:016d}-{term:016d}.snap"
 
 
+def last_entry_of(path: Path) -> tuple[int, int]:
+    """Return the index and the term in a snapshot's name."""
+    _, index, term = path.stem.split("-")
+    return int(index), int(term)
+
+
 def find_snapshots(
     filesystem: FileSystem, directory: Path, names: Sequence[str], cluster_hash: bytes, distrusted: Collection[Path]
 ) -> FoundSnapshots:
@@ -115,6 +121,11 @@ class SnapshotStore:
         """The newest snapshot, or None."""
         with self._lock:
             return self._kept[-1] if self._kept else None
+
+    def paths(self) -> list[Path]:
+        """Return the files of all snapshots, including those that were damaged at the start."""
+        with self._lock:
+            return [meta.path for meta in self._kept] + [path for _, path in self._damaged]
 
     def find(self, index: int, term: int) -> SnapshotMeta | None:
         """Return the snapshot that ends with this entry, or None if it isn't kept."""
@@ -197,6 +208,13 @@ class SnapshotStore:
             oldest_index = self._kept[0].index if self._kept else 0
         self._remove([kept.path for kept in old])
         return oldest_index
+
+    def remove_before(self, index: int) -> None:
+        """Remove the snapshots before the one with this last entry, even if they are being sent. Raises DiskFailed."""
+        with self._lock:
+            old = [kept.path for kept in self._kept if kept.index < index]
+            self._kept = [kept for kept in self._kept if kept.index >= index]
+        self._remove(old)
 
     def discard(self, meta: SnapshotMeta) -> None:
         """Remove a snapshot for good, which the log must not depend on. Raises DiskFailed."""

@@ -33,11 +33,12 @@ from pathlib import Path
 import attrs
 
 from raftnode.storage.checksums import UPGRADED_FORMAT
-from raftnode.storage.clock_file import ClockFile
+from raftnode.storage.clock_file import CLOCK_NAME, ClockFile
 from raftnode.storage.errors import DirectoryInUse, DiskHealth, StorageError
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.log_recovery import LoadLimit
+from raftnode.storage.read_back import Damage, WrittenFile, WrittenSnapshot
 from raftnode.storage.recovery import Recovered, recover
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.snapshots import SnapshotStore
@@ -197,9 +198,13 @@ class Storage:
         """Return whether the retired log and all snapshots before an entry are gone for good. Raises DiskFailed."""
         if self._log.has_retired or self.snapshots.remove_old() < index:
             return False
+        self.flush_directory()
+        return True
+
+    def flush_directory(self) -> None:
+        """Make the removal of files permanent. Raises DiskFailed."""
         with self.health.critical("flushing", self.directory):
             self.filesystem.flush_directory(self.directory)
-        return True
 
     def read_entries(self, first_index: int, last_index: int) -> tuple[bytes, ...]:
         """Read saved entries from ``first_index`` on: at least one, and at most up to ``last_index``.
@@ -207,6 +212,41 @@ class Storage:
         Raises EntriesGone, LogCorrupt, DiskFailed.
         """
         return self._log.read(first_index, last_index)
+
+    def files(self) -> dict[Path, WrittenFile]:
+        """Return the segments and snapshots that are in use. A file leaves this list before it is removed."""
+        snapshots = [WrittenSnapshot(path, self._log.cluster_hash) for path in self.snapshots.paths()]
+        files: list[WrittenFile] = [*self._log.written(), *snapshots]
+        return {file.path: file for file in files}
+
+    def list_missing(self) -> list[Path]:
+        """Return those of the `files` that the directory lacks. They may have been removed just now."""
+        return self._missing(self.files())
+
+    def _missing(self, paths: Collection[Path]) -> list[Path]:
+        try:
+            names = set(self.filesystem.list_directory(self.directory))
+        except OSError:  # The process may lack resources.
+            return []
+        return [path for path in paths if path.name not in names]
+
+    def restore_lock_and_clock(self) -> list[Damage]:
+        """Create these two files again if they were deleted, and report that. Call this from the thread that saves."""
+        lock = self.directory / "lock"
+        clock = self.directory / CLOCK_NAME
+        missing = self._missing((lock, clock))
+        found = []
+        if clock in missing and self._clock.reopen():
+            found.append(Damage(clock, "it is missing", is_repaired=True))
+        if lock in missing:
+            try:
+                handle = self.filesystem.lock(lock)
+            except OSError:
+                return [*found, Damage(lock, "it is missing")]
+            self.filesystem.close(self._lock_handle)
+            self._lock_handle = handle
+            found.append(Damage(lock, "it is missing", is_repaired=True))
+        return found
 
     def prepare_next(self) -> None:
         """Prepare the next segment of the log. Call this in a worker thread; saves can go on.

@@ -3,6 +3,8 @@
 A `Checkpoint` in the log tells all servers to hash their files as they are at that point, and to put the digest into
 the log. The program compares the digests, and tells the servers whose digest isn't that of the majority. Such a server
 stops, because its clients might get wrong content. It believes only the log, not the program.
+
+Before it reports its digest, each server also scrubs its log, its snapshots and its state files.
 """
 
 from __future__ import annotations
@@ -52,6 +54,9 @@ class Comparison:
         """The digest; None until all files are hashed, and the other servers can know it."""
         self.differs = runtime.signal()
         """Set when this server turns out to have something else than most servers."""
+        self._damaged: list[str] = []
+        self._scrubbed_from_bytes: int | None = None
+        """The scrubber's count when this checkpoint's scrub began; None unless that is in progress."""
         self._noticed: CheckpointState | None = None
         self._has_checkpoint = runtime.signal()
         self._store = store
@@ -78,12 +83,15 @@ class Comparison:
         """Return what the status says of the last checkpoint, if there was one since the start."""
         if not self.checkpoint:
             return None
+        begun_bytes = self._scrubbed_from_bytes
         return CheckpointStatus(
             name=self.checkpoint.decode("utf-8", "replace"),
             files=self.files,
             large_bytes=self.large_bytes,
             unreadable=None if self.unreadable is None else path_of(self.unreadable).decode("utf-8", "replace"),
             digest=self.digest,
+            scrubbed_bytes=0 if begun_bytes is None else self._node.scrubber.read_bytes - begun_bytes,
+            damaged=self._damaged,
         )
 
     def notice_checkpoint(self) -> None:
@@ -116,6 +124,7 @@ class Comparison:
         self.files = 0
         self.large_bytes = 0
         self.unreadable = None
+        self._damaged = []
         digest = blake2b(checkpoint.summary, digest_size=DIGEST_BYTES)
         while (files := checkpoint.next_slice(SLICE_FILES, SLICE_BYTES)) is not None:
             if not await self._add(digest, files, checkpoint):
@@ -126,7 +135,15 @@ class Comparison:
                 if SEPARATOR not in first_name:
                     self.files += len(files)
         if self._store.checkpoint is checkpoint:  # Otherwise a later one has ended the view.
+            await self._scrub()
+        if self._store.checkpoint is checkpoint:
             self._report(checkpoint, digest.hexdigest())
+
+    async def _scrub(self) -> None:
+        scrubber = self._node.scrubber
+        self._scrubbed_from_bytes = scrubber.read_bytes
+        self._damaged = [damage.path.name for damage in await scrubber.scrub()]
+        self._scrubbed_from_bytes = None
 
     async def _add(self, digest: blake2b, files: Sequence[tuple[bytes, File]], checkpoint: CheckpointState) -> bool:
         """Hash files. Return False if one can't be read, or if there is a later checkpoint."""

@@ -120,6 +120,7 @@ def status_of(
             damaged_files=len(blobs.states.damaged),
             replicating_bytes=blobs.distributor.replicating_bytes,
         ),
+        damaged=[damage.path.name for damage in node.scrubber.unrepaired],
         awaits_vote=config.wants_vote and raft.server_id not in raft.configuration.electors,
         members_index=node.members_index,
         servers=servers,

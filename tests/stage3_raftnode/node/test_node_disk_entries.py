@@ -9,10 +9,11 @@ from trio.testing import MockClock
 
 from raftnode.disk_tasks.snapshot_keeper import MEMORY_FRACTION
 from raftnode.storage import log_index
-from raftnode.storage.errors import DiskFailed, LogCorrupt
+from raftnode.storage.errors import DiskFailed
 from raftnode.storage.simulated_disk import Call
 from statemachine.interface.options import Options
 from tests.stage3_raftnode.node.clusters import Cluster, Server, numbered, open_cluster
+from tests.stage3_raftnode.node.harms import HARMS, damage
 from tests.stage3_raftnode.storage.storage_tools import log_names, small_segments
 from tests.support.effort import first
 
@@ -99,17 +100,22 @@ async def test_a_log_that_cannot_be_read_ends_the_server(autojump_clock: MockClo
 
 
 @pytest.mark.full
-async def test_a_damaged_log_ends_the_server_that_has_to_read_it(autojump_clock: MockClock) -> None:
-    """It couldn't start with that log either, and the other servers have the data."""
-    async with open_cluster(snapshot_log_bytes=LOG_BYTES) as cluster:
+@pytest.mark.parametrize("harm", HARMS)
+@pytest.mark.parametrize("size", [3, 5])
+async def test_a_leader_that_meets_a_damaged_segment_sends_a_snapshot(
+    autojump_clock: MockClock, harm: str, size: int
+) -> None:
+    """Of three servers, only the follower is left, so that nothing can be committed until it has caught up."""
+    async with open_cluster(size, snapshot_log_bytes=LOG_BYTES) as cluster:
         leader, follower = await behind(cluster)
-        name = log_names(leader.disk, leader.directory)[1]
-        leader.disk.damage(leader.directory / name, 1000)
+        await cluster.others(leader, follower)[0].kill()
+        damage(leader, leader.directory / log_names(leader.disk, leader.directory)[1], harm)
+        leader.submit(b"last")
         cluster.network.heal_all()
-        await cluster.until(lambda: not leader.running)
-        assert isinstance(leader.ended_by, BaseExceptionGroup)
-        assert leader.ended_by.split(LogCorrupt)[1] is None
-        await cluster.until(lambda: len(follower.items) == COUNT + 1)
+        await cluster.settle(b"last")
+        assert leader.running
+        assert follower.has_said("snapshot installed")
+        await cluster.until(lambda: leader.has_said("file repaired"))
 
 
 async def test_a_long_log_is_replayed_from_disk(autojump_clock: MockClock) -> None:

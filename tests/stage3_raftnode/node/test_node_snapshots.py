@@ -217,7 +217,7 @@ async def test_a_leader_whose_snapshot_is_damaged_makes_another(autojump_clock: 
         cluster.network.heal_all()
         await cluster.settle()
         assert follower.has_said("a received snapshot could not be used")
-        assert leader.has_said("a snapshot is damaged: another is made")
+        assert leader.has_said("a file is damaged")
         assert follower.has_said("snapshot installed")
 
 

@@ -21,8 +21,8 @@ from fileserver.client.operating.members import Members, why_silent
 from fileserver.client.operating.verdict import majority_digest
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.admin import Compare
-from fileserver.model.problems import named
-from fileserver.model.status import ServerStatus
+from fileserver.model.problems import REWRITING_ADVICE, named
+from fileserver.model.status import CheckpointStatus, ServerStatus
 
 POLL_SECONDS: Final = 0.1
 UNREADABLE_ADVICE: Final = (
@@ -38,10 +38,11 @@ def verify(cluster: ClusterAccess, as_json: bool) -> None:
     """Check that all servers hold identical files.
 
     Files and their content are compared at the same point in the log, while clients keep working. A server that differs
-    from the majority stops, because it might serve incorrect content.
+    from the majority stops, because it might serve incorrect content. Each server also checks its log, snapshots and
+    state files on disk, and rewrites damaged ones.
 
-    Exit status: 0 if all servers hold the same files, 1 if one differs or can't read a file, and 4 if one can't be
-    compared now.
+    Exit status: 0 if all servers hold the same files, 1 if one differs or can't read or repair a file, and 4 if one
+    can't be compared now.
     """
     cluster.act_as_admin()
     name = secrets.token_hex(8)
@@ -52,7 +53,11 @@ def verify(cluster: ClusterAccess, as_json: bool) -> None:
         status = ServerStatus.parse(client.status())
         servers = servers_of(status)
         with Members(cluster.client_with(cluster.auth(), *status.addresses.values()), status) as members:
-            digests, files, unreadable = _digests(members, servers, name, cluster.timeout_seconds)
+            checkpoints = _checkpoints(members, servers, name, cluster.timeout_seconds)
+            is_repaired = _report_damage(members, checkpoints, cluster.timeout_seconds)
+        digests = {server: each.digest for server, each in checkpoints.items() if each.digest is not None}
+        unreadable = {server: each.unreadable for server, each in checkpoints.items() if each.unreadable}
+        files = max((each.files for each in checkpoints.values()), default=0)
         for server, path in sorted(unreadable.items()):
             click.echo(f"server {server} can't read {visible(path)}, and no other server has sent it", err=True)
         silent = sorted(servers.keys() - digests.keys())
@@ -85,7 +90,7 @@ def verify(cluster: ClusterAccess, as_json: bool) -> None:
         )
     if late := [server for server in silent if server not in unreadable]:
         click.echo(f"not compared, because of no answer in time: {named(late)}", err=True)
-    if different or unreadable:
+    if different or unreadable or not is_repaired:
         sys.exit(Exit.FAILED)
     sys.exit(Exit.NOT_APPLIED if silent else Exit.OK)
 
@@ -106,33 +111,53 @@ def _stop(
     return refusals
 
 
-def _digests(
-    members: Members, servers: Servers, name: str, timeout_seconds: float
-) -> tuple[dict[int, str], int, dict[int, str]]:
-    """Wait for the digests of all servers. Give up on servers that make no progress within ``--timeout``.
+def _checkpoints(members: Members, servers: Servers, name: str, timeout_seconds: float) -> dict[int, CheckpointStatus]:
+    """Wait for the digests of all servers, and return how far each has got.
 
-    Return the digests by server, the number of files, and the path that each server is stuck at, if it can't read one.
+    Give up on servers that make no progress within ``--timeout``.
     """
-    digests: dict[int, str] = {}
-    unreadable: dict[int, str | None] = {}
-    progress = dict.fromkeys(servers, (-1, 0))
+    checkpoints: dict[int, CheckpointStatus] = {}
+    progress = dict.fromkeys(servers, (-1, 0, 0))
     deadlines = dict.fromkeys(servers, time.monotonic() + timeout_seconds)
-    while waiting := [each for each in servers if each not in digests and time.monotonic() < deadlines[each]]:
+    while waiting := [each for each, deadline in deadlines.items() if time.monotonic() < deadline]:
         for server in waiting:
             status = members.status_of(server)
             checkpoint = status.checkpoint if status else None
             if checkpoint is None or checkpoint.name != name:
                 continue
+            checkpoints[server] = checkpoint
+            done = (checkpoint.files, checkpoint.large_bytes, checkpoint.scrubbed_bytes)
             if checkpoint.digest is not None:
-                digests[server] = checkpoint.digest
-            unreadable[server] = checkpoint.unreadable
-            hashed = (checkpoint.files, checkpoint.large_bytes)
-            if hashed > progress[server]:
-                progress[server] = hashed
+                del deadlines[server]
+            elif done != progress[server]:
+                progress[server] = done
                 deadlines[server] = time.monotonic() + timeout_seconds
         time.sleep(POLL_SECONDS)
-    files, _ = max(progress.values())
-    return digests, files, {server: path for server, path in unreadable.items() if path}
+    return checkpoints
+
+
+def _report_damage(members: Members, checkpoints: Mapping[int, CheckpointStatus], timeout_seconds: float) -> bool:
+    """Wait for the servers to repair their damaged files, and name these. Return whether all are repaired."""
+    deadline = time.monotonic() + timeout_seconds
+    is_repaired = True
+    for server, checkpoint in sorted(checkpoints.items()):
+        if not checkpoint.damaged:
+            continue
+        found = f"server {server} has found damaged files ({', '.join(checkpoint.damaged)})"
+        if _await_repair(members, server, deadline):
+            click.echo(f"{found}, and has repaired them: test its disk", err=True)
+        else:
+            click.echo(f"{found}, and hasn't repaired them yet. {REWRITING_ADVICE}", err=True)
+            is_repaired = False
+    return is_repaired
+
+
+def _await_repair(members: Members, server: int, deadline: float) -> bool:
+    while (status := members.status_of(server)) is None or status.damaged:
+        if time.monotonic() >= deadline:
+            return False
+        time.sleep(POLL_SECONDS)
+    return True
 
 
 def _list(digests: Mapping[int, str], wanted: str) -> str:

@@ -1,0 +1,218 @@
+"""Damage each file that a real server has created, so that a new kind of file is covered without a new test.
+
+No wrong or older data is served, no healthy server stops, and ``check`` agrees with what the start does.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from fileserver.client import Client
+from fileserver.host.state_format import content_of
+from fileserver.testing import Cluster, cluster
+from tests.support.clusters import noise, run_program
+from tests.support.mounts import until
+from tests.support.prepared_servers import Site
+
+Harm = Callable[[Path], None]
+LARGE = noise(1, 300_000)
+WITHOUT_STATE = re.compile(r".*\.log|.*\.tmp|pid|reserve|scrub").fullmatch
+"""Nothing relies on the content of these, so their damage needs no report."""
+REWRITTEN_ANYWAY = re.compile(r"clock|lock|end-of-log").fullmatch
+"""These are empty, or the next write may heal them before anybody looks."""
+
+
+def flip(path: Path) -> None:
+    """Flip a bit in the middle of what has been written."""
+    with path.open("r+b") as file:
+        if data := file.read().rstrip(b"\0"):
+            offset = len(data) // 2
+            os.pwrite(file.fileno(), bytes([data[offset] ^ 1]), offset)
+
+
+def shorten(path: Path) -> None:
+    os.truncate(path, len(path.read_bytes().rstrip(b"\0")) // 2)
+
+
+def delete(path: Path) -> None:
+    path.unlink()
+
+
+HARMS = (flip, shorten, delete)
+
+
+def files_in(place: Path) -> list[Path]:
+    return sorted(path for path in place.rglob("*") if path.is_file())
+
+
+def is_log_or_content(path: Path) -> bool:
+    return path.suffix in (".seg", ".snap", ".blob")
+
+
+class Subject:
+    """A cluster whose first server has been restarted, and has segments, snapshots and blobs."""
+
+    def __init__(self, servers: Cluster) -> None:
+        self.servers = servers
+        self.place = servers.directory / "server-1"
+        self.writes = 0
+        with Client(servers.servers) as client:
+            client.write("large", LARGE)
+            while len([*self.place.glob("*.snap")]) < 2:
+                client.write("filler", noise(self.writes, 2000))
+        self.write()
+        servers.stop(1)
+        servers.restart(1)
+
+    def write(self) -> None:
+        self.writes += 1
+        with Client(self.servers.servers) as client:
+            client.write("counter", str(self.writes))
+
+    def assert_everybody_serves_everything(self) -> None:
+        for server_id, address in zip(self.servers.ids, self.servers.servers, strict=True):
+            with Client(address) as client:
+                assert client.read("counter").content == str(self.writes).encode()
+                assert client.read("large").content == LARGE
+            assert not re.search("can't serve|Traceback|move .* away", self.servers.log(server_id))
+        self.write()
+
+    def damage_while_running(self, paths: list[Path], harm: Harm) -> None:
+        expected = [path.name for path in paths if not WITHOUT_STATE(path.name) and not REWRITTEN_ANYWAY(path.name)]
+        for path in paths:
+            harm(path)
+        done = run_program("fs", "--servers", ",".join(self.servers.servers), "verify")
+        assert done.returncode == 0, done.stderr
+        log = self.servers.log(1) if (self.place / "server.log").exists() else ""
+        for name in expected:
+            # The server may have been quicker than verify. Blobs are only reported in the log.
+            assert name in done.stderr or name in log or name.endswith(".blob"), done.stderr
+        (self.place / "server.log").touch()
+        self.assert_everybody_serves_everything()
+        self.servers.stop(1)
+        self.assert_intact()
+        self.servers.restart(1)
+        self.assert_everybody_serves_everything()
+
+    def damage_while_stopped(self, names: list[str], harm: Harm) -> None:
+        self.servers.stop(1)
+        for name in names:
+            harm(self.place / name)
+        done = run_program("fileserver", "check", self.place)
+        assert "away" not in done.stdout
+        assert (done.returncode, "just start the server" in done.stdout) in ((0, False), (1, True)), done.stdout
+        if harm is not delete:
+            for name in {*names} & {"birth-mark", "members.json", "last-state", "contact.json"}:
+                assert f"{name} is damaged" in done.stdout
+        self.servers.restart(1)
+        self.assert_everybody_serves_everything()
+
+    def small_files(self) -> list[str]:
+        """Return the files of the stopped server, other than its log and its content."""
+        self.servers.stop(1)
+        names = [path.name for path in files_in(self.place) if not is_log_or_content(path)]
+        self.servers.restart(1)
+        return names
+
+    def assert_intact(self) -> None:
+        done = run_program("fileserver", "check", self.place)
+        assert done.returncode == 0, done.stdout
+
+
+def three_servers():
+    return cluster(3, snapshot_log_bytes=20_000, encrypted_disks=True)
+
+
+@pytest.mark.parametrize("harm", [flip, *(pytest.param(each, marks=pytest.mark.slow) for each in (shorten, delete))])
+def test_all_files_at_once(harm: Harm) -> None:
+    with three_servers() as servers:
+        subject = Subject(servers)
+        subject.assert_everybody_serves_everything()
+        subject.damage_while_running(files_in(subject.place), harm)
+        subject.damage_while_stopped(subject.small_files(), harm)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("harm", HARMS)
+def test_each_file_of_a_running_server(harm: Harm) -> None:
+    with three_servers() as servers:
+        subject = Subject(servers)
+        subject.assert_everybody_serves_everything()
+        for path in files_in(subject.place):
+            # Earlier repairs replace segments and snapshots, so take the oldest or the newest that is there now.
+            alike = sorted(subject.place.glob(f"*{path.suffix}")) if path.suffix in (".seg", ".snap") else [path]
+            for position in (0, -1)[: len(alike)]:
+                alike = sorted(subject.place.glob(f"*{path.suffix}")) if len(alike) > 1 else alike
+                if alike[position].exists():
+                    subject.damage_while_running([alike[position]], harm)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("harm", HARMS)
+def test_each_small_file_of_a_stopped_server(harm: Harm) -> None:
+    with three_servers() as servers:
+        subject = Subject(servers)
+        for name in subject.small_files():
+            subject.damage_while_stopped([name], harm)
+        servers.stop(1)
+        subject.assert_intact()
+
+
+@pytest.mark.parametrize("has_snapshot", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_a_wrong_cluster_id_without_a_checksum_is_corrected_from_the_log(has_snapshot: bool) -> None:
+    """Earlier releases wrote no checksum, and an odd id counts as that of an older cluster."""
+    with three_servers() if has_snapshot else cluster(3) as servers:
+        if has_snapshot:
+            Subject(servers)
+        with Client(servers.servers[0]) as client:
+            client.write("greeting", "hello")
+        servers.stop(1)
+        mark = servers.directory / "server-1/birth-mark"
+        cluster_id = int(content_of(mark.read_bytes()))
+        mark.write_text(f"{cluster_id ^ 1}\n")
+        servers.restart(1)
+        for server_id, address in zip(servers.ids, servers.servers, strict=True):
+            with Client(address) as client:
+                client.write("greeting", "again")
+            assert "another cluster" not in servers.log(server_id)
+        until(lambda: int(mark.read_text()) == cluster_id, 30)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("harm", HARMS)
+def test_each_file_of_a_joined_server(tmp_path: Path, harm: Harm) -> None:
+    """Its configuration names no other server. Files that people edit are named in an error, and never replaced."""
+    with Site(tmp_path / "site") as site:
+        first, second = site.machines[:2]
+        site.found()
+        assert second.prepare("join", site.invite(first)).returncode == 0
+        second.start()
+        second.wait_for_voters(1, 2)
+        second.kill()
+        for path in files_in(second.directory):
+            if is_log_or_content(path) or not path.exists():
+                continue
+            original = shutil.copy2(path, tmp_path / "original")
+            harm(path)
+            checked = run_program("fileserver", "check", second.directory)
+            if "UNUSABLE" in checked.stdout:
+                started = run_program("fileserver", "--dir", second.directory)
+                assert started.returncode != 0
+                assert path.name in started.stderr
+                assert path.name in checked.stdout
+                assert "away" not in started.stderr + checked.stdout
+            else:
+                second.start()
+                with site.admin(second) as client:
+                    client.write("name", path.name)
+                second.wait_for_voters(1, 2)
+                second.kill()
+            if path.parent == second.directory:
+                shutil.copy2(original, path)
+        assert first.process.poll() is None
