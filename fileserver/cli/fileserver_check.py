@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from pathlib import Path
 from typing import Final
@@ -9,6 +10,7 @@ from typing import Final
 import click
 
 from fileserver.cli.common import explain, fail
+from fileserver.cli.fileserver_check_config import why_unusable
 from fileserver.cli.server_directories import DIRECTORY, DIRECTORY_OPTION, directories_of
 from fileserver.cli.terminal import visible
 from fileserver.host.process.exit_status import Exit
@@ -16,6 +18,7 @@ from fileserver.host.process.programs import as_typed
 from fileserver.server.directory.check import DirectoryContents
 from fileserver.server.directory.check import check as check_directory
 from fileserver.server.directory.last_state import ReplayDiverged
+from fileserver.setup.directory import AUTHORITY_KEY_NAME, CONFIG_NAME
 from raftnode.storage.errors import Corrupt, DirectoryInUse, StorageError, WrongDirectory
 
 WHAT_TO_DO: Final = (
@@ -24,6 +27,10 @@ WHAT_TO_DO: Final = (
 )
 INVARIANT_ADVICE: Final = (
     "This points to a bug, not to a damaged disk. Keep a copy of the directory, and report this message."
+)
+CONFIGURATION_ADVICE: Final = (
+    "Correct or restore that file. Until then, the server can't start or can't renew its certificate. All servers have "
+    "the same ca.pem and ca.key."
 )
 CONTENT_ADVICE: Final = (
     "Just start the server: it fetches these files from the others. If no running server has them, copy the files with "
@@ -60,9 +67,20 @@ def check(argument: Path | None, option: Path | None) -> None:
         is_damaged |= bool(contents.damaged_snapshots or contents.damaged_content or contents.broken_invariant)
         is_damaged |= bool(contents.damaged_state)
         _describe(directory, contents)
+        is_damaged |= not _check_configuration(directory, contents.server_id)
     if is_unusable:
         print(as_typed(WHAT_TO_DO))
     sys.exit(Exit.FAILED if is_damaged else Exit.OK)
+
+
+def _check_configuration(directory: Path, server_id: int) -> bool:
+    """Report if the configuration beside a server's directory can't be used, and return whether it can."""
+    config_file = directory.absolute().parent / CONFIG_NAME
+    is_prepared = os.path.exists(config_file.with_name(AUTHORITY_KEY_NAME))
+    why = why_unusable(config_file, server_id) if is_prepared or os.access(config_file, os.R_OK) else None
+    if why is not None:
+        print(f"{config_file.parent}: the configuration is UNUSABLE\n  {why}\n  {CONFIGURATION_ADVICE}")
+    return why is None
 
 
 def _describe(directory: Path, contents: DirectoryContents) -> None:

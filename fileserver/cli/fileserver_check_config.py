@@ -33,6 +33,17 @@ def check_configuration(config_file: Path, server_id: int | None) -> None:
     print(f"{config_file} is valid")
 
 
+def why_unusable(config_file: Path, server_id: int) -> str | None:
+    """Return why a server can't start with a configuration file, or with the CA that init or join has saved."""
+    try:
+        config = load_config(config_file)
+        if config.authority_key and any(server.server_id == server_id for server in config.servers):
+            _try_certificates(config, server_id)
+    except ConfigError as error:
+        return str(ConfigError(error.key, error.why, source=str(config_file)))
+    return None
+
+
 def _try_certificates(config: ClusterConfig, server_id: int) -> None:
     """Raises ConfigError."""
     if config.authority_key:

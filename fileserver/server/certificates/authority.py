@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
+from contextlib import suppress
 from datetime import UTC, datetime
 from functools import lru_cache
 from hashlib import sha256
@@ -98,10 +99,17 @@ class Authority:
         """Return the period of a certificate that is followed by its key; None unless it is ours, for these hosts."""
         try:
             key = serialization.load_pem_private_key(pem.encode(), password=None)
-            certificate = x509.load_pem_x509_certificate(pem.encode())
+            certificate, *_chain = x509.load_pem_x509_certificates(pem.encode())
             certificate.verify_directly_issued_by(self._certificate)
             names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509.ExtensionNotFound):
+        except (
+            ValueError,
+            TypeError,
+            InvalidSignature,
+            UnsupportedAlgorithm,
+            x509.ExtensionNotFound,
+            x509.InvalidVersion,
+        ):
             return None
         if certificate.public_key() != key.public_key() or {*names} != {*_alternative_names(hosts)}:
             return None
@@ -151,11 +159,16 @@ def _parse(contents: TlsContents) -> Authority:
         raise CertificateError("key", f"{files.key} isn't an RSA, ECDSA or Ed25519 key")
     try:
         certificates = x509.load_pem_x509_certificates(contents.cert.encode())
-    except ValueError as error:
+    except (ValueError, x509.InvalidVersion) as error:
         raise CertificateError("ca", f"{files.cert} has no certificates in PEM format") from error
-    for certificate in certificates:
-        if certificate.public_key() == key.public_key():
-            return Authority(certificate, key)
+    try:
+        for certificate in certificates:
+            if certificate.public_key() == key.public_key():
+                with suppress(ValueError, UnsupportedAlgorithm):  # Another CA, or an old algorithm, may have signed it.
+                    certificate.verify_directly_issued_by(certificate)
+                return Authority(certificate, key)
+    except (ValueError, InvalidSignature, UnsupportedAlgorithm) as error:
+        raise CertificateError("ca", f"{files.cert} has a damaged certificate") from error
     raise CertificateError("key", f"{files.key} isn't the key of a certificate in {files.cert}")
 
 
