@@ -87,6 +87,7 @@ USUAL_SLICE_FILES = Meter().slice_files
 TICK_US = 1_000_000
 STARVED_TICKS = 5
 """A scheduler that stays busy for longer is starving a client: no simulated workload takes this long."""
+_DAMAGING_FAULTS = {FaultKind.ROT}
 AnyConnection: TypeAlias = Conversation[Any]
 
 _WORK_US = (*[1] * 30, BUDGET_MAX)
@@ -684,6 +685,13 @@ class SimulatedServer:
             page_files=rng.choice((2, 3, 8)),
         )
 
+    def _scrub_pause_us(self) -> int:
+        """Return the pause for this boot. Where files get damaged, a repair or the next start may come first."""
+        if not _DAMAGING_FAULTS & {*self.options.faults}:
+            return 3600 * TICK_US
+        rng = Random(f"scrubbing {self.environment.seed} {self.server_id} {self.boots}")
+        return rng.choice((1, 3, 60)) * TICK_US
+
     def _recover(self) -> None:
         environment = self.environment
         self.runtime = self.make_runtime()
@@ -705,6 +713,7 @@ class SimulatedServer:
                         snapshot_log_bytes=self.options.snapshot_log_bytes,
                         round_bytes_enough=self.options.round_bytes_enough,
                         in_place_bytes_max=self.options.in_place_bytes_max,
+                        scrub_pause_us=self._scrub_pause_us(),
                         versions=served_versions(self.release.number),
                     ),
                     self.storage,
