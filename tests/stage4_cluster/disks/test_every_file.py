@@ -190,7 +190,7 @@ def test_each_file_of_a_joined_server(tmp_path: Path, harm: Harm) -> None:
     """Its configuration names no other server. Files that people edit are named in an error, and never replaced."""
     with Site(tmp_path / "site") as site:
         first, second = site.machines[:2]
-        site.found()
+        site.found().start()
         assert second.prepare("join", site.invite(first)).returncode == 0
         second.start()
         second.wait_for_voters(1, 2)
@@ -201,11 +201,12 @@ def test_each_file_of_a_joined_server(tmp_path: Path, harm: Harm) -> None:
             original = shutil.copy2(path, tmp_path / "original")
             harm(path)
             checked = run_program("fileserver", "check", second.directory)
-            if "UNUSABLE" in checked.stdout:
+            is_edited = path.name in ("cluster.json", "ca.pem", "ca.key")
+            assert ("UNUSABLE" in checked.stdout and path.name in checked.stdout) == is_edited, path
+            if is_edited and path.name != "ca.key":  # Only the next certificate needs the key.
                 started = run_program("fileserver", "--dir", second.directory)
                 assert started.returncode != 0
                 assert path.name in started.stderr
-                assert path.name in checked.stdout
                 assert "away" not in started.stderr + checked.stdout
             else:
                 second.start()
