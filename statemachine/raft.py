@@ -79,8 +79,8 @@ class Raft(Core):
     """A server's Raft. Callers may read the properties below and these attributes, and write none.
 
     ``server_id``, ``options``, ``now_us``; ``configuration``, ``configuration_index``, ``is_removed``;
-    ``current_term``, ``voted_for``, ``may_have_forgotten``; ``log``, ``commit_index``, ``known_commit_index``,
-    ``snapshot``, ``incoming``; ``leader_id``, ``is_leader``.
+    ``current_term``, ``voted_for``, ``may_have_forgotten``, ``lost_entry``; ``log``, ``commit_index``,
+    ``known_commit_index``, ``snapshot``, ``incoming``; ``leader_id``, ``is_leader``.
     """
 
     def __init__(

@@ -15,15 +15,15 @@ from fileserver.cli.server_directories import DIRECTORY, DIRECTORY_OPTION, direc
 from fileserver.cli.terminal import visible
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
+from fileserver.server.directory import data_loss
 from fileserver.server.directory.check import DirectoryContents
 from fileserver.server.directory.check import check as check_directory
-from fileserver.server.directory.last_state import ReplayDiverged
 from fileserver.setup.directory import AUTHORITY_KEY_NAME, CONFIG_NAME
-from raftnode.storage.errors import Corrupt, DirectoryInUse, StorageError, WrongDirectory
+from raftnode.storage.errors import Corrupt, DirectoryInUse, SnapshotCorrupt, StorageError
 
 WHAT_TO_DO: Final = (
-    "A damaged server can't start from these files. If a majority of the other servers works, move its directory away "
-    "and start it: it gets everything from them. Otherwise restore a backup, or see bin/fileserver recover --help."
+    "Too little is left to say more. If the cluster has other servers, start this one: it gets everything from them. "
+    "Otherwise restore a backup."
 )
 INVARIANT_ADVICE: Final = (
     "This points to a bug, not to a damaged disk. Keep a copy of the directory, and report this message."
@@ -49,7 +49,7 @@ def check(argument: Path | None, option: Path | None) -> None:
 
     Exit status: 0 if no file is damaged, 1 otherwise, and 2 if a server is running or DIR contains no server data.
     """
-    is_damaged = is_unusable = False
+    is_damaged = False
     for directory in directories_of(argument, option):
         try:
             contents = check_directory(directory)
@@ -57,19 +57,17 @@ def check(argument: Path | None, option: Path | None) -> None:
             fail(f"{error}: stop it first, or compare running servers with {as_typed('bin/fs verify')}")
         except (StorageError, OSError) as error:
             is_damaged = True
-            # Data that only needs another build must not be moved away.
-            is_unusable |= not isinstance(error, WrongDirectory | ReplayDiverged)
             why = explain(error) if isinstance(error, OSError) else str(error)
             print(f"{directory}: {'DAMAGED' if isinstance(error, Corrupt) else 'UNUSABLE'}\n  {why}")
+            if isinstance(error, Corrupt):
+                print(f"  {WHAT_TO_DO}")
             continue
         if contents is None:
             fail(f"{directory} has no files of a server")
-        is_damaged |= bool(contents.damaged_snapshots or contents.damaged_content or contents.broken_invariant)
-        is_damaged |= bool(contents.damaged_state)
+        is_damaged |= bool(contents.is_catching_up or contents.harmless_damage or contents.damaged_state)
+        is_damaged |= bool(contents.damaged_content or contents.broken_invariant)
         _describe(directory, contents)
         is_damaged |= not _check_configuration(directory, contents.server_id)
-    if is_unusable:
-        print(as_typed(WHAT_TO_DO))
     sys.exit(Exit.FAILED if is_damaged else Exit.OK)
 
 
@@ -85,10 +83,15 @@ def _check_configuration(directory: Path, server_id: int) -> bool:
 
 def _describe(directory: Path, contents: DirectoryContents) -> None:
     """Print what a server can start from."""
+    if contents.is_catching_up:
+        _describe_loss(directory, contents)
+        return
     if contents.damaged_content:
         state = "content is DAMAGED"
-    elif contents.damaged_snapshots:
+    elif any(isinstance(error, SnapshotCorrupt) for error in contents.harmless_damage):
         state = "one snapshot is DAMAGED"
+    elif contents.harmless_damage:
+        state = "an unneeded part of the log is DAMAGED"
     elif contents.damaged_state:
         state = "a state file is DAMAGED"
     elif contents.broken_invariant:
@@ -106,10 +109,25 @@ def _describe(directory: Path, contents: DirectoryContents) -> None:
             print("    The log still has this content: remove the damaged file, and the server writes it again.")
     if not all(damage.is_in_log for damage in contents.damaged_content):
         print(f"  {CONTENT_ADVICE}")
-    for error in (*contents.damaged_snapshots, *contents.damaged_state):
+    for error in (*contents.harmless_damage, *contents.damaged_state):
         print(f"  {error}\n  The server doesn't need it, and replaces it: just start the server.")
     if contents.torn is not None:
         print(
             f"  {contents.torn.path} ends with an incomplete record, as after a crash. It was never acknowledged, and "
             "the server drops it."
         )
+
+
+def _describe_loss(directory: Path, contents: DirectoryContents) -> None:
+    """Print what a server has lost, and what happens when it starts."""
+    print(f"{directory}: DAMAGED")
+    loss = contents.loss
+    if loss is None:
+        print("  The server has lost changes, and hasn't caught up since.")
+    else:
+        print(f"  {loss.damage}\n  {data_loss.what_is_lost(loss)}")
+    print(f"  What is left: {contents}")
+    if contents.has_peers:
+        print(f"  Just start it. {data_loss.advice_with_peers(directory)}")
+    else:
+        print(f"  {data_loss.advice_without_peers(directory)}")

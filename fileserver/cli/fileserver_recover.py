@@ -26,7 +26,7 @@ from fileserver.local_cluster.registry import tls_of
 from fileserver.model.problems import named
 from fileserver.model.status import ServerStatus
 from fileserver.platforms import probes
-from fileserver.server.directory import members_file, new_cluster
+from fileserver.server.directory import data_loss, members_file, new_cluster
 from fileserver.server.directory.check import DirectoryContents
 from fileserver.server.directory.check import check as check_directory
 from fileserver.server.directory.last_state import ReplayDiverged
@@ -53,6 +53,8 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
     This is the last resort if a majority of the servers is permanently lost. It keeps this server's copy of all files.
     Changes that the server hadn't received are lost, even if they were acknowledged to clients. If several servers
     survive, use the most up-to-date one: bin/fileserver check shows the last entry of each.
+
+    It also lets a single server whose log or snapshot is damaged continue with the data that is left.
 
     Then start the server, and add others with bin/fs members add. They have to start with empty directories.
 
@@ -111,12 +113,16 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
             f"content is missing for {len(lost)} path{'s' if len(lost) > 1 else ''}: copy the files that "
             f"{check} names from another server's content/ before you erase it"
         )
-    _say_what_follows(directory, server)
+    _say_what_follows(directory, contents)
     if lost:
         sys.exit(Exit.PARTLY_DONE)
 
 
-def _say_what_follows(directory: Path, server: int) -> None:
+def _say_what_follows(directory: Path, contents: DirectoryContents) -> None:
+    if contents.loss is not None and not contents.has_peers:
+        print("start it as before")
+        return
+    server = contents.server_id
     parent = directory.absolute().parent
     if probes.exists(parent / AUTHORITY_KEY_NAME):
         print(f"start it as before, or with {as_typed('bin/fileserver')} --dir {shlex.quote(str(parent))}")
@@ -191,7 +197,7 @@ def _refuse_if_the_cluster_works(server_id: int, ask: Callable[[], list[ServerSt
         )
     leader = next(each.leader for each in working if each.leader != server_id)
     if any(member.id == server_id for status in working for member in status.servers):
-        advice = f"Start server {server_id} as usual, with an empty directory if its files are damaged"
+        advice = f"Start server {server_id} as usual, even if its files are damaged"
     else:
         advice = f"Server {server_id} isn't a member any more: move its directory away, and add the machine again"
     fail(f"the cluster works without server {server_id}: server {leader} leads it. {advice}")
@@ -199,6 +205,13 @@ def _refuse_if_the_cluster_works(server_id: int, ask: Callable[[], list[ServerSt
 
 def _ask(directory: Path, contents: DirectoryContents, members: Members, *, yes: bool) -> None:
     """Say what will happen, and let the user decide."""
+    if contents.loss is not None:
+        click.echo(
+            f"{contents.loss.damage}. {data_loss.what_is_lost(contents.loss)}\n"
+            "That includes changes to users and permissions, so check them before clients reconnect.\n"
+            "The damaged files will be deleted. To keep them, copy the directory first.",
+            err=True,
+        )
     others = ", ".join(str(server) for server in members.servers if server != contents.server_id)
     click.echo(
         f"{directory} has {contents}.\n"

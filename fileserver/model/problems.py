@@ -194,7 +194,7 @@ def _serving(status: ServerStatus, server: str) -> _Found:
     elif status.awaits_vote:
         yield "behind", f"{server} has joined, but has no vote yet", "Wait. If that lasts, see the leader's server.log."
     elif status.may_have_forgotten:
-        yield "behind", f"{server} began without data, so its vote doesn't count yet", "Start all other servers."
+        yield "behind", f"{server} lacks data, so its vote doesn't count yet", "Start all other servers."
 
 
 def _room(status: ServerStatus, server: str) -> _Found:

@@ -4,6 +4,7 @@
 * ``entry_reader`` reads old entries back for followers that are behind.
 * ``snapshot_keeper`` makes snapshots, installs received ones, and shortens the log.
 * ``disk_space`` prepares space for the log, and deals with full disks.
+* ``log_end_recorder`` records how far the log goes.
 * ``scrubber`` finds damage in the log and the snapshots, and ``repairer`` replaces the damaged files.
 * ``saved_clock`` saves the cluster clock.
 

@@ -26,6 +26,7 @@ from raftnode.cluster_clock import MISSED_US_MIN, ClusterClock
 from raftnode.cluster_id import new_nonce
 from raftnode.disk_tasks.disk_space import DiskSpace
 from raftnode.disk_tasks.entry_reader import EntryReader
+from raftnode.disk_tasks.log_end_recorder import keep_log_end
 from raftnode.disk_tasks.repairer import Repairer
 from raftnode.disk_tasks.saved_clock import keep_clock, latest_time_us
 from raftnode.disk_tasks.saver import DiskSpeed, Saver
@@ -386,6 +387,7 @@ class Node:
             self.scrubber.check_suspects,
             self._repairer.run,
             partial(keep_clock, self.clock, self.raft, self._storage, self._runtime),
+            partial(keep_log_end, self._storage, self._runtime),
             partial(self.catching_up.watch, self._runtime),
         )
 
@@ -782,6 +784,7 @@ def _restored(recovered: Recovered) -> Restored:
         snapshot=meta,
         stretches=recovered.stretches,
         unloaded_index=recovered.unloaded_index,
+        lost_entry=recovered.lost_entry,
     )
 
 

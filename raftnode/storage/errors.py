@@ -8,7 +8,7 @@ Two kinds of failed writes need opposite reactions:
   failure and makes every later call fail. The server stops, and recovery finds out what really is on disk.
 
 Damage found while reading (:class:`LogCorrupt`, :class:`SnapshotCorrupt`) is reported with the file and the offset.
-Nothing is deleted or changed, so that a person can look at it.
+:mod:`raftnode.storage.findings` decides what it means for a start.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Corrupt(StorageError):
 
 
 class LogCorrupt(Corrupt):
-    """The log is damaged before its end, so acknowledged entries may be lost."""
+    """The log is damaged or shortened, so acknowledged entries may be lost."""
 
 
 class SnapshotCorrupt(Corrupt):

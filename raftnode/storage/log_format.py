@@ -101,6 +101,10 @@ class StorageIdentity:
     def _hash_name(self) -> bytes:
         return hashlib.blake2b(self.cluster.encode(), digest_size=16).digest()
 
+    def is_same_as(self, other: StorageIdentity) -> bool:
+        """Return whether both are the same server. Files contain only the hash of the cluster's name."""
+        return (self.cluster_hash, self.server_id) == (other.cluster_hash, other.server_id)
+
 
 @attrs.frozen(slots=True)
 class SegmentHeader:

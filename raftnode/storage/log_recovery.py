@@ -3,22 +3,23 @@
 A frame is written only after the previous one was flushed. So a crash can leave at most one incomplete frame, the last
 one of the last segment:
 
-* Invalid data **with no valid frame after it** is a save that the crash interrupted. It was never acknowledged, so it
-  is dropped and reported (:class:`Torn`), and the next save overwrites it.
-* Invalid data **followed by a valid frame** was valid once. Acknowledged entries are lost, so recovery refuses to go on
-  (LogCorrupt) and changes nothing: the other servers have the data.
+* Invalid data **with no valid frame after it** is a save that the crash interrupted, unless the log is recorded to have
+  gone further (:mod:`raftnode.storage.log_end`). It was never acknowledged, so it is dropped and reported
+  (:class:`Torn`), and the next save overwrites it.
+* Invalid data **followed by a valid frame** was valid once, and is damage.
 
 In the last segment this takes a search through the rest of the file. Frames with lower sequence numbers don't count:
 they are left over from a recycled segment. In earlier segments no search is needed, because the next segment's header
 says where the log ended. Anything after that is a save that failed on a full disk and was repeated in the next segment.
 
-A gap between segments is harmless if the segments after it reach back to the snapshot: the crash interrupted the
-removal of the segments before it. Otherwise it is damage (see :mod:`raftnode.storage.recovery`).
+Damage and missing segments divide the log into *runs* of intact frames. An intact log is a single run.
+:mod:`raftnode.storage.findings` decides which run to use, and whether anything is lost.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 
@@ -28,10 +29,11 @@ from raftnode.storage import log_format, log_index
 from raftnode.storage.checksums import FORMAT_VERSION
 from raftnode.storage.errors import LogCorrupt, WrongDirectory
 from raftnode.storage.filesystem import FileSystem, opened
+from raftnode.storage.log_end import LogEnd, read_record
 from raftnode.storage.log_format import FRAME_HEAD, HEADER_BYTES, BadFrame, SegmentHeader, StorageIdentity
 from raftnode.storage.log_index import LogIndex
 from raftnode.storage.segments import Segment, segment_number, segment_path
-from statemachine.interface.events import HardState, Stretch
+from statemachine.interface.events import EntryId, HardState, Stretch
 
 _ZERO_HEAD = bytes(log_format.FRAME_HEAD_BYTES)
 
@@ -58,7 +60,7 @@ class LoadLimit:
 
 @attrs.define
 class FoundLog:
-    """The log as read so far."""
+    """A run of intact frames, as read so far."""
 
     first_index: int
     hard_state: HardState
@@ -74,8 +76,14 @@ class FoundLog:
     last_frame_offset: int | None = None
     """The offset of the last frame in the last segment; None if that has no frames."""
     torn: Torn | None = None
-    leftovers: list[Path] = attrs.Factory(list)
-    """The segments before a gap, whose removal was interrupted."""
+    damage: LogCorrupt | None = None
+    """The damage at which the run ends. A segment with a damaged header is a run without segments."""
+    earlier: FoundLog | None = None
+    """The previous run."""
+    is_hard_state_known: bool = True
+    """False if a later hard state may have been in the damaged frames before this run."""
+    base_term: int = 0
+    """The term of the entry before the first one, if that is known."""
     covered_index: int = 0
     """The last index that the snapshot covers. To save memory, entries up to it are kept as empty ones."""
     unloaded_index: int = 0
@@ -89,6 +97,18 @@ class FoundLog:
     def next_index(self) -> int:
         """The index after the last entry."""
         return self.first_index + len(self.entries)
+
+    @property
+    def last_entry(self) -> EntryId:
+        """The entry with which the run ends."""
+        return EntryId(self.terms[-1][1] if self.terms else self.base_term, self.next_index - 1)
+
+    def runs(self) -> list[FoundLog]:
+        """Return this run and the earlier ones, the newest first."""
+        runs = [self]
+        while (earlier := runs[-1].earlier) is not None:
+            runs.append(earlier)
+        return runs
 
     def add_stretch(self, stretch: Stretch) -> None:
         """Append entries after removing those from the same index on. Raises BadFrame if there would be a gap."""
@@ -121,8 +141,9 @@ class FoundLog:
         for segment in self.segments:
             segment.end_index = min(segment.end_index, index)
 
-    def reset(self, index: int) -> None:
-        """Remove all entries. The log continues after ``index``."""
+    def reset(self, index: int, term: int) -> None:
+        """Remove all entries. The log continues after this one."""
+        self.base_term = term
         self.entries.clear()
         self.unloaded_index = 0
         self.terms.clear()
@@ -156,37 +177,89 @@ def find_log(
     identity: StorageIdentity,
     covered_index: int = 0,
     limit: LoadLimit | None = None,
+    recorded: LogEnd | None = None,
 ) -> FoundLog | None:
-    """Read all segments. Return None if there are none. ``covered_index`` is the last index that a snapshot covers.
+    """Read all segments, and return the newest run, or None if there are no segments.
 
-    Raises LogCorrupt, WrongDirectory, OSError.
+    ``covered_index`` is the last index that a snapshot covers.
+
+    Raises WrongDirectory, OSError; LogCorrupt if a valid frame contradicts itself.
     """
     numbers = sorted(number for name in names if (number := segment_number(name)) is not None)
-    if not numbers:
-        return None
-    first_number = max((after for before, after in pairwise(numbers) if after != before + 1), default=numbers[0])
-    paths = [segment_path(directory, number) for number in numbers if number >= first_number]
-    headers = [_read_header(filesystem, path, identity) for path in paths]
-    for path, header in zip(paths, headers, strict=True):
-        if segment_number(path.name) != header.number:
-            raise LogCorrupt(path, 0, f"its header is that of segment {header.number}")
-    log = FoundLog(headers[0].first_index, headers[0].hard_state, headers[0].chain, headers[0].sequence)
-    log.covered_index = covered_index
-    log.leftovers = [segment_path(directory, number) for number in numbers if number < first_number]
-    for position, (path, header) in enumerate(zip(paths, headers, strict=True)):
-        following = headers[position + 1] if position + 1 < len(paths) else None
-        data = _read_file(filesystem, path)
-        end = _read_frames(log, path, data, header, len(data) if following is None else following.previous_end)
-        if following is None:
-            log.torn = _check_rest(path, data, end, header, log.sequence)
-        elif end != following.previous_end:
-            raise LogCorrupt(path, end, "there is no valid frame, and the log continues in the next segment")
-        elif (log.chain, log.sequence) != (following.chain, following.sequence):
-            raise LogCorrupt(paths[position + 1], 0, f"it does not continue {path.name}")
-        log.segments.append(Segment(header.number, path, end, log.next_index))
+    headers = {number: _header_or_damage(filesystem, directory, number, identity) for number in numbers}
+    log: FoundLog | None = None
+    for number, header in headers.items():
+        if isinstance(header, LogCorrupt):
+            log = FoundLog(1, HardState(0, None), chain=0, sequence=0, damage=header, earlier=log)
+            continue
+        path = segment_path(directory, number)
+        log = _run_for(log, path, header)
+        log.covered_index = covered_index
+        following = headers.get(number + 1)
+        known_end = following.previous_end if isinstance(following, SegmentHeader) else None
+        log = _read_segment(log, path, _read_file(filesystem, path), header, known_end, recorded)
         if limit is not None:
             log.limit_memory(limit)
     return log
+
+
+def _run_for(log: FoundLog | None, path: Path, header: SegmentHeader) -> FoundLog:
+    """Return the run that a segment continues, or a new one."""
+    if log is not None and log.damage is None and log.segments[-1].number == header.number - 1:
+        if (log.chain, log.sequence) == (header.chain, header.sequence):
+            if not log.is_hard_state_known:
+                log.hard_state = header.hard_state
+                log.is_hard_state_known = True
+            return log
+        log.damage = LogCorrupt(path, 0, f"it does not continue {log.segments[-1].path.name}")
+    return FoundLog(header.first_index, header.hard_state, header.chain, header.sequence, earlier=log)
+
+
+def _read_segment(
+    log: FoundLog, path: Path, data: bytes, header: SegmentHeader, known_end: int | None, recorded: LogEnd | None
+) -> FoundLog:
+    """Add a segment to a run, and begin another run after each damaged place. Return the last run."""
+    limit = len(data) if known_end is None else known_end
+    start = HEADER_BYTES
+    while True:
+        end = _read_frames(log, path, data, header, start, limit)
+        log.segments.append(Segment(header.number, path, end, log.next_index))
+        if known_end is None:
+            rest = _check_rest(path, data, end, header, log.sequence)
+            if isinstance(rest, LogCorrupt):
+                log.damage = rest
+            else:
+                log.torn = rest
+        elif end != known_end:
+            log.damage = LogCorrupt(path, end, "there is no valid frame, and the log continues in the next segment")
+        resumed = None if log.damage is None else _resume(log, data, header, end, limit, recorded)
+        if resumed is None:
+            return log
+        log, start = resumed
+
+
+def _resume(
+    log: FoundLog, data: bytes, header: SegmentHeader, damage_offset: int, limit: int, recorded: LogEnd | None
+) -> tuple[FoundLog, int] | None:
+    """Return a run that begins with the next valid frame that has entries, and that frame's offset."""
+    offset: int | None = damage_offset
+    while offset is not None:
+        offset = log_format.find_frame(data, offset + 1, header.salt, log.sequence + 1, header.checksum)
+        if offset is None or offset >= limit:
+            break
+        _, _, _, previous, _, _, _, sequence = FRAME_HEAD.unpack_from(data, offset)
+        with suppress(BadFrame):
+            _, _, stretches = log_format.decode_body(data, offset)
+            if not stretches:
+                continue
+            run = FoundLog(stretches[0].first_index, log.hard_state, previous, sequence, earlier=log)
+            run.covered_index = log.covered_index
+            if recorded is not None and recorded.sequence >= sequence:
+                run.hard_state = recorded.hard_state
+            else:
+                run.is_hard_state_known = False
+            return run, offset
+    return None
 
 
 def _read_file(filesystem: FileSystem, path: Path) -> bytes:
@@ -197,13 +270,22 @@ def _read_file(filesystem: FileSystem, path: Path) -> bytes:
 def find_owner(filesystem: FileSystem, directory: Path, names: Sequence[str]) -> StorageIdentity | None:
     """Return whose log is in a directory, without the cluster's name, which isn't there. None if there is no log.
 
-    Raises LogCorrupt, WrongDirectory, OSError.
+    Raises WrongDirectory, OSError; LogCorrupt if all files that would tell are damaged.
     """
     numbers = [number for name in names if (number := segment_number(name)) is not None]
-    if not numbers:
-        return None
-    header = _read_any_header(filesystem, segment_path(directory, max(numbers)))
-    return StorageIdentity("", header.server_id, cluster_hash=header.cluster_hash)
+    errors = []
+    for number in sorted(numbers, reverse=True):
+        try:
+            header = _read_any_header(filesystem, segment_path(directory, number))
+        except LogCorrupt as error:
+            errors.append(error)
+        else:
+            return StorageIdentity("", header.server_id, cluster_hash=header.cluster_hash)
+    if (record := read_record(filesystem, directory)) is not None:
+        return record.owner
+    if errors:
+        raise errors[0]
+    return None
 
 
 def _read_any_header(filesystem: FileSystem, path: Path) -> SegmentHeader:
@@ -216,19 +298,27 @@ def _read_any_header(filesystem: FileSystem, path: Path) -> SegmentHeader:
         raise WrongDirectory(f"{path} has format {error}, which this version doesn't know") from error
 
 
-def _read_header(filesystem: FileSystem, path: Path, identity: StorageIdentity) -> SegmentHeader:
-    header = _read_any_header(filesystem, path)
+def _header_or_damage(
+    filesystem: FileSystem, directory: Path, number: int, identity: StorageIdentity
+) -> SegmentHeader | LogCorrupt:
+    path = segment_path(directory, number)
+    try:
+        header = _read_any_header(filesystem, path)
+    except LogCorrupt as error:
+        return error
     if not header.belongs_to(identity):
         cluster = "this" if header.cluster_hash == identity.cluster_hash else "another"
         raise WrongDirectory(
             f"{path} belongs to server {header.server_id} of {cluster} cluster,"
             f" not to server {identity.server_id} of {identity.cluster!r}; use another directory"
         )
+    if header.number != number:
+        return LogCorrupt(path, 0, f"its header is that of segment {header.number}")
     return header
 
 
-def _read_frames(log: FoundLog, path: Path, data: bytes, header: SegmentHeader, limit: int) -> int:
-    """Add a segment's frames to the log, up to ``limit`` or the first invalid one. Return the offset after them.
+def _read_frames(log: FoundLog, path: Path, data: bytes, header: SegmentHeader, offset: int, limit: int) -> int:
+    """Add the frames from ``offset`` up to ``limit`` or the first invalid one. Return the offset after them.
 
     Most frames hold a single entry that continues the current term. They are decoded right here, since function calls
     for each of them would double the time that a server takes to start.
@@ -239,7 +329,6 @@ def _read_frames(log: FoundLog, path: Path, data: bytes, header: SegmentHeader, 
     salt = header.salt
     checksum = header.checksum
     limit = min(limit, len(data))
-    offset = HEADER_BYTES
     last_offset = None
     index_due_at = 0
     entries = log.entries
@@ -292,8 +381,9 @@ def _add_frame(log: FoundLog, path: Path, data: bytes, offset: int, segment: int
         hard_state, reset, stretches = log_format.decode_body(data, offset)
         if hard_state is not None:
             log.hard_state = hard_state
+            log.is_hard_state_known = True
         if reset is not None:
-            log.reset(reset[0])
+            log.reset(*reset)
         if stretches:
             log.index.add(min([stretch.first_index for stretch in stretches]), log.next_index, segment, offset)
         for stretch in stretches:
@@ -302,8 +392,8 @@ def _add_frame(log: FoundLog, path: Path, data: bytes, offset: int, segment: int
         raise LogCorrupt(path, offset, str(error)) from error
 
 
-def _check_rest(path: Path, data: bytes, end: int, header: SegmentHeader, sequence: int) -> Torn | None:
-    """Check what follows the last valid frame of the last segment: nothing, a torn save, or damage (LogCorrupt).
+def _check_rest(path: Path, data: bytes, end: int, header: SegmentHeader, sequence: int) -> Torn | LogCorrupt | None:
+    """Check what follows the last valid frame of the last segment: nothing, a torn save, or damage.
 
     Zeros are nothing. In a recycled segment, the zeros written after the last frame may be followed by old frames,
     whose sequence numbers are lower than ``sequence``, that of the next frame.
@@ -313,9 +403,9 @@ def _check_rest(path: Path, data: bytes, end: int, header: SegmentHeader, sequen
         return None
     follower = log_format.find_frame(data, end, header.salt, sequence if header.is_reused else 0, header.checksum)
     if follower == end:
-        raise LogCorrupt(path, end, "the frame there does not continue the one before it")
+        return LogCorrupt(path, end, "the frame there does not continue the one before it")
     if follower is not None:
-        raise LogCorrupt(path, end, f"there is no valid frame, but one follows at offset {follower}")
+        return LogCorrupt(path, end, f"there is no valid frame, but one follows at offset {follower}")
     if header.is_reused:
         if rest.startswith(_ZERO_HEAD):
             return None

@@ -1,32 +1,28 @@
 """Opens a server's directory: reads everything, decides what to start from, and only then changes anything.
 
-The log has to continue the snapshot:
-
-* The log may not start later than right after the newest good snapshot.
-* A damaged snapshot can be replaced by an older one only if the log reaches from there to the damaged one's end.
-  Otherwise the server would fall back to an older state than it had acknowledged.
-* If the log ends before the snapshot, or has another entry at the snapshot's end, it dates from before the snapshot was
-  received from the leader. It is stale, and is emptied.
+:mod:`raftnode.storage.findings` makes the decision, and :mod:`raftnode.storage.repair` deals with damage.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
 import attrs
 
+from raftnode.storage import repair
 from raftnode.storage.clock_file import CLOCK_NAME, read_clock
-from raftnode.storage.errors import DiskFailed, DiskHealth, LogCorrupt, StorageError
+from raftnode.storage.errors import DiskFailed, DiskHealth, StorageError
 from raftnode.storage.filesystem import FileSystem
+from raftnode.storage.findings import Repair, examine
+from raftnode.storage.log_end import LogEndFile
 from raftnode.storage.log_format import StorageIdentity
-from raftnode.storage.log_recovery import FoundLog, LoadLimit, Torn, find_log
+from raftnode.storage.log_recovery import LoadLimit, Torn
 from raftnode.storage.reserve import RESERVE_NAME
 from raftnode.storage.segmented_log import SegmentedLog
-from raftnode.storage.segments import segment_path
-from raftnode.storage.snapshots import FoundSnapshots, SnapshotMeta, SnapshotStore, find_snapshots
-from statemachine.interface.events import HardState, Stretch
+from raftnode.storage.snapshots import SnapshotMeta, SnapshotStore
+from statemachine.interface.events import EntryId, HardState, Stretch
 
 
 @attrs.frozen(slots=True)
@@ -49,6 +45,12 @@ class Recovered:
     """Descriptions of damaged snapshots newer than the one to start from."""
     unloaded_index: int = 0
     """Up to this index, empty entries stand for those that a `LoadLimit` has left on disk."""
+    skipped_damage: tuple[str, ...] = ()
+    """Descriptions of damage to the part of the log that the snapshot covers."""
+    repaired: Repair | None = None
+    """The repair that was needed to open the directory."""
+    lost_entry: EntryId | None = None
+    """Where the log ended before it was damaged, now or earlier. None if the server has caught up since."""
 
     @property
     def last_index(self) -> int:
@@ -61,10 +63,12 @@ def recover(
     directory: Path,
     identity: StorageIdentity,
     health: DiskHealth,
+    end_file: LogEndFile,
     distrusted: Collection[Path],
     segment_bytes: int | None,
     *,
     is_new: bool,
+    accepts_loss: Callable[[Repair], bool],
     limit: LoadLimit | None,
 ) -> tuple[SegmentedLog, SnapshotStore, Recovered]:
     """Read a directory, and prepare it for writing. :meth:`Storage.open` explains the arguments.
@@ -73,60 +77,44 @@ def recover(
     """
     names = filesystem.list_directory(directory)
     clock = read_clock(filesystem, directory) if CLOCK_NAME in names else (0, None)
-    found_snapshots = find_snapshots(filesystem, directory, names, identity.cluster_hash, distrusted)
-    covered_index = found_snapshots.good[0].index if found_snapshots.good else 0
-    found = find_log(filesystem, directory, names, identity, covered_index, limit)
-    temporary = [directory / name for name in names if _is_temporary(name)]
-    snapshots = SnapshotStore(filesystem, directory, identity.cluster_hash, health, found_snapshots)
+    findings = examine(filesystem, directory, identity, distrusted, limit)
+    repaired = findings.repair
+    if repaired is not None and findings.lost_entry is not None and not accepts_loss(repaired):
+        raise repaired.damage
+    _remove(filesystem, [directory / name for name in names if _is_temporary(name)])
+    if repaired is not None:
+        repair.carry_out(filesystem, directory, identity, end_file, findings)
+        del findings  # The log may be large.
+        findings = examine(filesystem, directory, identity, distrusted, limit)
+        if findings.repair is not None:  # Something else was damaged in the meantime.
+            raise findings.repair.damage
+    snapshots = SnapshotStore(filesystem, directory, identity.cluster_hash, health, findings.snapshots)
+    found = findings.log
     if found is None:
-        if found_snapshots.good or found_snapshots.damaged:
-            raise LogCorrupt(directory, 0, "there are snapshots, but no log")
-        _remove(filesystem, temporary)
         hard_state = HardState(0, None, may_have_forgotten=not is_new)
         log = SegmentedLog.create(filesystem, directory, identity, health, segment_bytes, hard_state)
         return log, snapshots, Recovered(hard_state, None, 1, (), None, *clock, ())
-    snapshot, is_stale = choose_snapshot(found, found_snapshots)
-    _remove(filesystem, temporary + found.leftovers)
+    _remove(filesystem, findings.leftovers)
     log = SegmentedLog.reopen(filesystem, directory, identity, health, found, segment_bytes)
-    first_index = 1
-    stretches: tuple[Stretch, ...] = ()
-    if snapshot is not None:
-        first_index = snapshot.index + 1
-        if is_stale:
-            _reset_stale(log, snapshot)
-    if not is_stale:
-        stretches = found.stretches_from(first_index)
-    damaged = tuple(
-        str(damage) for index, _, damage in found_snapshots.damaged if snapshot is None or index > snapshot.index
+    snapshot = findings.snapshot
+    if snapshot is not None and findings.is_stale:
+        _reset_stale(log, snapshot)
+    first_index = 1 if snapshot is None else snapshot.index + 1
+    stretches = findings.stretches
+    recovered = Recovered(
+        found.hard_state,
+        snapshot,
+        first_index,
+        stretches,
+        found.torn,
+        *clock,
+        damaged_snapshots=tuple(str(damage) for index, _, damage in findings.snapshots.damaged if index >= first_index),
+        unloaded_index=found.unloaded_index if stretches else 0,
+        skipped_damage=tuple(map(str, findings.skipped_damage)),
+        repaired=repaired,
+        lost_entry=findings.lost_entry,
     )
-    recovered = Recovered(found.hard_state, snapshot, first_index, stretches, found.torn, *clock, damaged)
-    return log, snapshots, attrs.evolve(recovered, unloaded_index=found.unloaded_index if stretches else 0)
-
-
-def choose_snapshot(log: FoundLog, snapshots: FoundSnapshots) -> tuple[SnapshotMeta | None, bool]:
-    """Return the snapshot to start from, and whether the log is stale.
-
-    Raises LogCorrupt or SnapshotCorrupt if snapshot and log together have a gap.
-    """
-    snapshot = snapshots.good[0] if snapshots.good else None
-    snapshot_index = snapshot.index if snapshot is not None else 0
-    newer = [(index, term, damage) for index, term, damage in snapshots.damaged if index > snapshot_index]
-    if log.first_index > snapshot_index + 1:
-        if newer:
-            _, _, damage = newer[0]
-            raise damage
-        path = log.segments[0].path
-        missing = segment_path(path.parent, log.segments[0].number - 1)
-        end = f"the snapshot ends with entry {snapshot_index}" if snapshot is not None else "there is no snapshot"
-        raise LogCorrupt(missing, 0, f"it is missing: {path.name} starts with entry {log.first_index}, and {end}")
-    for index, term, damage in newer:
-        if log.term_at(index) != term:
-            raise damage
-    if snapshot is None:
-        return None, False
-    if snapshot.index == log.first_index - 1:
-        return snapshot, False
-    return snapshot, log.term_at(snapshot.index) != snapshot.term
+    return log, snapshots, recovered
 
 
 def _reset_stale(log: SegmentedLog, snapshot: SnapshotMeta) -> None:

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import attrs
@@ -28,6 +28,7 @@ import attrs
 from raftnode.storage.checksums import CHECKSUMS, FORMAT_VERSION, Checksum
 from raftnode.storage.errors import FULL_ERRORS, DiskFull, DiskHealth, EntriesGone, LogCorrupt
 from raftnode.storage.filesystem import FileSystem, OpenMode, write_all
+from raftnode.storage.log_end import LogEnd
 from raftnode.storage.log_format import (
     HEADER_BYTES,
     FrameBody,
@@ -51,7 +52,7 @@ from raftnode.storage.segments import (
     segment_path,
     write_blank,
 )
-from statemachine.interface.events import HardState, Stretch
+from statemachine.interface.events import EntryId, HardState, Stretch
 
 BIG_SAVE_BYTES = 128 * 1024
 """If saves are on average this big, new segments aren't filled with zeros first."""
@@ -110,6 +111,9 @@ class SegmentedLog:
         self._hard_state = found.hard_state
         self._first_index = found.first_index
         self._next_index = found.next_index
+        self._last_term = found.last_entry.term
+        self.on_milestone: Callable[[], None] = lambda: None
+        """Called when a new segment or hard state is durable."""
         self._blank: Blank | None = None
         self._spares = SpareSegments(filesystem, directory)
         self.reserve = Reserve(filesystem, directory)
@@ -222,6 +226,14 @@ class SegmentedLog:
             return sum(segment.size_bytes for segment in self._segments[:-1]) + self._position.offset
 
     @property
+    def end(self) -> LogEnd:
+        """How far the log is durable. In another thread, some fields may lack the latest save."""
+        last_term = self._last_term  # Read first, so that a new term is never paired with a truncated index.
+        with self._segments_lock:
+            segment = self._segments[-1].number
+        return LogEnd(segment, self._position.sequence, EntryId(last_term, self._next_index - 1), self._hard_state)
+
+    @property
     def last_segment_bytes(self) -> int:
         """How much has been written to the newest segment."""
         return self._position.offset
@@ -307,6 +319,12 @@ class SegmentedLog:
                 offset = self._position.offset - frame_bytes
                 self._index.add(lowest_index, self._next_index, self._segments[-1].number, offset)
         self._next_index = next_index
+        if stretches:
+            self._last_term = stretches[-1].term
+        elif reset is not None:
+            self._last_term = reset[1]
+        if hard_state is not None:
+            self.on_milestone()
 
     def read(self, first_index: int, last_index: int) -> tuple[bytes, ...]:
         """Read entries from ``first_index`` on: at least one, and at most up to ``last_index``.
@@ -435,6 +453,7 @@ class SegmentedLog:
                 blank.handle, header.salt, header.checksum, offset, blank.size_bytes, check, old.sequence + 1
             )
         self._blank = None
+        self.on_milestone()
 
     def _write_error(self, path: Path, error: OSError, handle: int, size_bytes: int) -> Exception:
         """Return the exception for a failed write to a segment whose file had ``size_bytes`` before."""

@@ -202,6 +202,12 @@ class SimulatedDisk:
         """Make ``times`` calls fail with an errno, after skipping some, on files whose names contain ``name_part``."""
         self._faults.append(_Fault(call, error, name_part, skip, times))
 
+    @property
+    def is_reliable(self) -> bool:
+        """Whether the next calls will succeed."""
+        is_failing = any(fault.times for fault in self._faults)
+        return self.space_bytes is None and self.crash_at_call is None and not is_failing
+
     def heal(self) -> None:
         """Remove all errors injected with :meth:`fail`."""
         self._faults.clear()
@@ -256,6 +262,12 @@ class SimulatedDisk:
         file.flush()
         file.visible[offset] ^= mask
         file.durable[offset] ^= mask
+
+    def shorten(self, path: Path, size_bytes: int) -> None:
+        """Cut off the end of a file for good, behind the back of the tested code."""
+        file = self._file(path)
+        file.change(size_bytes, None)
+        file.flush()
 
     def used_bytes(self) -> int:
         """Return the total length of all files."""

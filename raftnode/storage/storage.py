@@ -5,6 +5,8 @@ A directory contains::
     lock                                    locked while the directory is open
     log-0000000000000001.seg ...            the log and the hard state
     snapshot-<index>-<term>.snap            the newest two snapshots
+    end-of-log                              how far the log goes
+    *.damaged                               files that a repair has set aside until the server has caught up
     clock                                   the last reading of the cluster clock
     reserve                                 space that is freed when the disk is full
     *.tmp                                   unfinished or recycled files, removed at the next start
@@ -17,17 +19,18 @@ Guarantees:
   during a save, either all of it is there or nothing.
 * Everything that :meth:`Storage.open` returns is on disk, too, and not only in the page cache.
 * After DiskFull, nothing has changed. After any other failed write or flush, every call raises DiskFailed.
-* If :meth:`Storage.open` finds damage, it raises an error without deleting or changing anything.
+* If :meth:`Storage.open` finds that saves are lost, it raises an error and changes nothing, unless the caller accepts
+  the loss. Only damage to saves since the last :meth:`Storage.record_log_end` before a crash can go unnoticed.
 
 Threads: ``save``, ``reset_to``, ``upgrade_log``, ``save_clock`` and ``close`` must be called from one thread.
-``read_entries``, ``prepare_next``, ``compact``, ``remove_spares`` and all methods of ``snapshots`` may run in others at
-the same time.
+``read_entries``, ``prepare_next``, ``compact``, ``remove_spares``, ``record_log_end`` and all methods of ``snapshots``
+may run in others at the same time.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
 import attrs
@@ -36,6 +39,9 @@ from raftnode.storage.checksums import UPGRADED_FORMAT
 from raftnode.storage.clock_file import CLOCK_NAME, ClockFile
 from raftnode.storage.errors import DirectoryInUse, DiskHealth, StorageError
 from raftnode.storage.filesystem import FileSystem
+from raftnode.storage.findings import Repair
+from raftnode.storage.log_end import LogEndFile
+from raftnode.storage.log_end_keeper import LogEndKeeper
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.log_recovery import LoadLimit
 from raftnode.storage.read_back import Damage, WrittenFile, WrittenSnapshot
@@ -55,6 +61,7 @@ class Storage:
     """An application that keeps files in the directory uses these three."""
     snapshots: SnapshotStore
     _log: SegmentedLog
+    _log_end: LogEndKeeper
     _clock: ClockFile
     _lock_handle: int
     attachments_lack_room: bool = attrs.field(default=False, init=False)
@@ -73,6 +80,7 @@ class Storage:
         segment_bytes: int | None = None,
         *,
         is_new: bool = True,
+        accepts_loss: Callable[[Repair], bool] = lambda _repair: False,
         limit: LoadLimit | None = None,
     ) -> tuple[Storage, Recovered]:
         """Open a directory, creating it if necessary, and read its contents.
@@ -89,6 +97,8 @@ class Storage:
             segment_bytes: the size of all log segments. By default they grow.
             is_new: if there is no log, whether this is a new server. Otherwise it may have lost votes and entries, and
                 its hard state says so until another one is saved.
+            accepts_loss: asked whether to continue with what is left, if damage has destroyed saves. The hard state
+                then says so until another one is saved.
             limit: how much of the log to load. By default, all entries after the snapshot.
 
         Raises:
@@ -103,9 +113,20 @@ class Storage:
         except OSError as error:
             raise health.error_for("opening", directory, error) from error
         try:
+            end_file = LogEndFile(filesystem, directory, identity, health)
             log, snapshots, recovered = recover(
-                filesystem, directory, identity, health, distrusted, segment_bytes, is_new=is_new, limit=limit
+                filesystem,
+                directory,
+                identity,
+                health,
+                end_file,
+                distrusted,
+                segment_bytes,
+                is_new=is_new,
+                accepts_loss=accepts_loss,
+                limit=limit,
             )
+            log_end = LogEndKeeper(filesystem, directory, health, end_file, log, recovered.lost_entry)
             snapshots.remove_old()  # A power failure can bring them back.
         except OSError as error:
             filesystem.close(lock_handle)
@@ -115,7 +136,7 @@ class Storage:
             filesystem.close(lock_handle)
             raise
         clock = ClockFile(filesystem, directory, health)
-        return cls(filesystem, directory, health, snapshots, log, clock, lock_handle), recovered
+        return cls(filesystem, directory, health, snapshots, log, log_end, clock, lock_handle), recovered
 
     @property
     def needs_next(self) -> bool:
@@ -283,6 +304,15 @@ class Storage:
         self._log.reset(index, term)
         self._log.compact(index + 1)
 
+    @property
+    def has_unrecorded_saves(self) -> bool:
+        """Whether it is time to call `record_log_end`."""
+        return self._log_end.is_behind
+
+    def record_log_end(self) -> None:
+        """Record durably how far the log goes. Ignore a full disk. Raises DiskFailed."""
+        self._log_end.record()
+
     def save_clock(self, clock_us: int, term: int) -> None:
         """Save the cluster clock, and the term of the log's last entry, as a hint for the next start.
 
@@ -297,6 +327,7 @@ class Storage:
         self._closed = True
         try:
             self._log.close()
+            self._log_end.close()
         finally:
             self._clock.close()
             with contextlib.suppress(OSError):

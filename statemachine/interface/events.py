@@ -6,11 +6,21 @@ error. Times are whole microseconds on a monotonic clock.
 
 from __future__ import annotations
 
-from typing import TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.immutable import immutable
 from statemachine.interface.messages import Message, ServerId
+
+
+class EntryId(NamedTuple):
+    """Identifies a log entry. Of two logs, the one whose last entry is greater is more up-to-date (thesis 3.6.1)."""
+
+    term: int
+    log_index: int
+
+
+NO_ENTRY: Final = EntryId(0, 0)
 
 
 @immutable
@@ -20,7 +30,7 @@ class HardState:
     current_term: int
     voted_for: ServerId | None
     may_have_forgotten: bool = False
-    """The server started with an empty disk and hasn't caught up yet. An earlier disk may have had votes and entries
+    """The server started with an empty or damaged disk and hasn't caught up yet. It may have had votes and entries
     that are lost now; see :mod:`statemachine.roles.candidacy`."""
 
 

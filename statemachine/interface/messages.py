@@ -8,7 +8,7 @@ These fields are added to the figure's:
 * ``round_number`` on requests of a leader, repeated in the answers. The leader counts its rounds of contact, so old
   answers confirm no new reads (6.4), and old requests don't make a dead leader look alive. A request of an earlier
   term is answered with ``NO_ROUND``: its sender may lead again by now, and have counted from the beginning.
-* ``may_have_forgotten`` on a vote: the voter lost its disk (:mod:`statemachine.roles.candidacy`).
+* ``may_have_forgotten`` on a vote: the voter lost data (:mod:`statemachine.roles.candidacy`).
 * ``last_log_term`` on a vote. Raft doesn't need it; it tells the caller whether the voter's clock is as recent as its
   own.
 * ``conflict_index`` and ``conflict_term`` on a refusal, so the leader finds in few round trips where the logs agree
@@ -52,7 +52,7 @@ class RequestVoteResult:
     vote_granted: bool
     pre_vote: bool = False
     may_have_forgotten: bool = False
-    """The voter started with an empty disk and hasn't caught up yet."""
+    """The voter started with an empty or damaged disk and hasn't caught up yet."""
     last_log_term: int = 0
     """The term of the last entry in the voter's log."""
 

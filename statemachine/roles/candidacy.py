@@ -18,6 +18,12 @@ server has answered and none that remembers has said no. Then the new leader has
 anything, the cluster is taken to be new. It starts without the servers that don't answer, but only after several
 attempts: they may just be slow to start because they have data to read. Servers without
 ``Options.may_found`` take no part in that: they neither campaign before they have caught up, nor vote for empty logs.
+
+Damaged logs
+------------
+A server whose log was damaged may have forgotten something too, but it knows where its log ended (``lost_entry``).
+Until it has caught up, it doesn't campaign, and it votes only for candidates that have at least as much. So even if
+most servers are damaged, nobody is elected who lacks what they acknowledged.
 """
 
 from __future__ import annotations

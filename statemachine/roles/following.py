@@ -190,9 +190,12 @@ class Following(RoleState):
         """Let this server's votes count again once it has all that its leader has called committed.
 
         See :mod:`statemachine.roles.candidacy`. An entry of the leader's own term must be there too: before it has one,
-        the leader itself doesn't know what is committed.
+        the leader itself doesn't know what is committed. And entries that this server acknowledged to this leader and
+        then lost must be back, since the leader may have counted them already.
         """
         raft = self.raft
+        if raft.lost_entry is not None and (raft.current_term, self.verified_index) < raft.lost_entry:
+            return
         has_all = self.verified_index >= raft.known_commit_index
         if has_all and raft.log.term_at(self.verified_index) == raft.current_term:
             raft.remember()

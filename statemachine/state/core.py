@@ -53,6 +53,8 @@ class Core(ABC):
         self.voted_for = restored.hard_state.voted_for
         self.may_have_forgotten = restored.hard_state.may_have_forgotten
         """Votes or entries may have been lost with an earlier disk; see :mod:`statemachine.roles.candidacy`."""
+        self.lost_entry = restored.lost_entry
+        """Where the log ended before it was damaged. None once the server has caught up."""
         self.log, log_agrees = restored.build_log()
         self.snapshot = restored.snapshot
         """The newest one on disk."""
@@ -125,6 +127,7 @@ class Core(ABC):
         This is saved together with the entries that make it true. No message has to wait for it.
         """
         self.may_have_forgotten = False
+        self.lost_entry = None
         self.output.hard_state = HardState(self.current_term, self.voted_for)
 
     # Messages
@@ -221,6 +224,8 @@ class Core(ABC):
         "A server that is not part of its own latest configuration should still start new elections, as it might still
         be needed until the Cnew entry is committed" (thesis 4.2.2).
         """
+        if self.lost_entry is not None:
+            return False
         if not self.options.may_found and (self.may_have_forgotten or not self.log.last_index):
             return False  # Its members may be those with which the cluster began, and may be itself alone.
         return self.server_id in self.configuration.electors or self.server_id in self.committed_configuration.electors

@@ -6,7 +6,7 @@ from collections import deque
 
 import attrs
 
-from statemachine.interface.events import HardState, Stretch
+from statemachine.interface.events import EntryId, HardState, Stretch
 from statemachine.interface.messages import InstallSnapshot, ServerId
 from statemachine.state.log import Log
 
@@ -59,6 +59,8 @@ class Restored:
     """The log's entries in order. The first one follows the snapshot or is covered by it."""
     unloaded_index: int = 0
     """The entries up to this index stay on disk. `stretches` needs to have only the configurations among them."""
+    lost_entry: EntryId | None = None
+    """Where the log ended before it was damaged, unless the server has caught up since."""
 
     def build_log(self) -> tuple[Log, bool]:
         """Return the log after the snapshot, and whether the entries on disk agree with the snapshot.

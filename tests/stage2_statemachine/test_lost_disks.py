@@ -8,7 +8,7 @@ import attrs
 import pytest
 
 from statemachine.interface.configuration import Configuration
-from statemachine.interface.events import HardState, Timeout
+from statemachine.interface.events import EntryId, HardState, Timeout
 from statemachine.interface.messages import AppendEntries, RequestVote, RequestVoteResult, ServerId
 from statemachine.raft import Raft
 from statemachine.roles.candidacy import FOUNDING_PATIENCE
@@ -248,3 +248,33 @@ def test_a_server_that_may_only_join_neither_campaigns_nor_votes_for_an_empty_lo
     for last_index, is_granted in ((0, False), (1, True)):
         ready = receive(raft, 2, RequestVote(1, 2, last_index, last_index, pre_vote=True, leadership_transfer=False))
         assert [each.message.vote_granted for each in ready.messages] == [is_granted]
+
+
+def damaged_server(configuration: Configuration = FIVE) -> Raft:
+    """Server 1, whose log ended with entry 3 of term 7 before all of it was lost."""
+    restored = Restored(hard_state=HardState(7, None, may_have_forgotten=True), lost_entry=EntryId(7, 3))
+    return Raft(1, configuration, OPTIONS, random.Random(0), restored, 0)
+
+
+@pytest.mark.parametrize("configuration", [FIVE, Configuration(voters=(1,))])
+def test_a_damaged_server_does_not_campaign(configuration: Configuration) -> None:
+    raft = damaged_server(configuration)
+    step(raft, Timeout(), raft.deadline_us)
+    assert raft.role is Role.FOLLOWER
+
+
+@pytest.mark.parametrize(("term", "index", "is_granted"), [(7, 2, False), (6, 9, False), (7, 3, True), (8, 1, True)])
+def test_a_damaged_server_votes_only_for_candidates_with_all_that_it_lost(
+    term: int, index: int, *, is_granted: bool
+) -> None:
+    ((_, answer),) = sent(receive(damaged_server(), 2, RequestVote(9, 2, index, term, pre_vote=True)))
+    assert isinstance(answer, RequestVoteResult)
+    assert (answer.vote_granted, answer.may_have_forgotten) == (is_granted, True)
+
+
+def test_a_damaged_server_needs_its_lost_entries_even_if_they_are_not_committed_yet() -> None:
+    """Its leader may have counted them, and commit them with the next acknowledgement."""
+    raft = damaged_server()
+    assert receive(raft, 2, AppendEntries(7, 2, 0, 0, 7, (b"1", b"2"), 1, 0)).hard_state is None
+    assert receive(raft, 2, AppendEntries(7, 2, 2, 7, 7, (b"3",), 1, 0)).hard_state == HardState(7, None)
+    assert raft.may_lead

@@ -16,8 +16,7 @@ import attrs
 import pytest
 from click.testing import CliRunner
 
-from raftnode.storage import log_format, recovery, segmented_log
-from raftnode.storage.errors import LogCorrupt
+from raftnode.storage import findings, log_format, recovery, segmented_log
 from raftnode.storage.log_format import SegmentHeader
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.segments import SpareSegments
@@ -242,16 +241,15 @@ class TestTheJudgeSees:
     def test_a_refusal_that_deletes(self, monkeypatch: pytest.MonkeyPatch) -> None:
         small_segments(monkeypatch, 16 * 1024)
         case = flips.log_case()
-        find_log = recovery.find_log
+        examine = findings.examine
 
-        def deleting(filesystem: Any, directory: Path, names: Any, *others: Any) -> Any:
-            try:
-                return find_log(filesystem, directory, names, *others)
-            except LogCorrupt:
-                filesystem.unlink(directory / names[-1])
-                raise
+        def deleting(filesystem: Any, directory: Path, *others: Any) -> Any:
+            found = examine(filesystem, directory, *others)
+            if found.repair is not None:
+                filesystem.unlink(found.repair.damage.path)
+            return found
 
-        monkeypatch.setattr("raftnode.storage.recovery.find_log", deleting)
+        monkeypatch.setattr("raftnode.storage.recovery.examine", deleting)
         with pytest.raises(Wrong, match="come or gone"):
             judge_flips(case, flips.one_value, stride=501)
 

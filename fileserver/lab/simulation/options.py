@@ -204,6 +204,8 @@ class FaultKind(enum.Enum):
     """The file of a blob is damaged or removed, on any number of servers."""
     MOVE = "move"
     """Some machines or all restart with new addresses, or with each other's."""
+    DAMAGE = "damage"
+    """Any file of a running or stopped server is corrupted, shortened or deleted."""
 
 
 class BadLink(enum.Enum):
@@ -221,6 +223,7 @@ RARE: Final = (
     FaultKind.SETTINGS,
     FaultKind.CONTENT_ROT,
     FaultKind.MOVE,
+    FaultKind.DAMAGE,
 )
 """Whether these happen is drawn separately."""
 

@@ -2,31 +2,33 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 import attrs
 
+from fileserver.config import ConfigError
 from fileserver.host.process.unreleased import enabled_version
 from fileserver.model.blobs import BlobId
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.directory import last_state, state_check
+from fileserver.server.directory import data_loss, last_state, members_file, state_check
 from fileserver.server.directory.content_check import Damage, find_damage
 from fileserver.server.directory.quarantine import require_sound
 from fileserver.server.directory.replay import replay
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.invariants.violation import BrokenInvariant
 from fileserver.store.store import Store
-from raftnode.storage.errors import DirectoryInUse, DiskHealth, LogCorrupt, SnapshotCorrupt
+from raftnode.storage.errors import Corrupt, DirectoryInUse, DiskHealth, LogCorrupt
 from raftnode.storage.filesystem import FileSystem, VerifyingFileSystem
-from raftnode.storage.log_recovery import Torn, find_log, find_owner
-from raftnode.storage.recovery import choose_snapshot
-from raftnode.storage.snapshots import SnapshotStore, find_snapshots
+from raftnode.storage.findings import Findings, Repair, examine
+from raftnode.storage.log_recovery import Torn, find_owner
+from raftnode.storage.snapshots import SnapshotStore
 from statemachine.interface.configuration import Configuration
 
 
 @attrs.frozen(slots=True, kw_only=True)
 class DirectoryContents:
-    """What a directory has, if a server can start from it."""
+    """What a directory has."""
 
     server_id: int
     term: int
@@ -38,8 +40,13 @@ class DirectoryContents:
     members: Configuration | None
     torn: Torn | None
     """A save that a crash interrupted."""
-    damaged_snapshots: tuple[SnapshotCorrupt, ...]
-    """Snapshots that aren't needed, since there are others."""
+    loss: Repair | None
+    """Damage that has destroyed saved changes. The other fields describe what is left."""
+    is_catching_up: bool
+    """Whether the server has to get changes from others that it has lost, now or earlier."""
+    has_peers: bool
+    harmless_damage: tuple[Corrupt, ...]
+    """Damage to snapshots and parts of the log that aren't needed."""
     damaged_content: tuple[Damage, ...]
     damaged_state: tuple[str, ...]
     """Describes the small files that a start would replace."""
@@ -57,7 +64,7 @@ def check(directory: Path) -> DirectoryContents | None:
 
     Raises:
         DirectoryInUse: a server runs there.
-        StorageError: a server can't start from these files, because they are damaged or belong to another version.
+        StorageError: the files belong to another version, are quarantined, or no longer show whose they are.
         OSError: a file can't be read.
     """
     require_sound(directory)
@@ -70,24 +77,10 @@ def check(directory: Path) -> DirectoryContents | None:
         return None
     lock = _lock(filesystem, directory)
     try:
-        damaged: list[SnapshotCorrupt] = []
-        while True:
-            snapshots = find_snapshots(
-                filesystem, directory, names, owner.cluster_hash, [error.path for error in damaged]
-            )
-            damaged += [error for *_, error in snapshots.damaged if error.path not in {each.path for each in damaged}]
-            store = SnapshotStore(filesystem, directory, owner.cluster_hash, DiskHealth(), snapshots)
-            try:
-                for meta in snapshots.good:
-                    store.check(meta)
-                break
-            except SnapshotCorrupt as error:
-                damaged.append(error)
-        newest = snapshots.good[0] if snapshots.good else None
-        log = find_log(filesystem, directory, names, owner, 0 if newest is None else newest.index)
-        assert log is not None, "the owner was found there"
-        snapshot, is_stale = choose_snapshot(log, snapshots)
-        stretches = () if is_stale else log.stretches_from(1 if snapshot is None else snapshot.index + 1)
+        findings = examine(filesystem, directory, owner, reads_snapshots=True)
+        store = SnapshotStore(filesystem, directory, owner.cluster_hash, DiskHealth(), findings.snapshots)
+        snapshot = findings.snapshot
+        stretches = findings.stretches
         in_log: set[BlobId] = set()
         expected = last_state.read(directory)
         files, replica = replay(
@@ -109,13 +102,35 @@ def check(directory: Path) -> DirectoryContents | None:
         files=files.files,
         version=files.version,
         members=replica.members,
-        torn=log.torn,
-        damaged_snapshots=tuple(damaged),
+        torn=None if findings.log is None or findings.repair is not None else findings.log.torn,
+        loss=None if findings.lost_entry is None else findings.repair,
+        is_catching_up=findings.lost_entry is not None,
+        has_peers=_has_peers(directory, owner.server_id, replica.members),
+        harmless_damage=_harmless_damage(findings),
         damaged_content=tuple(damaged_content),
         damaged_state=tuple(map(str, state_check.find_damage(directory))),
         cluster_id=replica.cluster_id,
         broken_invariant=_find_broken_invariant(files),
     )
+
+
+def _harmless_damage(findings: Findings) -> tuple[Corrupt, ...]:
+    found: list[Corrupt] = [*findings.skipped_damage, *(error for _, _, error in findings.snapshots.damaged)]
+    repair = findings.repair
+    if repair is None:
+        return tuple(found)
+    if findings.lost_entry is None:
+        return *found, repair.damage
+    return tuple(error for error in found if error.path not in repair.unusable)
+
+
+def _has_peers(directory: Path, server_id: int, in_log: Configuration | None) -> bool:
+    """Return whether the server has peers. Assume so if only its configuration could tell."""
+    members = in_log
+    with suppress(ConfigError):
+        if (recorded := members_file.read(directory, None)) is not None:
+            members = recorded.configuration
+    return members is None or data_loss.has_peers(members, server_id)
 
 
 def _find_broken_invariant(store: Store) -> str | None:

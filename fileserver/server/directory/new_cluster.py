@@ -34,6 +34,7 @@ from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.log_recovery import find_owner
 from raftnode.storage.recovery import Recovered
 from raftnode.storage.storage import Storage
+from statemachine.interface.events import HardState
 
 _ID_MAX: Final = (1 << 62) - 1
 
@@ -56,7 +57,7 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
     Its versions go on from ``date_us``, the microseconds since 1970, if that is known.
 
     Raises:
-        StorageError: the directory is in use or damaged, or the disk is full. Nothing has changed then.
+        StorageError: the directory is in use, or the disk is full. It belongs to the old cluster then.
         OSError: a file can't be written; do it again.
     """
     owner = find_owner(filesystem, directory, filesystem.list_directory(directory))
@@ -73,6 +74,7 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
         store.skip_versions(date_us)
         _save_blobs(storage, recovered, {*filter(store.sealer.table.get, in_log)}, store.cluster_version)
         replace_log(storage, replica, term)
+        storage.save(HardState(term, None), ())  # Whatever the server has forgotten, the new cluster never had it.
         last_term = recovered.stretches[-1].term if recovered.stretches else snapshot_term
         storage.save_clock(max(saved_time_us(recovered, last_term), replica.clock_us), term)
     finally:
@@ -118,10 +120,10 @@ def record(directory: Path, cluster: NewCluster) -> None:
 def _open(
     filesystem: FileSystem, directory: Path, owner: StorageIdentity, on_sealed: Callable[[Blob], None]
 ) -> tuple[Storage, Recovered, Store, Replica]:
-    """Open the directory, and rebuild the state from its newest intact snapshot and the log."""
+    """Open the directory, and rebuild the state from its newest intact snapshot and what is left of the log."""
     damaged: list[Path] = []
     while True:
-        storage, recovered = Storage.open(directory, owner, filesystem, damaged)
+        storage, recovered = Storage.open(directory, owner, filesystem, damaged, accepts_loss=lambda _repair: True)
         try:
             return storage, recovered, *replay(storage.snapshots, recovered.snapshot, recovered.stretches, on_sealed)
         except SnapshotCorrupt as error:

@@ -15,8 +15,8 @@ from fileserver.host.process import collector
 from fileserver.host.process.free_memory import usable_bytes
 from fileserver.server.backend.machine import StoreMachine
 from fileserver.server.backend.members import configuration_of
-from fileserver.server.directory import identity, last_state, members_file
-from fileserver.server.directory.members_file import Members
+from fileserver.server.directory import data_loss, identity, last_state, members_file
+from fileserver.server.directory.members_file import Members, first_members
 from fileserver.server.directory.quarantine import require_not_replaced, require_sound
 from fileserver.server.directory.replay import replay
 from fileserver.store.store import Store
@@ -28,6 +28,7 @@ from raftnode.eventloop.threads import run_in_thread
 from raftnode.node.node import Node
 from raftnode.storage.errors import SnapshotCorrupt, StorageError
 from raftnode.storage.filesystem import VerifyingFileSystem
+from raftnode.storage.findings import Repair
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.recovery import Recovered
 from raftnode.storage.storage import Storage
@@ -46,12 +47,12 @@ async def recover(
 
     Raises:
         ConfigError: the data belongs to a cluster of other servers.
-        StorageError: the directory can't be used, its data is damaged, or this build replays the log differently.
+        StorageError: the directory can't be used, a single server has lost data, or the log replays differently.
     """
     damaged: list[Path] = []
     while True:
         storage, recovered = await run_in_thread(_open, directory, config, server_id, tuple(damaged))
-        _log_damage(recovered)
+        _log_damage(directory, recovered)
         store = Store(History(config.history_bytes), packing=PackingLimits.within(usable_bytes()))
         try:
             _verify_replay(config, storage, recovered)
@@ -85,12 +86,20 @@ def _open(
     """Open the directory, and check that it belongs to this server and cluster."""
     require_not_replaced(directory)
     require_sound(directory)
+
+    def accepts_loss(repair: Repair) -> bool:
+        members = first_members(members_file.read(directory, config), config)
+        if not data_loss.has_peers(members.configuration, server_id):
+            raise data_loss.DataLost(directory, repair)
+        return True
+
     storage, recovered = Storage.open(
         directory,
         StorageIdentity(config.cluster, server_id),
         VerifyingFileSystem(),
         damaged,
         is_new=identity.is_founder(directory),
+        accepts_loss=accepts_loss,
         limit=load_limit(config.snapshot_log_bytes),
     )
     try:
@@ -132,7 +141,15 @@ def _read_log(storage: Storage, recovered: Recovered, last_index: int) -> Iterat
             index += len(entries)
 
 
-def _log_damage(recovered: Recovered) -> None:
+def _log_damage(directory: Path, recovered: Recovered) -> None:
+    repair = recovered.repaired
+    if recovered.lost_entry is not None:
+        loss = "" if repair is None else f"{repair.damage}. {data_loss.what_is_lost(repair)} "
+        _log.error("this server has lost data", extra={"why": loss + data_loss.advice_with_peers(directory)})
+    elif repair is not None:
+        _log.error("a file is damaged, but nothing is lost", extra={"why": str(repair.damage)})
+    for why in recovered.skipped_damage:
+        _log.error("a file is damaged, but nothing is lost", extra={"why": why})
     if recovered.torn is not None:
         _log.warning(
             "the last record of the log is incomplete and was dropped; after a crash it was never acknowledged",

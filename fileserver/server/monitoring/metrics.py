@@ -53,7 +53,7 @@ STATUS_HELP: Final = {
     "first_index": "The oldest log entry that this server keeps.",
     "last_index": "The last log entry that this server has.",
     "behind_entries": "Log entries that this server knows to be committed, but hasn't applied.",
-    "may_have_forgotten": "1 if this server began without data, and its vote doesn't count yet.",
+    "may_have_forgotten": "1 if this server began without data or with damaged files, and its vote doesn't count yet.",
     "version": "The version of the last change.",
     "files": "The number of files.",
     "bytes": "The size of all files.",

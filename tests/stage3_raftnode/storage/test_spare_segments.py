@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from raftnode.storage.errors import DiskFailed, LogCorrupt
+from raftnode.storage.log_end import LOG_END_NAME
 from raftnode.storage.log_format import FRAME_HEAD_BYTES, HEADER_BYTES, decode_header
 from raftnode.storage.segments import SPARES_MAX, SpareSegments
 from raftnode.storage.simulated_disk import Call, SimulatedDisk, Survival
@@ -137,6 +138,7 @@ def test_a_damaged_last_save_is_still_reported(at: int) -> None:
     disk = SimulatedDisk()
     last_index = continue_in_a_recycled_segment(disk)
     disk.process_killed()
+    disk.lose(DIRECTORY / LOG_END_NAME)
     disk.damage(DIRECTORY / log_names(disk)[-1], HEADER_BYTES + at)
     recovered = recover(disk)
     assert recovered.torn is not None

@@ -107,8 +107,11 @@ def test_one_save_is_one_flush_and_nothing_else() -> None:
     disk = SimulatedDisk()
     with opened(disk) as (storage, _):
         calls = disk.call_count
-        storage.save(HardState(1, 2), [stretch(1, 1, b"one"), stretch(2, 2, b"two")])
+        storage.save(None, [stretch(1, 1, b"one"), stretch(2, 2, b"two")])
         assert disk.call_count == calls + 1
+        flushes = disk.counts[Call.FLUSH]
+        storage.save(HardState(3, 2), [stretch(3, 3, b"three")])
+        assert disk.counts[Call.FLUSH] == flushes, "the record of the log's end isn't flushed with a vote"
 
 
 @pytest.mark.parametrize(

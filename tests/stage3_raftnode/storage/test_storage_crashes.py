@@ -105,7 +105,7 @@ def test_a_crash_in_any_call_loses_no_acknowledged_data(
 def test_a_second_crash_during_recovery(monkeypatch: pytest.MonkeyPatch) -> None:
     small_segments(monkeypatch, 1024)
     for call in range(5, count_calls() + 1, effort(9, thorough=3)):
-        for second in range(1, 40):
+        for second in range(1, 60):
             disk = SimulatedDisk()
             workload = Life(disk)
             disk.crash_at_call = call

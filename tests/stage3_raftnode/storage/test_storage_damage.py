@@ -1,4 +1,7 @@
-"""Damaged logs: torn saves are dropped, corrupt files are refused, and nothing is deleted."""
+"""Damaged logs: torn saves are dropped, corrupt files are refused, and nothing is deleted.
+
+Most of these logs have no record of their end, as if a crash had come before it. See test_lost_saves.py for the others.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,7 @@ import pytest
 
 from raftnode.storage.errors import DiskFailed, LogCorrupt, SnapshotCorrupt, WrongDirectory
 from raftnode.storage.filesystem import OsFileSystem
+from raftnode.storage.log_end import LOG_END_NAME
 from raftnode.storage.log_format import (
     FRAME_HEAD,
     HEADER_BYTES,
@@ -62,6 +66,7 @@ def closed(tmp_path: Path) -> Path:
     with opened(OsFileSystem(), tmp_path) as (storage, _):
         for hard_state, saved in SAVES:
             storage.save(hard_state, [saved])
+    (tmp_path / LOG_END_NAME).unlink()
     path = tmp_path / "log-0000000000000001.seg"
     assert path.stat().st_size == OFFSETS[-1]
     return path
@@ -75,13 +80,16 @@ def killed(tmp_path: Path) -> Path:
     for hard_state, saved in SAVES:
         storage.save(hard_state, [saved])
     copy = tmp_path / "killed"
-    shutil.copytree(directory, copy)
+    shutil.copytree(directory, copy, ignore=shutil.ignore_patterns(LOG_END_NAME))
     storage.close()
     return copy / "log-0000000000000001.seg"
 
 
 def recover_real(path: Path) -> Recovered:
-    return recover(OsFileSystem(), path.parent)
+    (path.parent / LOG_END_NAME).unlink(missing_ok=True)
+    recovered = recover(OsFileSystem(), path.parent)
+    (path.parent / LOG_END_NAME).unlink()
+    return recovered
 
 
 def refuse(path: Path) -> LogCorrupt:
@@ -145,6 +153,7 @@ def test_a_shorter_save_over_a_longer_torn_one(killed: Path) -> None:
     damaged = bytearray(killed.read_bytes())
     damaged[OFFSETS[-1]] ^= 1
     killed.write_bytes(damaged)
+    (killed.parent / LOG_END_NAME).unlink()
     with opened(OsFileSystem(), killed.parent) as (storage, recovered):
         assert flat(recovered.stretches) == ENTRIES
         storage.save(None, [stretch(5, 3, b"short")])
@@ -295,6 +304,7 @@ def test_only_the_last_segment_can_have_a_torn_frame(monkeypatch: pytest.MonkeyP
         disk.damage(segment.path, segment.size_bytes - 1)
         assert refuse_simulated(disk).path == segment.path
         disk.damage(segment.path, segment.size_bytes - 1)
+    disk.lose(DIRECTORY / LOG_END_NAME)
     disk.damage(paths[-1], log.segments[-1].size_bytes - 1)
     assert recover(disk).torn is not None
 
@@ -318,6 +328,7 @@ def test_snapshots_without_a_log_are_refused() -> None:
     with opened(disk) as (storage, _):
         storage.save(None, [stretch(1, 1, b"a")])
         take_snapshot(storage, 1, 1)
+        storage.save(None, [stretch(2, 1, b"b")])
     disk.unlink(DIRECTORY / log_names(disk)[0])
     assert "no log" in refuse_simulated(disk).why
 

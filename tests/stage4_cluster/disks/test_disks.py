@@ -12,6 +12,7 @@ import pytest
 import trio
 
 from fileserver.lab.torture.preload import Controls, build_library
+from raftnode.storage.log_end import LOG_END_NAME
 from tests.support import ports
 from tests.support.clusters import (
     QUICK_ELECTIONS,
@@ -85,6 +86,7 @@ async def test_a_torn_last_record_is_dropped_and_sent_again(make_cluster: MakeCl
     with segment.open("r+b") as file:
         file.seek(end - 5)
         file.write(b"\x5a\xa5\x5a\xa5\x5a")
+    (cluster.place(victim) / LOG_END_NAME).unlink()  # No record covers a save that a crash has interrupted.
     await cluster.start(victim)
     await cluster.same_everywhere()
     async with connected(cluster.port(victim)) as client:
@@ -197,7 +199,7 @@ async def test_an_empty_server_waits_for_its_cluster_even_if_the_configuration_n
         await check_files(client, {"precious": b"acknowledged"})
 
 
-async def test_a_server_refuses_to_start_with_a_damaged_log(make_cluster: MakeCluster) -> None:
+async def test_a_server_with_a_damaged_log_gets_the_rest_from_the_others(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, **QUICK_ELECTIONS)
     await cluster.start()
     files = await fill(cluster)
@@ -206,17 +208,10 @@ async def test_a_server_refuses_to_start_with_a_damaged_log(make_cluster: MakeCl
     segment = cluster.segments(victim)[0]
     position = end_of_data(segment) // 2
     flip(segment, position)
-    before = fingerprint(cluster.place(victim))
-    done = run_program("fileserver", "--config", cluster.config_file, "--id", victim)
-    (line,) = done.stderr.splitlines()
-    assert (done.returncode, done.stdout) == (1, "")
-    assert str(segment) in line
-    offsets = [int(word.strip(":,;.")) for word in line.split() if word.strip(":,;.").isdigit()]
-    assert any(0 <= position - offset < 10_000 for offset in offsets), line
-    assert fingerprint(cluster.place(victim)) == before, "the data is left as it is"
-    assert segment.name in cluster.log(victim)
-    # The other servers are not affected.
-    async with connected(cluster.port(await cluster.leader())) as client:
+    await cluster.start(victim)
+    await cluster.same_everywhere()
+    assert f"{segment} is damaged at offset" in cluster.log(victim)
+    async with connected(cluster.port(victim)) as client:
         await check_files(client, files)
 
 

@@ -56,8 +56,8 @@ def test_a_check_shows_which_server_knows_most_and_changes_nothing(data: Path) -
 
 
 def test_a_check_names_the_damage_and_what_to_do(data: Path) -> None:
-    segment = data / "server-1" / "log-0000000000000001.seg"
-    overwrite(segment, segment.stat().st_size // 2)
+    segment = max((data / "server-1").glob("*.seg"))
+    overwrite(segment, 20)
     (snapshot,) = (data / "server-2").glob("*.snap")
     overwrite(snapshot, snapshot.stat().st_size // 2)
     for path in (data / "server-3").glob("*.seg"):
@@ -68,7 +68,8 @@ def test_a_check_names_the_damage_and_what_to_do(data: Path) -> None:
     assert f"{snapshot} is damaged at offset" in said
     assert "server-3: DAMAGED" in said
     assert "there are snapshots, but no log" in said
-    assert "If a majority of the other servers works, move its directory away and start it" in said
+    assert "Just start it. The server gets these changes from the others" in said
+    assert "directory away" not in said
 
 
 def test_a_damaged_snapshot_that_isn_t_needed_is_replaced(data: Path) -> None:

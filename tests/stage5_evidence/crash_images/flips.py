@@ -26,6 +26,7 @@ from random import Random
 import attrs
 
 from raftnode.storage.errors import LogCorrupt, SnapshotCorrupt
+from raftnode.storage.log_end import LOG_END_NAME
 from raftnode.storage.log_recovery import find_log
 from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.snapshots import snapshot_path
@@ -109,7 +110,11 @@ def one_value(offset: int, value: int, rng: Random) -> Iterator[int]:
 
 
 def _case(name: str, workload: Workload, disk: SimulatedDisk, wanted: Callable[[str], bool]) -> Case:
-    """Return the disk after a kill, with everything flushed. The last step must have been a save."""
+    """Return the disk after a kill, with everything flushed. The last step must have been a save.
+
+    The record of the log's end is left out, so that the log's own checks have to find the damage.
+    """
+    disk.lose(DIRECTORY / LOG_END_NAME)
     image = image_of(disk)
     found = find_log(disk, DIRECTORY, list(image), IDENTITY)
     assert found is not None
@@ -212,6 +217,7 @@ def judge_flips(case: Case, values: Values, *, stride: int = 1, start: int = 0) 
                 tally.outcomes[outcome] += 1
                 disk.content(DIRECTORY / name)[offset] = content[offset]
                 disk.process_killed()
+                disk.lose(DIRECTORY / LOG_END_NAME)
                 if not _is_as_before(case, disk):
                     disk = disk_of(case.image)
     return tally

@@ -90,6 +90,7 @@ class DurabilityChecker:
                 f"leader {raft.server_id} of term {raft.current_term} has committed entry {index} of term {term}"
             )
         savers = {server for server, other in self._rafts.items() if _has_saved(other, index, term)}
+        savers |= {server for server, other in self._rafts.items() if _has_lost(other, index, term)}
         if not self._is_majority(raft, savers):
             raise InvariantViolation(
                 f"leader {raft.server_id} has committed entry {index}, which only {sorted(savers)} have saved"
@@ -109,6 +110,11 @@ class DurabilityChecker:
         term, candidate = self._told[raft.server_id]
         if raft.current_term < term or (raft.current_term == term and raft.voted_for != candidate):
             raise InvariantViolation(f"server {raft.server_id} has forgotten its vote for {candidate} in term {term}")
+
+
+def _has_lost(raft: Raft, index: int, term: int | None) -> bool:
+    """Return whether a server may have acknowledged an entry before its log was damaged. Its vote still protects it."""
+    return raft.lost_entry is not None and raft.lost_entry >= (term or 0, index)
 
 
 def _has_saved(raft: Raft, index: int, term: int | None) -> bool:

@@ -64,6 +64,8 @@ class BlobFiles:
         self.excused: set[BlobId] = set()
         """Blobs that the server may lack: the run has damaged them, or another server couldn't send them."""
         self.has_been_full = False
+        self.saved_before_damage = 0
+        """How far the log went before it was damaged. The server has removed the blobs that those entries freed."""
         self.names_at_start: set[str] = set()
         """The log may create any other file while the server is fetching it."""
         self._server = server
@@ -154,9 +156,8 @@ class BlobFiles:
         """Check that a power cut would leave every blob that the server needs."""
         server = self._server
         snapshot = self._server.storage.snapshots.latest
-        needed = (
-            server.cluster.blobs.only_in_files(snapshot.index, server.node.raft.persisted_index) if snapshot else []
-        )
+        saved_index = max(server.node.raft.persisted_index, self.saved_before_damage)
+        needed = server.cluster.blobs.only_in_files(snapshot.index, saved_index) if snapshot else []
         for blob_id in needed:
             if blob_id not in self.excused and not self.is_intact(blob_id, after_power_cut=True):
                 raise Violation(f"server {server.server_id} has a snapshot without a durable file for {blob_id}")

@@ -1,7 +1,7 @@
 """Faults, drawn from the seed. They may overlap, and each ends after a while.
 
 All of them happen to real servers, and Raft has to survive them. Disks keep what was flushed, with two exceptions, each
-for a minority of servers at a time: old records and snapshots may rot, and whole disks may be lost. Blobs may
+for a minority of servers at a time: any file may be damaged, and whole disks may be lost. Blobs may
 rot on any number of servers. If no copy of one is left when the faults end, the operator puts its file back.
 """
 
@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from random import Random
 
+from fileserver.lab.simulation.cluster.file_damage import damage_any_file
 from fileserver.lab.simulation.cluster.lost_majority import DIAL_US, keep_dialling, recover, servers_left, sound_servers
 from fileserver.lab.simulation.cluster.moves import Moves
 from fileserver.lab.simulation.cluster.server import SimulatedServer
@@ -44,6 +45,7 @@ class FaultInjector:
         self._servers = servers
         self._rng = Random(f"faults {environment.seed}")
         self._stopped = False
+        self._damaged_boots: set[tuple[int, int]] = set()
         self.moves = Moves(environment, servers)
         self.struck: Counter[str] = Counter()
         """The number of faults by kind."""
@@ -69,6 +71,7 @@ class FaultInjector:
             FaultKind.SETTINGS: self._settings,
             FaultKind.CONTENT_ROT: self._content_rot,
             FaultKind.MOVE: partial(self.moves.move, self._rng),
+            FaultKind.DAMAGE: self._damage,
         }
 
     @property
@@ -431,6 +434,29 @@ class FaultInjector:
         server.has_rot = True
         server.disk.damage(path, offset, 1 << self._rng.randrange(8))
         return f"server {server.server_id}: {path.name} at {offset}"
+
+    def _damage(self) -> str | None:
+        """Damage one file on a minority of servers, while the server runs or after it has ended."""
+        victims = [server for server in self._servers.values() if self._may_damage(server)]
+        if not victims:
+            return None
+        server = self._rng.choice(victims)
+        state = self._rng.choice(("running", "stopped", "crashed"))
+        if state == "stopped":
+            server.stop()
+        else:
+            server.record_log_end()  # Damage to the last second before a crash may pass for a torn write.
+        if state == "crashed":
+            server.crash("ended before its files are damaged", power_cut=self._rng.random() < 0.5)
+        server.has_rot = True
+        self._damaged_boots.add((server.server_id, server.boots))
+        return f"server {server.server_id}, {state}: {damage_any_file(server.disk, server.directory, self._rng)}"
+
+    def _may_damage(self, server: SimulatedServer) -> bool:
+        """Return whether a server can notice damage. It can't if its log and the record of the end are both lost."""
+        if not self._may_rot(server) or server.node.raft.may_have_forgotten:
+            return False
+        return (server.server_id, server.boots) not in self._damaged_boots and server.disk.is_reliable
 
     def _content_rot(self) -> str | None:
         victims = self._rng.choices(list(self._servers.values()), k=self._rng.randint(1, 6))

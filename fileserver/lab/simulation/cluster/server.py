@@ -68,6 +68,7 @@ from raftnode.node.turns import Turns
 from raftnode.sessions.replica import Machine
 from raftnode.sessions.submissions import Lane, Submission
 from raftnode.storage.errors import Corrupt, DiskFailed, DiskFull, LogCorrupt, SnapshotCorrupt, StorageError
+from raftnode.storage.findings import Repair
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.recovery import Recovered
 from raftnode.storage.simulated_disk import SimulatedCrash
@@ -326,7 +327,7 @@ class SimulatedServer:
         self.retired: str | None = None
         """Why it will never start again."""
         self.has_rot = False
-        """Whether its disk was damaged, so that it may refuse to start."""
+        """Whether its disk was damaged, so that it may have lost entries."""
         self.has_new_disk = False
         """Whether its disk was exchanged since it ended."""
         self.options: RunOptions = environment.options
@@ -660,7 +661,8 @@ class SimulatedServer:
         environment.tell("start", self._name, f"run {self.boots}")
         environment.watcher.started(environment.loop.now_us, self.server_id)
         self.cluster.raft_checker.started(raft)
-        self.cluster.durability.started(raft, may_forget=self.has_rot or self.has_new_disk)
+        admits_loss = self.has_rot and raft.may_have_forgotten
+        self.cluster.durability.started(raft, may_forget=admits_loss or self.has_new_disk)
         self.blob_files.check_durable()
         self.has_new_disk = False
         for other in self.others_up():
@@ -768,8 +770,27 @@ class SimulatedServer:
         # The other servers load all entries, so that their blobs can be checked.
         limit = load_limit(self.options.snapshot_log_bytes) if self.server_id % 2 else None
         return Storage.open(
-            self.directory, identity, self.disk, distrusted, segment_bytes, is_new=self._is_new, limit=limit
+            self.directory,
+            identity,
+            self.disk,
+            distrusted,
+            segment_bytes,
+            is_new=self._is_new,
+            accepts_loss=self._accepts_loss,
+            limit=limit,
         )
+
+    def _accepts_loss(self, repair: Repair) -> bool:
+        """Continue with what is left, as a server with peers does. Faults never damage a single server."""
+        self._report_damage(str(repair.damage))
+        saved_index = max(self.blob_files.saved_before_damage, self.node.raft.persisted_index)
+        self.blob_files.saved_before_damage = saved_index
+        self.environment.network.hang_up(self.server_id)  # No connection outlives a process.
+        return True
+
+    def record_log_end(self) -> None:
+        """Do now what the server does within a second."""
+        self._do(self.storage.record_log_end)
 
     def crash(self, why: str, *, power_cut: bool) -> None:
         """End at once, as by kill -9. A power cut also loses what wasn't flushed."""

@@ -35,6 +35,8 @@ MORE_FAULTS: Final = {FaultKind.MEMBERS: 0.3, FaultKind.RECOVERY: 0.2, FaultKind
 MOVES: Final = 0.2
 FIRST_SEED_WITH_MOVES: Final = 100
 """In this share of the runs from this seed on, machines move. Tests have chosen lower seeds for what they do."""
+DAMAGE: Final = 0.25
+"""In this share of the same runs, any file may be damaged."""
 LARGE_CONTENT: Final = 0.4
 """In this share of the runs, much of the content is large."""
 KEPT_VERSIONS: Final = 0.28
@@ -322,6 +324,15 @@ REMOVED: Final = frozenset({"spare-us", "round-patience-us"})
 """Settings of version 0.1.0. Commands that name them still work."""
 
 
+def _rare_faults(seed: int) -> list[FaultKind]:
+    faults = [kind for kind, share in MORE_FAULTS.items() if Random(f"{kind.value} {seed}").random() < share]
+    if seed >= FIRST_SEED_WITH_MOVES and Random(f"moves {seed}").random() < MOVES:
+        faults.append(FaultKind.MOVE)
+    if seed >= FIRST_SEED_WITH_MOVES and Random(f"damage {seed}").random() < DAMAGE:
+        faults.append(FaultKind.DAMAGE)
+    return faults
+
+
 def draw(seed: int) -> Scenario:
     """Draw everything from a seed."""
     rng = Random(f"options {seed}")
@@ -331,11 +342,7 @@ def draw(seed: int) -> Scenario:
     load = attrs.evolve(load, greedy=rng.choice((0.0, 0.0, 0.03)))
     load = attrs.evolve(load, programs=rng.choice((0, 0, 0, 1)), followers=rng.choice((0, 0, 0, 2)))
     load = attrs.evolve(load, folders=rng.choice((0.0, 0.1, 0.4)), uploaders=rng.choice((0, 0, 2)))
-    for kind, share in MORE_FAULTS.items():
-        if Random(f"{kind.value} {seed}").random() < share:
-            options = attrs.evolve(options, faults=(*options.faults, kind))
-    if seed >= FIRST_SEED_WITH_MOVES and Random(f"moves {seed}").random() < MOVES:
-        options = attrs.evolve(options, faults=(*options.faults, FaultKind.MOVE))
+    options = attrs.evolve(options, faults=(*options.faults, *_rare_faults(seed)))
     if Random(f"kept versions {seed}").random() < KEPT_VERSIONS and not load.initial_files:
         load = attrs.evolve(load, keepers=2)
     if Random(f"buckets {seed}").random() < BUCKETS and load.folders and not load.initial_files:

@@ -1,0 +1,59 @@
+"""What to do about a directory whose log or snapshot has lost saved changes, for the start and for ``check``.
+
+A server with peers continues with what is left, and gets the rest from them. A cluster's only voter has nobody to ask.
+It would serve older data and give out versions twice, so it refuses to start until the operator runs ``recover``.
+"""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+
+from fileserver.host.process.programs import as_typed
+from raftnode.storage.errors import StorageError
+from raftnode.storage.findings import Repair
+from statemachine.interface.configuration import Configuration
+
+
+class DataLost(StorageError):
+    """A single server has lost saved changes."""
+
+    def __init__(self, directory: Path, repair: Repair) -> None:
+        super().__init__(f"{repair.damage}. {what_is_lost(repair)} {advice_without_peers(directory)}")
+
+
+def has_peers(members: Configuration, server_id: int) -> bool:
+    """Return whether other servers have a vote, and so a copy of the log."""
+    return bool(members.electors - {server_id})
+
+
+def what_is_lost(repair: Repair) -> str:
+    """Say which part of the log is lost."""
+    first_index = repair.kept_index + 1
+    last_index = repair.end.last_entry.log_index
+    if last_index < first_index:
+        return f"The last second's changes may be lost: those after log entry {repair.kept_index}."
+    entries = f"entry {last_index}" if first_index == last_index else f"entries {first_index} to {last_index}"
+    extent = "later changes" if repair.kept_index else "files"
+    return f"This directory has lost log {entries}, and with that all {extent}."
+
+
+def advice_without_peers(directory: Path) -> str:
+    """Tell the operator of a single server how to go on."""
+    return (
+        "No other server has a copy, so this one refuses to start. Restore a backup, or continue with the rest, which "
+        f"gives out no version twice: {_recover_command(directory)}"
+    )
+
+
+def advice_with_peers(directory: Path) -> str:
+    """Tell the operator what to do about a server that needs data from the others."""
+    return (
+        "The server gets these changes from the others, and its vote doesn't count until then. Only if the others "
+        "are lost for good, or all of them run and elect no leader, stop them, and continue with the most up-to-date "
+        f"directory. For this one, run: {_recover_command(directory)}"
+    )
+
+
+def _recover_command(directory: Path) -> str:
+    return f"{as_typed('bin/fileserver')} recover {shlex.quote(str(directory))}"

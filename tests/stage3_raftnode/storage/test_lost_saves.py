@@ -1,0 +1,242 @@
+"""Damage to any file is either harmless or admitted, and a repair keeps what is left."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import count
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from raftnode.storage.errors import Corrupt, LogCorrupt, SnapshotCorrupt
+from raftnode.storage.filesystem import OpenMode, write_all
+from raftnode.storage.findings import examine
+from raftnode.storage.log_end import LOG_END_NAME
+from raftnode.storage.log_format import HEADER_BYTES
+from raftnode.storage.recovery import Recovered
+from raftnode.storage.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
+from raftnode.storage.storage import Storage
+from statemachine.interface.events import EntryId, HardState
+from tests.stage3_raftnode.storage.storage_tools import (
+    DIRECTORY,
+    IDENTITY,
+    flat,
+    log_names,
+    open_storage,
+    opened,
+    recover,
+    small_segments,
+    stretch,
+    take_snapshot,
+)
+
+pytestmark = pytest.mark.full
+
+LAST = EntryId(term=2, log_index=30)
+VOTE = HardState(3, 1)
+RECORD = DIRECTORY / LOG_END_NAME
+
+
+@pytest.fixture(autouse=True)
+def _small_segments(monkeypatch: pytest.MonkeyPatch) -> None:
+    small_segments(monkeypatch)
+
+
+def term_at(index: int) -> int:
+    return 1 if index < 20 else 2
+
+
+def entry_at(index: int) -> bytes:
+    return bytes([index]) * 100
+
+
+def written(*, is_killed: bool = False, snapshots: tuple[int, ...] = (9, 16)) -> SimulatedDisk:
+    """Return a disk with several segments, snapshots, a clock, and a vote as the last save."""
+    disk = SimulatedDisk()
+    storage, _ = open_storage(disk)
+    for index in range(1, LAST.log_index + 1):
+        storage.prepare_next()
+        hard_state = HardState(term_at(index), 2) if index in (1, 20) else None
+        storage.save(hard_state, [stretch(index, term_at(index), entry_at(index))])
+    storage.save(VOTE, [])
+    for index in snapshots:
+        take_snapshot(storage, index, term_at(index))
+    storage.compact(snapshots[0] + 1)
+    storage.save_clock(1, 2)
+    if is_killed:
+        storage.record_log_end()
+    else:
+        storage.close()
+    disk.power_cut(Random(0), Survival.EVERYTHING)
+    return disk
+
+
+def files_of(disk: SimulatedDisk) -> dict[str, bytes]:
+    return {name: bytes(disk.content(DIRECTORY / name)) for name in disk.names(DIRECTORY)}
+
+
+def disk_with(files: dict[str, bytes]) -> SimulatedDisk:
+    disk = SimulatedDisk()
+    disk.make_directory(DIRECTORY)
+    for name, content in files.items():
+        write_all(disk, disk.open(DIRECTORY / name, OpenMode.CREATE), [content], 0, flush=True)
+    disk.flush_directory(DIRECTORY)
+    disk.process_killed()
+    return disk
+
+
+def damaged(files: dict[str, bytes], stride: int) -> Iterator[tuple[str, dict[str, bytes]]]:
+    """Yield a description and the files, for each way to damage one of them."""
+    for name, content in files.items():
+        yield f"{name} deleted", {other: files[other] for other in files if other != name}
+        for offset in range(0, len(content.rstrip(b"\0")), stride):
+            yield f"{name} cut at {offset}", files | {name: content[:offset]}
+            flipped = content[:offset] + bytes([content[offset] ^ 4]) + content[offset + 1 :]
+            yield f"{name} flipped at {offset}", files | {name: flipped}
+
+
+def start(disk: SimulatedDisk, *, accepts_loss: bool = True) -> tuple[Storage, Recovered]:
+    """Open the directory and read its snapshot, as a server does."""
+    distrusted: list[Path] = []
+    while True:
+        storage, recovered = Storage.open(DIRECTORY, IDENTITY, disk, distrusted, accepts_loss=lambda _: accepts_loss)
+        try:
+            if recovered.snapshot is not None:
+                storage.snapshots.check(recovered.snapshot)
+        except SnapshotCorrupt as error:
+            storage.close()
+            distrusted.append(error.path)
+        else:
+            return storage, recovered
+
+
+def check_outcome(recovered: Recovered, lost_entry: EntryId | None, what: str) -> None:
+    indexes = range(recovered.first_index, recovered.last_index + 1)
+    assert flat(recovered.stretches) == tuple((index, term_at(index), entry_at(index)) for index in indexes), what
+    assert recovered.lost_entry == lost_entry, what
+    assert recovered.hard_state == HardState(3, 1, may_have_forgotten=lost_entry is not None), what
+    assert lost_entry == LAST or (lost_entry is None and recovered.last_index == LAST.log_index), what
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+@pytest.mark.parametrize("snapshots", [(9, 16), (16,), (30,)])
+def test_any_damage_is_harmless_or_admitted(snapshots: tuple[int, ...], *, is_killed: bool) -> None:
+    for what, files in damaged(files_of(written(is_killed=is_killed, snapshots=snapshots)), stride=53):
+        disk = disk_with(files)
+        predicted = examine(disk, DIRECTORY, IDENTITY, reads_snapshots=True).lost_entry
+        if predicted is not None:
+            with pytest.raises(Corrupt):
+                start(disk_with(files), accepts_loss=False)
+        for _ in range(2):
+            check_outcome(start(disk)[1], predicted, what)
+            disk.power_cut(Random(what))
+
+
+def test_damage_to_what_the_snapshot_covers_is_harmless() -> None:
+    """That includes the start of the segment in which the needed entries begin."""
+    files = files_of(written())
+    needed = next(name for name, content in files.items() if entry_at(17) in content)
+    older = {name for name in files if name.endswith(".seg") and name < needed}
+    spare = older | {LOG_END_NAME, "clock", min(name for name in files if name.endswith(".snap"))}
+    assert older
+    for what, changed in damaged(files, stride=53):
+        if what.split()[0] in spare:
+            check_outcome(start(disk_with(changed), accepts_loss=False)[1], None, what)
+    disk = disk_with(files)
+    disk.damage(DIRECTORY / needed, files[needed].index(entry_at(16)))
+    _, recovered = start(disk, accepts_loss=False)
+    check_outcome(recovered, None, needed)
+    assert needed in recovered.skipped_damage[0]
+
+
+def test_a_closed_log_that_the_snapshot_covers_entirely_may_be_lost() -> None:
+    disk = written(snapshots=(30,))
+    for name in log_names(disk):
+        disk.lose(DIRECTORY / name)
+    check_outcome(start(disk, accepts_loss=False)[1], None, "no log")
+
+
+@pytest.mark.parametrize("has_record", [True, False])
+@pytest.mark.parametrize("suffix", [".seg", ".snap"])
+def test_a_crash_during_a_repair_loses_neither_the_admission_nor_a_file(suffix: str, *, has_record: bool) -> None:
+    intact = written(snapshots=(16,))
+    names = sorted(name for name in intact.names(DIRECTORY) if name.endswith(suffix))
+    intact.damage(DIRECTORY / names[len(names) // 2], HEADER_BYTES // 4)
+    if not has_record:
+        intact.lose(RECORD)
+    files = files_of(intact)
+    data = {content for name, content in files.items() if name.endswith((".seg", ".snap"))}
+    for call in count(1):
+        disk = disk_with(files)
+        disk.crash_at_call = disk.call_count + call
+        try:
+            start(disk)
+        except SimulatedCrash:
+            disk.power_cut(Random(call))
+        else:
+            break
+        check_outcome(start(disk)[1], LAST, f"call {call}")
+        assert data <= {*files_of(disk).values()}
+
+
+def test_files_that_were_set_aside_stay_until_the_server_has_caught_up() -> None:
+    disk = written(snapshots=(16,))
+    disk.lose(DIRECTORY / log_names(disk)[-2])
+    storage, _ = start(disk)
+    storage.record_log_end()
+    assert any(name.endswith(".damaged") for name in disk.names(DIRECTORY))
+    storage.save(VOTE, [])
+    assert storage.has_unrecorded_saves
+    storage.record_log_end()
+    assert not storage.has_unrecorded_saves
+    assert not any(name.endswith(".damaged") for name in disk.names(DIRECTORY))
+    storage.close()
+    assert recover(disk).lost_entry is None
+
+
+def test_a_new_segment_and_a_vote_are_recorded_at_once() -> None:
+    disk = SimulatedDisk()
+    storage, _ = open_storage(disk)
+    storage.prepare_next()
+    storage.save(None, [stretch(1, 1, bytes(2000))])
+    without_segment = files_of(disk)
+    del without_segment[log_names(disk)[1]]
+    storage.save(VOTE, [])
+    without_vote = disk_with(files_of(disk))
+    newest = DIRECTORY / log_names(disk)[-1]
+    without_vote.shorten(newest, len(disk.content(newest).rstrip(b"\0")) - 9)
+    with pytest.raises(LogCorrupt, match="missing"):
+        recover(disk_with(without_segment))
+    assert start(without_vote)[1].hard_state == HardState(3, 1, may_have_forgotten=True)
+
+
+def test_truncations_and_resets_raise_no_alarm_with_any_earlier_record() -> None:
+    """A release that ignores the record leaves an earlier one, and so may a power cut."""
+    disk = written()
+    records = [bytes(disk.content(RECORD))]
+    with opened(disk) as (storage, _):
+        storage.save(None, [stretch(25, 3, b"shorter")])
+        storage.record_log_end()
+        records.append(bytes(disk.content(RECORD)))
+        take_snapshot(storage, 26, 3)
+        storage.reset_to(26, 3)
+    for record in records:
+        recovered = recover(disk_with(files_of(disk) | {LOG_END_NAME: record}))
+        assert (recovered.last_index, recovered.lost_entry, recovered.repaired) == (26, None, None)
+
+
+def test_the_record_of_a_log_that_has_been_replaced_since_is_ignored() -> None:
+    disk = SimulatedDisk()
+    with opened(disk) as (storage, _):
+        storage.save(HardState(4, None), [stretch(1, 4, b"later")])
+    files = files_of(disk) | {LOG_END_NAME: files_of(written())[LOG_END_NAME]}
+    assert recover(disk_with(files)).lost_entry is None
+
+
+def test_a_full_disk_without_a_record_still_opens() -> None:
+    disk = written()
+    disk.lose(RECORD)
+    disk.space_bytes = disk.used_bytes()
+    for _ in range(2):
+        check_outcome(recover(disk), None, "full")
