@@ -15,6 +15,7 @@ from typing import Final
 
 from fileserver.host.state_format import CONTACT_NAME, content_of, has_checksum
 from fileserver.server.directory import copy_marks, identity, last_state, members_file, protections, state_files
+from raftnode.storage.errors import TEMPORARY_ERRORS
 from raftnode.storage.read_back import Damage
 
 ADMINS_NAME: Final = "standalone-admins"
@@ -51,6 +52,10 @@ def find_damage(directory: Path) -> list[Damage]:
             pass
         except ValueError as error:
             found.append(Damage(path, str(error)))
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            found.append(Damage(path, "the disk can't read it"))
     return found
 
 
@@ -80,7 +85,7 @@ def scrub(directory: Path) -> list[Damage]:
         try:
             why = state_files.compare(path)
         except OSError as error:
-            why = error.strerror if error.errno == errno.EIO else None
+            why = None if error.errno in TEMPORARY_ERRORS else error.strerror
         if why is None:
             continue
         try:

@@ -9,14 +9,16 @@ import os
 import re
 import shutil
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
+import trio
 
 from fileserver.client import Client
 from fileserver.host.state_format import content_of
 from fileserver.testing import Cluster, cluster
-from tests.support.clusters import noise, run_program
+from tests.support.clusters import MakeCluster, eventually, noise, run_program
 from tests.support.mounts import until
 from tests.support.prepared_servers import Site
 
@@ -182,6 +184,42 @@ def test_a_wrong_cluster_id_without_a_checksum_is_corrected_from_the_log(has_sna
                 client.write("greeting", "again")
             assert "another cluster" not in servers.log(server_id)
         until(lambda: int(mark.read_text()) == cluster_id, 30)
+
+
+def test_verify_and_health_report_damage_until_it_is_repaired() -> None:
+    with cluster(1) as servers:
+        fs = partial(run_program, "fs", "--servers", servers.servers[0], "--timeout", 3)
+        path = servers.directory / "server-1/members.json"
+        path.unlink()
+        path.mkdir()
+        done = fs("verify")
+        assert done.returncode == 1
+        assert "server 1 has found damaged files (members.json), and hasn't repaired them yet" in done.stderr
+        done = fs("health")
+        assert "server 1 has damaged files that it hasn't rewritten yet: members.json" in done.stdout + done.stderr
+        path.rmdir()
+        done = fs("verify")
+        assert done.returncode == 0
+        assert "server 1 has found damaged files (members.json), and has repaired them" in done.stderr
+        done = fs("health")
+        assert "damaged" not in done.stdout + done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("released_only")
+async def test_the_last_release_reads_the_checksummed_files(make_cluster: MakeCluster, main_after_0_9: Path) -> None:
+    servers = make_cluster(3)
+    await servers.start()
+    await eventually("the cluster id is recorded", trio.Path(servers.place(1) / "birth-mark").exists)
+    cluster_id = (await servers.status(1))["cluster_id"]
+    for checkout in (main_after_0_9, servers.checkout):
+        await servers.stop(1)
+        mark = (servers.place(1) / "birth-mark").read_bytes()
+        servers.checkout = checkout
+        await servers.start(1)
+        assert (await servers.same_everywhere())["cluster_id"] == cluster_id
+        assert (servers.place(1) / "birth-mark").read_bytes() == mark, "an unreadable mark would be replaced"
+    assert "damaged" not in servers.log(1)
 
 
 @pytest.mark.slow

@@ -311,6 +311,19 @@ def test_an_upgrade_gives_only_new_buckets_the_cors_rule(local_volume, set_varia
 
 
 @pytest.mark.full
+def test_a_damaged_list_of_admins_removes_no_other_user(local_volume):
+    with served(local_volume) as server, server.admin() as admin:
+        admin.add_user("admio", read=[""])
+    path = local_volume / "server-1/standalone-admins"
+    assert path.read_bytes().endswith(b"admin\n")
+    path.write_bytes(path.read_bytes().replace(b"admin", b"admio"))
+    assert "standalone-admins is damaged" in run_program("fileserver", "check", local_volume).stdout
+    with served(local_volume) as server, server.admin() as admin:
+        assert "admio" in [user.name for user in admin.users()]
+    assert run_program("fileserver", "check", local_volume).returncode == 0
+
+
+@pytest.mark.full
 def test_a_restart_applies_download_and_keeps_what_clients_have_set(local_volume, set_variables):
     set_variables(buckets="opened,closed:download,unlisted:download,custom:download,blocked")
     with served(local_volume) as server, server.s3() as s3:
