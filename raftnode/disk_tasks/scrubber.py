@@ -90,6 +90,8 @@ class Scrubber:
     async def scrub(self, *, is_paced: bool = False) -> list[Damage]:
         """Check all files once, and return the damage. Segments and snapshots are repaired afterwards."""
         others = [*self._storage.restore_lock_and_clock(), *await self._runtime.run_blocking(self.scrub_others)]
+        if (record := await self._runtime.run_blocking(self._storage.scrub_log_end)) is not None:
+            others.append(record)
         known = {damage.path for damage in self._damaged_others}
         for damage in others:
             if damage.path not in known:

@@ -28,6 +28,7 @@ import attrs
 from raftnode.storage.errors import FULL_ERRORS, TEMPORARY_ERRORS, DiskHealth
 from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
 from raftnode.storage.log_format import VOTED_FOR_NOBODY, StorageIdentity
+from raftnode.storage.read_back import Damage
 from statemachine.interface.events import NO_ENTRY, EntryId, HardState
 
 LOG_END_NAME: Final = "end-of-log"
@@ -97,14 +98,28 @@ def _decode(slot: bytes) -> Record | None:
 
 def read_record(filesystem: FileSystem, directory: Path) -> Record | None:
     """Return the latest record, or None if the file is missing or damaged. Raises OSError."""
+    records = _valid_records(filesystem, directory / LOG_END_NAME, OpenMode.READ)
+    return max(records, key=lambda record: record.generation, default=None)
+
+
+def find_damage(filesystem: FileSystem, directory: Path) -> list[Damage]:
+    """Report an invalid slot in the file of a server that doesn't run. Raises OSError."""
+    path = directory / LOG_END_NAME
+    written = [slot for slot in _read_slots(filesystem, path, OpenMode.VERIFY) if any(slot)]
+    return [] if all(map(_decode, written)) else [Damage(path, "a record is invalid")]
+
+
+def _valid_records(filesystem: FileSystem, path: Path, mode: OpenMode) -> list[Record]:
+    return [record for slot in _read_slots(filesystem, path, mode) if (record := _decode(slot))]
+
+
+def _read_slots(filesystem: FileSystem, path: Path, mode: OpenMode) -> list[bytes]:
     try:
-        with opened(filesystem, directory / LOG_END_NAME) as handle:
+        with opened(filesystem, path, mode) as handle:
             data = filesystem.read(handle, _SLOTS * _SLOT_BYTES, 0)
     except FileNotFoundError:
-        return None
-    slots = (data[:_SLOT_BYTES], data[_SLOT_BYTES:])
-    records = [record for record in map(_decode, slots) if record is not None]
-    return max(records, key=lambda record: record.generation, default=None)
+        return []
+    return [data[:_SLOT_BYTES], data[_SLOT_BYTES:]]
 
 
 class LogEndFile:
@@ -137,6 +152,23 @@ class LogEndFile:
         except OSError as error:
             if error.errno not in FULL_ERRORS | TEMPORARY_ERRORS:
                 raise self._health.failed("writing", self._path, error) from error
+
+    def scrub(self, current_end: Callable[[], LogEnd]) -> Damage | None:
+        """Check both slots, and write them again unless they are valid. Raises DiskFailed."""
+        if self.flushed is None or self._is_intact():  # A full disk may have prevented the first record.
+            return None
+        with self._lock:  # The first look may have met a write, but it doesn't make saves wait.
+            if self._is_intact():
+                return None
+        for _ in range(_SLOTS):
+            self.advance(current_end, flush=True)
+        return Damage(self._path, "a record is missing or invalid", is_repaired=self._is_intact())
+
+    def _is_intact(self) -> bool:
+        try:
+            return len(_valid_records(self._filesystem, self._path, OpenMode.VERIFY)) == _SLOTS
+        except OSError as error:
+            return error.errno in TEMPORARY_ERRORS
 
     def _write(self, current_end: Callable[[], LogEnd], *, flush: bool) -> None:
         filesystem = self._filesystem

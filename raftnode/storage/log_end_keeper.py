@@ -14,6 +14,7 @@ import attrs
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.log_end import LogEnd, LogEndFile
+from raftnode.storage.read_back import Damage
 from raftnode.storage.repair import find_set_aside, remove_set_aside
 from raftnode.storage.segmented_log import SegmentedLog
 from statemachine.interface.events import EntryId
@@ -60,6 +61,10 @@ class LogEndKeeper:
             with self._health.critical("removing damaged files in", self._directory):
                 remove_set_aside(self._filesystem, self._set_aside)
         self._file.advance(self._current_end, flush=True)
+
+    def scrub(self) -> Damage | None:
+        """Check the record, and repair it. Raises DiskFailed."""
+        return self._file.scrub(self._current_end)
 
     def close(self) -> None:
         """Record the end of the closed log, unless the disk has failed. Raises DiskFailed."""

@@ -313,6 +313,10 @@ class Storage:
         """Record durably how far the log goes. Ignore a full disk. Raises DiskFailed."""
         self._log_end.record()
 
+    def scrub_log_end(self) -> Damage | None:
+        """Check the record of the log's end, and repair it. Any thread may call this. Raises DiskFailed."""
+        return self._log_end.scrub()
+
     def save_clock(self, clock_us: int, term: int) -> None:
         """Save the cluster clock, and the term of the log's last entry, as a hint for the next start.
 

@@ -18,6 +18,7 @@ from fileserver.server.directory.replay import replay
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.invariants.violation import BrokenInvariant
 from fileserver.store.store import Store
+from raftnode.storage import log_end
 from raftnode.storage.errors import Corrupt, DirectoryInUse, DiskHealth, LogCorrupt
 from raftnode.storage.filesystem import FileSystem, VerifyingFileSystem
 from raftnode.storage.findings import Findings, Repair, examine
@@ -92,6 +93,7 @@ def check(directory: Path) -> DirectoryContents | None:
             supported_version=enabled_version(),
         )
         damaged_content = find_damage(BlobDirectory(filesystem, directory, DiskHealth()), files, in_log)
+        damaged_state = [*state_check.find_damage(directory), *log_end.find_damage(filesystem, directory)]
     finally:
         if lock is not None:
             filesystem.close(lock)
@@ -108,7 +110,7 @@ def check(directory: Path) -> DirectoryContents | None:
         has_peers=_has_peers(directory, owner.server_id, replica.members),
         harmless_damage=_harmless_damage(findings),
         damaged_content=tuple(damaged_content),
-        damaged_state=tuple(map(str, state_check.find_damage(directory))),
+        damaged_state=tuple(map(str, damaged_state)),
         cluster_id=replica.cluster_id,
         broken_invariant=_find_broken_invariant(files),
     )

@@ -67,6 +67,17 @@ async def test_a_single_server_repairs_each_file_by_itself(autojump_clock: MockC
         await assert_restarts_with_everything(cluster, server)
 
 
+@pytest.mark.parametrize("harm", HARMS)
+async def test_an_idle_server_repairs_the_record_of_its_end(autojump_clock: MockClock, harm: str) -> None:
+    async with open_cluster(1) as cluster:
+        server = await cluster.wait_leader()
+        await trio.sleep(2)
+        damage(server, server.directory / "end-of-log", harm, offset=50)
+        found = await server.node.scrubber.scrub()
+        assert [(each.path.name, each.is_repaired) for each in found] == [("end-of-log", True)]
+        assert await server.node.scrubber.scrub() == []
+
+
 async def test_a_server_survives_the_loss_of_all_files_during_writes(autojump_clock: MockClock) -> None:
     async with open_cluster(1, snapshot_log_bytes=LOG_BYTES) as cluster:
         server = await with_two_snapshots(cluster)

@@ -112,6 +112,8 @@ class Subject:
         if harm is not delete:
             for name in {*names} & {"birth-mark", "members.json", "last-state", "contact.json"}:
                 assert f"{name} is damaged" in done.stdout
+        if harm is flip and "end-of-log" in names:
+            assert "end-of-log is damaged" in done.stdout
         self.servers.restart(1)
         self.assert_everybody_serves_everything()
 

@@ -312,14 +312,16 @@ def test_an_upgrade_gives_only_new_buckets_the_cors_rule(local_volume, set_varia
 
 @pytest.mark.full
 def test_a_damaged_list_of_admins_removes_no_other_user(local_volume):
+    config_file = local_volume / "cluster.json"
+    config_file.write_text(config_file.read_text().replace("0.0.0.0", "127.0.0.1"))
     with served(local_volume) as server, server.admin() as admin:
-        admin.add_user("admio", read=[""])
+        admin.users.add("admio", read=[""])
     path = local_volume / "server-1/standalone-admins"
     assert path.read_bytes().endswith(b"admin\n")
     path.write_bytes(path.read_bytes().replace(b"admin", b"admio"))
     assert "standalone-admins is damaged" in run_program("fileserver", "check", local_volume).stdout
     with served(local_volume) as server, server.admin() as admin:
-        assert "admio" in [user.name for user in admin.users()]
+        assert "admio" in [user.name for user in admin.users.list()]
     assert run_program("fileserver", "check", local_volume).returncode == 0
 
 

@@ -148,6 +148,22 @@ def test_large_content_is_read_from_disk_and_repaired_in_a_repeatable_way() -> N
     assert run(trial).digest == simulation.environment.digest
 
 
+@pytest.mark.slow
+def test_running_servers_repair_their_segments_and_snapshots() -> None:
+    values = settings.parse("servers=5 clients=2 snapshot-log-bytes=3000 faults=damage,rot fault-pause-us=500000")
+    events: Counter[str] = Counter()
+    for seed in range(20):
+        trial = Trial(seed=seed, duration_us=10 * SECOND_US, values=AS_FOUND | values)
+        scenario = trial.scenario()
+        simulation = Simulation(trial.seed, scenario.options, scenario.load)
+        simulation.run(trial.duration_us)
+        simulation.drop()
+        events.update(simulation.environment.events)
+        if events["repaired .seg"] and events["repaired .snap"]:
+            return
+    pytest.fail(f"no run has repaired both: {events}")
+
+
 MEDIUM_CONTENT = (
     "servers=3 clients=3 think-us=500000 files=3 initial-files=0 big=0 medium=0.5 content-memory-bytes=0 "
     "snapshot-log-bytes=20000 old-servers=0 fault-pause-us=500000 keepers=1 edits=0.2 mounts=0 "

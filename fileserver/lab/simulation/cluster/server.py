@@ -88,7 +88,7 @@ USUAL_SLICE_FILES = Meter().slice_files
 TICK_US = 1_000_000
 STARVED_TICKS = 5
 """A scheduler that stays busy for longer is starving a client: no simulated workload takes this long."""
-_DAMAGING_FAULTS = {FaultKind.ROT}
+_DAMAGING_FAULTS = {FaultKind.ROT, FaultKind.DAMAGE}
 AnyConnection: TypeAlias = Conversation[Any]
 
 _WORK_US = (*[1] * 30, BUDGET_MAX)
@@ -994,6 +994,12 @@ class SimulatedServer:
             environment.tell("leader", self._name, f"{raft.role.value} of term {raft.current_term}: {raft.leader_id}")
         elif event in ("snapshot made", "snapshot installed"):
             self.blob_files.check_durable()
+        elif event == "a file is damaged":
+            environment.tell("refusal", self._name, str(details["why"]))
+            if not self.has_rot and FaultKind.DISK_ERROR not in self.options.faults:
+                raise Violation(f"server {self.server_id} raises a false alarm: {details['why']}")
+        elif event == "file repaired":
+            environment.events[f"repaired {Path(str(details['path'])).suffix}"] += 1
         elif event.startswith("content is damaged"):
             self.blob_files.check_alarm(details["path"])
         environment.tell("log", self._name, f"{event} {details}" if details else event)
