@@ -13,6 +13,7 @@ _SIZE_AT: Final = {
     b"CONTENTS": 1,
     b"LIST": 0,
     b"LOG": 0,
+    b"FILE": 1,
     b"ENTRY": 2,
     b"EVENT": 2,
     b"STATUS": 0,
