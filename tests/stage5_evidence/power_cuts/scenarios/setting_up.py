@@ -128,7 +128,8 @@ class _Setup:
         if self._server > 1:
             self._start(1)
             if progress is _Progress.NONE:
-                self._programs.run(self._await_health)
+                # The interrupted join may have added its server, so the cluster serves but can't be healthy yet.
+                self._programs.run((*self._fs, "ls"))
         if progress is _Progress.NONE:
             self._programs.run(self._set_up(self._server))
         self._start(self._server)
