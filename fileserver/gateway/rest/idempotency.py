@@ -22,6 +22,7 @@ from contextlib import suppress
 from functools import partial
 from hashlib import sha256
 from http import HTTPStatus
+from secrets import token_hex
 from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
@@ -34,7 +35,7 @@ from fileserver.gateway.rest.digests import CorruptContent
 from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
-from fileserver.model.commands import NOTE_BYTES_MAX, Command, KeepReceipt, KeyedId, Proposal
+from fileserver.model.commands import NOTE_BYTES_MAX, CheckLease, Command, KeepReceipt, KeyedId, Proposal
 from fileserver.model.errors import Reason
 from fileserver.model.files import Attributes
 from fileserver.protocol import requests
@@ -112,6 +113,8 @@ async def _attempt(handling: Awaitable[Response], request: Request, upstream: Ke
         raise
     except (Problem, ClientError) as error:
         problem = problems.problem_for(error)
+        if isinstance(error, ClientError) and error.reason is Reason.DISK_FULL and not upstream.has_receipt:
+            await upstream.find_receipt()
         if upstream.has_receipt or problem.status in _TEMPORARY:
             raise
         await asyncio.sleep(0)  # An upload may just have cancelled its wait for the body.
@@ -197,6 +200,16 @@ class KeyedUpstream(Upstream):
         """Have the cluster remember a response without a change."""
         self.outcome = Outcome.fixed(response)
         await self.change(KeepReceipt())
+
+    async def find_receipt(self) -> None:
+        """Raise Repetition if the key has a receipt, and otherwise leave none.
+
+        A server with a full disk refuses an upload before it sees the key, and one that has just started doesn't know
+        the receipt yet. The log does. A check that fails needs no disk space, and doesn't use up the key.
+        """
+        self.outcome = Outcome.fixed(Response(HTTPStatus.SERVICE_UNAVAILABLE))
+        with suppress(ClientError):
+            await self.call(Proposal((CheckLease(token_hex(8).encode()),), is_transaction=True))
 
     def call(self, request: requests.Request, timeout_seconds: float | None = None) -> Awaitable[Reply]:
         """See `Session.call`."""

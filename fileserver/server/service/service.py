@@ -82,6 +82,7 @@ from fileserver.store.commands.shortcut import client_key
 
 _T = TypeVar("_T")
 _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
+_SHORTAGES: Final = (*_MEMORY_REASONS, Reason.DISK_FULL)
 _TOO_MANY_KEYS: Final = Busy(Reason.TOO_MANY_KEYS)
 _BY_PREFIX: Final = (RenameAll, DeleteAll)
 _SETTINGS: Final = (SetRule, LockRule, SetObjectLock, Unlock, SetLifecycle, SetBucket)
@@ -250,10 +251,11 @@ class Service:
         refusal = self._refusal
         if refusal is None:
             return self._key_refusal(caller, proposal) if self._rations_keys else None
+        if isinstance(refusal, NotApplied) and self._is_repetition(caller, proposal):
+            # The change was applied, so "not applied" would be wrong.
+            return None if refusal.reason in _SHORTAGES else Busy(refusal.reason, refusal.details)
         declarations = [DECLARATIONS[type(command)] for command in proposal.commands]
         if isinstance(refusal, NotApplied) and refusal.reason in _MEMORY_REASONS:
-            if self._is_repetition(caller, proposal):
-                return None
             if not declarations or any(each.needs_memory for each in declarations):
                 return refusal
             is_new_client = proposal.once is not None and proposal.once.number <= 1  # A key has the number 0.
@@ -261,7 +263,8 @@ class Service:
                 return OVERLOADED
             return None
         if isinstance(refusal, NotApplied | Busy) and refusal.reason is Reason.DISK_FULL:
-            if not declarations or any(each.needs_disk for each in declarations):
+            needs_disk = not declarations or any(each.needs_disk for each in declarations)
+            if needs_disk and not self._is_repetition(caller, proposal):
                 return NotApplied(Reason.DISK_FULL)
             return refusal if isinstance(refusal, Busy) else None
         return refusal
@@ -273,7 +276,7 @@ class Service:
         return None if self._new_clients.admit(self.access.user_of(caller)) else _TOO_MANY_KEYS
 
     def _is_repetition(self, caller: Caller, proposal: Proposal) -> bool:
-        """Return whether a proposal will only fetch its receipt, which takes no memory."""
+        """Return whether a proposal will only fetch its receipt, which takes no space."""
         if type(proposal.once) is not KeyedId:
             return False
         author = caller.author or ANONYMOUS
