@@ -56,10 +56,10 @@ def flush_data(descriptor: int) -> None:
         flush(descriptor)
 
 
-def allocate(descriptor: int, size_bytes: int) -> None:
-    """Reserve disk space for a file. Raises OSError, with EOPNOTSUPP on systems other than Linux."""
+def allocate(descriptor: int, size_bytes: int, offset: int = 0) -> None:
+    """Reserve disk space in a file. Raises OSError, with EOPNOTSUPP on systems other than Linux."""
     if sys.platform == "linux":
-        os.posix_fallocate(descriptor, 0, size_bytes)
+        os.posix_fallocate(descriptor, offset, size_bytes)
     else:
         raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
 

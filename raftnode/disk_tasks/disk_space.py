@@ -1,13 +1,12 @@
-"""Prepares disk space for the log, and deals with full disks.
+"""Prepares disk space for the log, keeps the reserve topped up, and deals with full disks.
 
-The log's next segment is prepared while the current one still has room. If that fails, the rest of the current segment
-is reserved for changes already in flight. Every message to the other servers then says that this disk is full, and the
-leader refuses new changes as long as its own disk or those of a majority are full. A leader with a full disk hands over
-to a server with room. The refusal outlasts the election, since waiting changes would use up the reserve. The server
-keeps looking for room, so it recovers by itself.
+A disk is full when only its reserve (:mod:`raftnode.storage.reserve`) is left. Every message to the other servers then
+says so, and the leader refuses changes that need disk space as long as its own disk or those of a majority are full. A
+leader with a full disk hands over to a server with room. The refusal outlasts the election, since waiting changes would
+use up the reserve. The server keeps trying to top it up, so it recovers by itself.
 
-Deletes are how clients make room. They are accepted as long as the leader and a majority have a reserve for elections.
-So are renewals, which never end, so the log is shortened whenever they have made it overflow.
+Deletes and renewals go on, because snapshots keep freeing the log's space. If they arrive faster than that, they wait,
+so that the leader and a majority always have room for elections.
 
 The same messages say whose memory is nearly full. Every server applies all changes, so a single one is enough to refuse
 those that need more memory. And they say who lacks attachments, so that the last complete server isn't removed.
@@ -29,6 +28,8 @@ CHECK_US = 500_000
 """How often a full disk is checked again."""
 HAND_OVER_US = 5_000_000
 """How often a leader with a full disk tries to hand over, at most."""
+PAUSE_US_MAX = 60_000_000
+"""How long deletes wait for a snapshot to free the log's space. After that, they are refused."""
 
 
 class Shortage(enum.IntFlag):
@@ -64,9 +65,9 @@ class DiskSpace:
     _step: Callable[[Event], None]
     _say: Say
     _free: Callable[[], Awaitable[None]]
-    """Makes some room when the disk is full."""
+    """Gives up what is kept only for followers, when the disk becomes full."""
     _shorten_log: Callable[[], Awaitable[None]]
-    """Replaces an overflowing log with a snapshot."""
+    """Gives up what the newest snapshot covers, while the disk stays full."""
     _runtime: Runtime
     _flags_of: dict[int, Shortage] = attrs.field(factory=dict, init=False)
     """The flags that each server sent last. Until then, a server is assumed to have room."""
@@ -74,6 +75,12 @@ class DiskSpace:
     """Whether any server has sent flags other than 0."""
     _last_refusal: Shortage = attrs.field(default=_NO_REFUSAL, init=False)
     _wanted: Signal = attrs.field(init=False)
+    _pause_ends_us: int | None = attrs.field(default=None, init=False)
+    """Set while the leader says that there is no room for deletes."""
+    _are_attachments_waiting: bool = attrs.field(default=False, init=False)
+    has_refused_content: bool = attrs.field(default=False, init=False)
+    """Whether content was refused that would fit without the history. The application sets and clears this."""
+    _was_full: bool = attrs.field(default=False, init=False)
     _hand_over_at_us: int = attrs.field(default=0, init=False)
     is_memory_full: bool = attrs.field(default=False, init=False)
     """Whether this server's memory is nearly full. The application sets this."""
@@ -84,13 +91,19 @@ class DiskSpace:
         self._wanted = self._runtime.signal()
 
     def check(self) -> None:
-        """Prepare the log's next segment if necessary. Call this when the log has grown."""
-        if self._storage.needs_next:
+        """Prepare the next segment and top up the reserve if necessary. Call this when the log has grown."""
+        storage = self._storage
+        is_wanted = storage.needs_next or not storage.reserve.is_whole
+        if is_wanted and not (self._was_full and storage.is_using_reserve):  # That is retried regularly anyway.
             self._wanted.set()
 
     def set_attachments_lack_room(self, lack_room: bool) -> None:
-        """Note whether the application finds the disk full. It keeps trying by itself."""
-        self._storage.attachments_lack_room = lack_room
+        """Note whether the application finds the disk full. It keeps trying by itself.
+
+        If it stops because an upload was given up, the disk stays full until some space is free.
+        """
+        self._are_attachments_waiting = lack_room
+        self._storage.attachments_lack_room |= lack_room
         self._wanted.set()
 
     def set_snapshot_lacks_room(self, lacks_room: bool) -> None:
@@ -160,6 +173,17 @@ class DiskSpace:
         """Whether changes that free space are exempt from `refuses_changes`."""
         return Shortage.TAKES_DELETES in self._refusal()
 
+    @property
+    def pauses_changes(self) -> bool:
+        """Whether new changes have to wait until a snapshot has freed the log's space."""
+        ends_us = self._pause_ends_us if self.refuses_changes else None
+        return ends_us is not None and self._runtime.now_us() < ends_us and not self._storage.snapshot_lacks_room
+
+    @property
+    def refuses_deletes(self) -> bool:
+        """Whether even the reserve is used up, and no snapshot has helped."""
+        return self.refuses_changes and not self.takes_deletes and not self.pauses_changes
+
     def _refusal(self) -> Shortage:
         """Return what the leader says about changes and deletes; during an election, what the last leader said."""
         leader = self._raft.leader_id
@@ -170,6 +194,10 @@ class DiskSpace:
             self._last_refusal = self._flags_of.get(leader, _NO_REFUSAL) & (
                 Shortage.REFUSES_CHANGES | Shortage.TAKES_DELETES
             )
+        if self._last_refusal != Shortage.REFUSES_CHANGES:
+            self._pause_ends_us = None
+        elif self._pause_ends_us is None:
+            self._pause_ends_us = self._runtime.now_us() + PAUSE_US_MAX
         return self._last_refusal
 
     def _has_room_for_deletes(self) -> bool:
@@ -193,13 +221,23 @@ class DiskSpace:
 
     @property
     def is_full(self) -> bool:
-        """Whether this server's disk has room only for changes already in flight."""
+        """Whether this server's disk has only its reserve left."""
         return self._storage.disk_full
 
     @property
+    def may_lack_attachments(self) -> bool:
+        """Whether this server goes on without attachments that a majority has (:mod:`raftnode.node.entry_gate`)."""
+        raft = self._raft
+        return self.is_full and raft.server_id in raft.configuration.voters and not raft.may_have_forgotten
+
+    @property
     def is_using_reserve(self) -> bool:
-        """Whether the space that is left belongs to the log, so that no attachments may be written."""
+        """Whether the space that is left belongs to the reserve, so that uploads may not be written."""
         return self._storage.is_using_reserve
+
+    def release_for_attachments(self, size_bytes: int) -> bool:
+        """Free some of the reserve for attachments that the next snapshot needs; False if none is left. This blocks."""
+        return self._storage.reserve.release_for_snapshot(size_bytes)
 
     @property
     def is_stuck(self) -> bool:
@@ -223,28 +261,35 @@ class DiskSpace:
         return bool(full) and not configuration.is_quorum(configuration.electors - full)
 
     async def run(self) -> None:
-        """Prepare segments, and keep trying while the disk is full, until cancelled. Raises DiskFailed."""
+        """Prepare segments and top up the reserve. Keep trying while the disk is full. Raises DiskFailed."""
         self.check()
-        was_full = False
         while True:
             await self._wanted.wait()
             self._wanted = self._runtime.signal()
             if self._storage.needs_next:
                 await self._runtime.run_blocking(self._storage.prepare_next)
+            if self._storage.disk_full or not self._storage.reserve.is_whole:
+                await self._runtime.run_blocking(self._storage.top_up_reserve)
+            if self._storage.attachments_lack_room and not self._are_attachments_waiting:
+                await self._look_for_free_space()
             if self._storage.disk_full:
-                if not was_full:
+                if not self._was_full:
                     why = "only the space that is reserved for the log and the next snapshot is left"
                     self._say("the disk is full: no new changes are taken until there is room", why=why)
                     await self._free()
-                was_full = True
+                else:
+                    await self._shorten_log()
+                self._was_full = True
                 self._hand_over()
-                if self._storage.is_log_overflowing and self.refuses_changes:
-                    await self._shorten_log()  # In this task, so that no new segment takes the snapshot's room.
-                await self._runtime.sleep(CHECK_US)
+                await self._runtime.wait_until(self._wanted, self._runtime.now_us() + CHECK_US)
                 self._wanted.set()
-            elif was_full:
+            elif self._was_full:
                 self._say("the disk has room again")
-                was_full = False
+                self._was_full = False
+
+    async def _look_for_free_space(self) -> None:
+        has_free_space = await self._runtime.run_blocking(self._storage.has_free_space)
+        self._storage.attachments_lack_room = self._are_attachments_waiting or not has_free_space
 
     def _hand_over(self) -> None:
         """If this server leads, let the most up-to-date server with room lead instead."""

@@ -12,7 +12,7 @@ While the application is behind with saving its attachments, saves wait for it. 
 leader sends entries no faster than the disk takes both.
 
 A received snapshot that finds no room isn't waited for, because votes and entries would have to wait behind it. What
-was received is removed, and the leader sends it again later.
+was received is removed, and the leader sends it again later. On a full disk, it is written into the reserve.
 """
 
 from __future__ import annotations
@@ -103,6 +103,8 @@ class Saver:
     _has_retired: bool = attrs.field(default=False, init=False)
     _receiver: SnapshotReceiver | None = attrs.field(default=None, init=False)
     _receiving_index: int = attrs.field(default=0, init=False)
+    _has_lacked_room: bool = attrs.field(default=False, init=False)
+    """Whether the last received snapshot found the disk full, so that the next one goes into the reserve."""
     _overtaken_index: int = attrs.field(default=0, init=False)
     """A partly received snapshot up to this index is no longer useful."""
 
@@ -257,6 +259,7 @@ class Saver:
             await self.timer.run(self._write_chunk, chunk)
         except DiskFull as error:
             self._disk_is_full(str(error))
+            self._has_lacked_room = True
             try:
                 await self.timer.run(self._write_chunk, chunk)
             except DiskFull:
@@ -266,7 +269,11 @@ class Saver:
         if chunk.offset == 0:
             self._abort_receiving()
             self._receiving_index = chunk.last_included_index
-            self._receiver = self._storage.snapshots.receive(chunk.last_included_index, chunk.last_included_term)
+            in_reserve = self._storage.disk_full or self._has_lacked_room
+            self._has_lacked_room = False
+            self._receiver = self._storage.snapshots.receive(
+                chunk.last_included_index, chunk.last_included_term, in_reserve=in_reserve
+            )
         if self._receiver is not None:
             self._receiver.write(chunk.offset, chunk.data)
 

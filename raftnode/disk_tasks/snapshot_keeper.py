@@ -15,13 +15,11 @@ get the snapshot. In memory, only the newest entries are kept; the others are re
 after that. Otherwise a follower that needs longer than it takes to make two more snapshots would have to start again
 and again. It does have to if the log becomes larger than `FOLLOWERS_LOG` allows, or if the disk is full.
 
-**Without room.** Only a snapshot can shorten the log, so the disk counts as full while one doesn't fit. The previous
-snapshot and its log are given up then. They are about as large as the newest snapshot, so deleting what was added since
-is enough to go on.
+**The reserve** (:mod:`raftnode.storage.reserve`) grows with the state, so that it can always hold the next snapshot.
 
-**On full disks,** deletes and renewals would use up the log's reserve long before a snapshot is due. So the log moves
-to a new file, and an early snapshot replaces the older files. The previous snapshot is no fallback without its log, but
-it stays, so that uploads can't take the room for the next one.
+**On full disks,** deletes and renewals would use up the log's space long before a snapshot is due. So the log moves to
+a new file, an early snapshot is written into the reserve, and all older files refill the reserve. That leaves no
+previous snapshot to fall back on.
 
 **Damage.** A follower that asks for a snapshot again after receiving all of it couldn't use it. Then the
 scrubber checks the file (:mod:`raftnode.disk_tasks.scrubber`).
@@ -39,8 +37,9 @@ would. Meanwhile (:attr:`SnapshotKeeper.installing`), nothing is applied and no 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
+from operator import sub
 from pathlib import Path
 
 import attrs
@@ -84,8 +83,8 @@ large state would be written again for every few entries."""
 MEMORY_DROPPED_FRACTION = 4
 """If there is more, a quarter of that is dropped."""
 NO_ROOM_PAUSE_US = 5_000_000
-OVERFLOW_BYTES = RESERVE_BYTES // 4
-"""On full disks, the log grows by at least this much between early snapshots: half of the reserve for deletes."""
+EARLY_LOG_BYTES_MIN = RESERVE_BYTES // 4
+"""On full disks, this much log leads to a snapshot, or half of a segment from the reserve if that is more."""
 CATCH_UP_US = 2_000_000
 """How long an early snapshot waits for the entries that it is meant to replace."""
 FETCH_PAUSE_US = 500_000
@@ -120,6 +119,11 @@ class SnapshotKeeper:
     attachments: Attachments | None = attrs.field(default=None, init=False)
     _count_changes: Callable[[], int] = attrs.field(default=lambda: 0, init=False)
     _covered_changes: int = attrs.field(default=0, init=False)
+    _measure_state: Callable[[], Sequence[int]] = attrs.field(default=tuple, init=False)
+    _covered_measures: Sequence[int] = attrs.field(default=(), init=False)
+    _snapshot_bytes: int = attrs.field(default=0, init=False)
+    _unfreed_log_bytes: int = attrs.field(default=0, init=False)
+    """How much log the last early snapshot has left, because there was no room for a new segment."""
     _due_log_bytes: int = attrs.field(init=False)
     _applied_bytes: int = attrs.field(default=0, init=False)
     """The size of all entries applied since the start."""
@@ -148,17 +152,54 @@ class SnapshotKeeper:
         self._received = self._runtime.signal()
         latest = self._storage.snapshots.latest
         self._set_due(0 if latest is None else latest.size_bytes)
+        self._size_reserve()
 
     def _set_due(self, snapshot_bytes: int) -> None:
         """Determine how much log leads to the next snapshot."""
+        self._snapshot_bytes = snapshot_bytes
         wanted_bytes = min(LOG_GROWTH * snapshot_bytes, LOG_GROWTH_MAX * self._log_bytes_max)
         if self._log_bytes_max >= TINY_LOG_BYTES:
             wanted_bytes = max(wanted_bytes, snapshot_bytes // AMPLIFICATION_MAX)
         self._due_log_bytes = max(self._log_bytes_max, wanted_bytes)
         self._lead_bytes_max = max(self._memory_bytes_max, snapshot_bytes // LEAD_FRACTION)
 
+    def _size_reserve(self) -> None:
+        """Tell the reserve how large the next snapshot can be.
+
+        The files that a snapshot replaces have to become the reserve for the one after it. Where the state has grown by
+        more than the log, they are too small for that, so this growth counts twice.
+        """
+        logged_bytes = self._applied_bytes - self._covered_bytes
+        grown_bytes = max(map(sub, self._measure_state(), self._covered_measures), default=0)
+        unlogged_bytes = max(grown_bytes - logged_bytes, 0) + self.count_uncovered_changes() * CHANGE_BYTES
+        self._storage.reserve.expect_snapshot(self._snapshot_bytes + logged_bytes + 2 * unlogged_bytes)
+
+    def measure_state_with(self, measure_state: Callable[[], Sequence[int]]) -> None:
+        """Size the reserve by the application's measures too, in bytes. Call this before applying the log.
+
+        A snapshot grows by no more than the log or one of these does, whichever is more.
+        """
+        self._measure_state = measure_state
+        self._covered_measures = measure_state()
+
+    @property
+    def _early_log_bytes(self) -> int:
+        return max(EARLY_LOG_BYTES_MIN, self._storage.reserve.segment_bytes // 2)
+
+    @property
+    def _is_due_early(self) -> bool:
+        """Whether a full disk needs a snapshot to free the log's space."""
+        storage = self._storage
+        latest = self._raft.snapshot
+        if latest is not None and self._replica.applied_index <= latest.last_included_index:
+            return False
+        has_grown = storage.log_bytes - self._unfreed_log_bytes >= self._early_log_bytes
+        return self._raft.leader_id is not None and (has_grown or not storage.has_room_for_deletes)
+
     @property
     def _is_due(self) -> bool:
+        if self._storage.disk_full and self._is_due_early:
+            return True
         attachments = self.attachments
         due_bytes = self._due_log_bytes
         if self._applied_bytes - self._covered_bytes >= due_bytes:
@@ -190,6 +231,7 @@ class SnapshotKeeper:
     def check(self, applied_bytes: int) -> None:
         """Make a snapshot if it is due, and limit the log's memory. Call this after applying entries."""
         self._applied_bytes += applied_bytes
+        self._size_reserve()
         log = self._raft.log
         if log.memory_bytes > self._memory_bytes_max:
             kept_bytes = self._memory_bytes_max - self._memory_bytes_max // MEMORY_DROPPED_FRACTION
@@ -242,16 +284,15 @@ class SnapshotKeeper:
             if self.installing or not (self._is_requested or self._is_due):
                 self._set_lacks_room(False)
                 continue
-            was_requested, self._is_requested = self._is_requested, False
+            self._is_requested = False
             try:
                 with self._making():
-                    await self._make()
+                    await self._make_anywhere()
             except DiskFull as error:
-                self._is_requested |= was_requested
+                self._is_requested = True
                 self._say("no room for a snapshot", why=str(error))
                 self._set_lacks_room(True)
-                if not await self._make_room():
-                    await self._runtime.sleep(NO_ROOM_PAUSE_US)
+                await self._runtime.sleep(NO_ROOM_PAUSE_US)
                 self._wanted.set()  # Changes are refused, so none will trigger the next attempt.
             else:
                 self._set_lacks_room(False)
@@ -268,35 +309,39 @@ class SnapshotKeeper:
         finally:
             self._is_making = False
 
-    async def shorten_log(self) -> None:
-        """Try once to replace the log with a snapshot, if it has grown enough since the last try. Raises DiskFailed."""
-        if not (self._is_worth_shortening() and await self._saver.retire_log()):
-            return
+    async def _make_anywhere(self) -> None:
+        """Make a snapshot in the free space, or else in the reserve. Raises DiskFull, DiskFailed."""
+        if not self._storage.disk_full:
+            with suppress(DiskFull):
+                await self._make(in_reserve=False)
+                return
+        await self._make_in_reserve()
+
+    async def _make_in_reserve(self) -> None:
+        """Replace the log and the previous snapshots, whose space refills the reserve. Raises DiskFull, DiskFailed."""
+        storage = self._storage
+        await self._drop_covered()
+        is_worth_retiring = storage.last_segment_bytes >= self._early_log_bytes // 2
+        can_retire = not (storage.is_stuck or storage.snapshot_lacks_room)  # Each attempt would waste a segment.
+        has_retired = is_worth_retiring and can_retire and await self._saver.retire_log()
         last_index = self._raft.log.last_index
         await self._until_caught_up(last_index)
-        await self._make_room()
-        await self._until_ready()
-        if not self.installing and self._replica.applied_index >= last_index:
-            try:
-                with self._making():
-                    await self._make()
-                    await self._drop_log(last_index)
-            except DiskFull as error:
-                self._say("no room for a snapshot", why=str(error))
-            except SnapshotCorrupt as error:
-                self._suspect(error.path)
-            except SnapshotGone:
-                pass  # A newer one has replaced it, or the scrubber will miss it.
+        if self.attachments is not None:
+            await self.attachments.flush()  # They may need a part of the reserve.
+        while self._replica.is_halfway:
+            await self._runtime.sleep(SLICE_US)
+        if self.installing:
+            return
+        await self._make(in_reserve=True)
+        await self._drop_covered(last_index)
+        self._unfreed_log_bytes = storage.log_bytes if is_worth_retiring and not has_retired else 0
 
-    def _is_worth_shortening(self) -> bool:
-        storage = self._storage
-        if storage.is_stuck or self.installing or self._raft.leader_id is None:
-            return False
-        due_bytes = OVERFLOW_BYTES
-        latest = storage.snapshots.latest
-        if latest is not None and not storage.is_using_reserve:
-            due_bytes = max(due_bytes, latest.size_bytes // AMPLIFICATION_MAX)
-        return storage.last_segment_bytes >= due_bytes  # Each try starts a new segment.
+    async def shorten_log(self) -> None:
+        """Give up what the newest snapshot covers, and make another if the log has grown. Raises DiskFailed."""
+        if not self._is_making:
+            with self._making():
+                await self._drop_covered()
+            self.check(0)
 
     async def _until_caught_up(self, index: int) -> None:
         """Wait a while for an entry to be applied, and to reach the followers, who may lack room for a snapshot."""
@@ -308,50 +353,42 @@ class SnapshotKeeper:
                 return
             await self._runtime.sleep(SLICE_US)
 
-    async def _drop_log(self, last_index: int) -> None:
-        """Free the log up to an entry that the newest snapshot covers. Raises SnapshotCorrupt, SnapshotGone."""
+    async def _drop_covered(self, last_index: int | None = None) -> None:
+        """If the newest snapshot is intact, remove the older ones, and the log up to its last entry or this one."""
         storage = self._storage
         run_blocking = self._runtime.run_blocking
         latest = storage.snapshots.latest
-        assert latest is not None, "a snapshot has just been made"
-        await run_blocking(storage.snapshots.check, latest)
+        if latest is None or latest == self._without_fallback:
+            return
+        try:
+            await run_blocking(storage.snapshots.check, latest)
+        except SnapshotGone:
+            return
+        except SnapshotCorrupt:
+            self._suspect(latest.path)
+            return
         if self.installing or latest != storage.snapshots.latest:
             return
-        self._step(SnapshotTaken(latest.index, latest.term, latest.size_bytes, last_index + 1))
-        await run_blocking(storage.compact, last_index + 1)
-        await run_blocking(storage.prepare_next)
-        if storage.is_using_reserve:  # Elections come before the next snapshot.
-            await self._make_room()
+        self._without_fallback = latest
+        storage.snapshots.needed = ()
+        first_index_kept = 1 + (latest.index if last_index is None else min(last_index, latest.index))
+        self._step(SnapshotTaken(latest.index, latest.term, latest.size_bytes, first_index_kept))
+        await run_blocking(storage.compact, first_index_kept)
+        await run_blocking(storage.snapshots.remove_old, 1)
+        await run_blocking(storage.top_up_reserve)
 
-    async def _make_room(self) -> bool:
-        """Remove what the newest snapshot covers, if that is intact. Return whether the log has become shorter."""
-        storage = self._storage
-        run_blocking = self._runtime.run_blocking
-        latest = storage.snapshots.latest
-        log_bytes = storage.log_bytes
-        if latest is not None and latest != self._without_fallback:
-            with suppress(SnapshotCorrupt, SnapshotGone):
-                await run_blocking(storage.snapshots.check, latest)
-                if not self.installing and latest == storage.snapshots.latest:
-                    self._without_fallback = latest
-                    storage.snapshots.needed = ()
-                    self._step(SnapshotTaken(latest.index, latest.term, latest.size_bytes, latest.index + 1))
-                    await run_blocking(storage.snapshots.remove_old, 1)
-                    await run_blocking(storage.compact, latest.index + 1)
-        await run_blocking(storage.remove_spares)
-        return storage.log_bytes < log_bytes
-
-    async def _make(self) -> None:
+    async def _make(self, *, in_reserve: bool) -> None:
         """Make a snapshot, and then shorten the log. Raises DiskFull, DiskFailed."""
         covered_bytes = self._applied_bytes
         changes = self._count_changes()
+        measures = self._measure_state()
         attachment_bytes = 0 if self.attachments is None else self.attachments.created_bytes
         self._storage.snapshots.needed = frozenset(
             (snapshot.last_included_index, snapshot.last_included_term)
             for follower in self._followers_to_keep_for()
             if (snapshot := self._raft.progress[follower].snapshot) is not None
         )
-        meta = await self._write()
+        meta = await self._write(in_reserve=in_reserve)
         previous = self._raft.snapshot
         previous_index = previous.last_included_index if previous is not None else 0
         if self.installing or previous_index > meta.index:
@@ -362,6 +399,10 @@ class SnapshotKeeper:
         self._covered_bytes = covered_bytes
         self._covered_changes = changes
         self._covered_attachment_bytes = attachment_bytes
+        self._covered_measures = measures
+        self._unfreed_log_bytes = 0
+        self._size_reserve()
+        await self._runtime.run_blocking(self._storage.reserve.trim)
         if previous_index < meta.index:  # Otherwise the new snapshot has replaced a damaged one.
             await self._runtime.run_blocking(self._storage.compact, min(previous_index + 1, first_index_kept))
         self._say("snapshot made", index=meta.index, bytes=meta.size_bytes)
@@ -396,12 +437,12 @@ class SnapshotKeeper:
             self._step(SnapshotTaken(index, term, latest.size, oldest_index + 1))
             await self._runtime.run_blocking(self._storage.compact, oldest_index + 1)
 
-    async def _write(self) -> SnapshotMeta:
+    async def _write(self, *, in_reserve: bool) -> SnapshotMeta:
         """Write a snapshot of the current state. Raises DiskFull, DiskFailed; nothing is left behind then."""
         replica = self._replica
         term = self._raft.log.term_at(replica.applied_index)
         assert term is not None, "the last applied entry is in the log, or just before it"
-        writer = self._storage.snapshots.create(replica.applied_index, term)
+        writer = self._storage.snapshots.create(replica.applied_index, term, in_reserve=in_reserve)
         chunks = replica.snapshot()
         self._is_reading_state = True
         self._begun_at_bytes = self._applied_bytes
@@ -465,6 +506,8 @@ class SnapshotKeeper:
         self._step(SnapshotInstalled(meta.index, meta.term, meta.size_bytes, self._replica.members))
         self._covered_bytes = self._applied_bytes
         self._covered_changes = self._count_changes()
+        self._covered_measures = self._measure_state()
+        self._size_reserve()
         self._restored()
         self._say("snapshot installed", index=meta.index, bytes=meta.size_bytes)
 

@@ -148,8 +148,7 @@ class EntryGate:
 
     @property
     def _is_exempt(self) -> bool:
-        raft = self._raft
-        return self._disk_space.is_full and raft.server_id in raft.configuration.voters and not raft.may_have_forgotten
+        return self._disk_space.may_lack_attachments
 
     def _obtain(self, payload: bytes, sender: int) -> bool:
         """Return whether a batch has its attachments, and keep trying to get them."""

@@ -17,7 +17,7 @@ What is sent never relies on a state that isn't on disk yet (:mod:`statemachine.
 from __future__ import annotations
 
 import random
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple, Protocol
 
@@ -264,6 +264,10 @@ class Node:
         """Make snapshots after many changes too, since a short entry can contain thousands."""
         self._snapshots.count_changes_with(count_changes)
 
+    def measure_state_with(self, measure_state: Callable[[], Sequence[int]]) -> None:
+        """Hold disk space for a state that grows faster than the log, as it does with copies and compressed entries."""
+        self._snapshots.measure_state_with(measure_state)
+
     def count_uncovered_changes(self) -> int:
         """Count the changes since the last snapshot."""
         return self._snapshots.count_uncovered_changes()
@@ -283,7 +287,8 @@ class Node:
 
     def takes_batch(self, waiting_bytes: int | None) -> bool:
         """Tell whether the next turn would ask the application for a batch, if this much has arrived."""
-        return waiting_bytes is not None and self._proposer.is_batch_due(waiting_bytes)
+        is_due = waiting_bytes is not None and self._proposer.is_batch_due(waiting_bytes)
+        return is_due and not self.disk_space.pauses_changes
 
     def withdraw(self, submission: Submission) -> bool:
         """Stop waiting for a batch. Return True if it was never proposed, so that it won't ever be applied."""
@@ -425,8 +430,7 @@ class Node:
             raft.step(OverlapReads(is_rested), now_us)
 
         # Add the application's new changes and reads.
-        waiting_bytes = application.waiting_bytes
-        if waiting_bytes is not None and self._proposer.is_batch_due(waiting_bytes):
+        if self.takes_batch(application.waiting_bytes):
             self._add_batch(application.next_batch(), now_us)
         self._proposer.propose(now_us)
         if barriers.behind_batches:
@@ -695,6 +699,7 @@ class Node:
             if raft.is_leader:  # The stamp of the last entry tells when its round began.
                 self._pacer.round_took(self.clock.now_us() - replica.clock_us, self._saver.speed.average_us)
             self._snapshots.check(applied_bytes)
+            self.disk_space.check()
             is_version_low = self._version.number < self.options.versions[-1].number
             may_change_version = is_version_low and (raft.is_leader or replica.version != self._version)
             if replica.applied_index < raft.commit_index or may_change_version:
@@ -772,6 +777,7 @@ class Node:
         if self.raft.log.last_index == self.replica.applied_index:  # It has replaced the log, too.
             self.clock.begin_at(self.replica.clock_us, self._now_us())
         self._proposer.restored()
+        self.disk_space.check()
         self.wake()
 
 

@@ -26,6 +26,8 @@ from raftnode.storage.direct_io import DirectFile, make_direct, make_plain
 BUFFERS_MAX = 1024
 """The most buffers that one write accepts (IOV_MAX on Linux and macOS)."""
 
+_STAT_BLOCK_BYTES = 512
+_FILLER_BYTES = 1 << 20
 _ALLOCATES = hasattr(os, "posix_fallocate")
 _CANNOT_FLUSH_DIRECTORY = frozenset(
     {errno.EACCES, errno.EBADF, errno.EINVAL, errno.EISDIR, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP}
@@ -73,6 +75,12 @@ class FileSystem(Protocol):
 
     def allocate(self, handle: int, size_bytes: int) -> None:
         """Extend an empty file to ``size_bytes`` zeros, and reserve disk space if possible. This doesn't flush.
+
+        If this fails, any part may have been done.
+        """
+
+    def take_space(self, handle: int, size_bytes: int) -> None:
+        """Extend a file to ``size_bytes`` with any content that occupies disk space. This doesn't flush.
 
         If this fails, any part may have been done.
         """
@@ -199,6 +207,25 @@ class OsFileSystem:
                 if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL):
                     raise
         os.ftruncate(handle, size_bytes)
+
+    def take_space(self, handle: int, size_bytes: int) -> None:
+        """See FileSystem."""
+        start = self.size(handle)
+        try:
+            portable.allocate(handle, size_bytes - start, start)
+            if os.fstat(handle).st_blocks * _STAT_BLOCK_BYTES >= size_bytes:  # ZFS only pretends to allocate.
+                return
+        except OSError as error:
+            if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL):
+                raise
+        filler = os.urandom(min(size_bytes - start, _FILLER_BYTES))  # Compressed zeros would take no space.
+        offset = start
+        try:
+            for offset in range(start, size_bytes, _FILLER_BYTES):
+                write_all(self, handle, [filler[: size_bytes - offset]], offset, flush=False)
+        except OSError:
+            os.ftruncate(handle, offset)
+            raise
 
     def _end_appending(self, handle: int) -> None:
         """Leave direct mode, in which other calls than appends don't work."""

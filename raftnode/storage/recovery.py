@@ -19,7 +19,7 @@ from raftnode.storage.findings import Repair, examine
 from raftnode.storage.log_end import LogEndFile
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.log_recovery import LoadLimit, Torn
-from raftnode.storage.reserve import RESERVE_NAME
+from raftnode.storage.reserve import remove_earlier_reserve, remove_reserve
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.snapshots import SnapshotMeta, SnapshotStore
 from statemachine.interface.events import EntryId, HardState, Stretch
@@ -82,7 +82,9 @@ def recover(
     if repaired is not None and findings.lost_entry is not None and not accepts_loss(repaired):
         raise repaired.damage
     _remove(filesystem, [directory / name for name in names if _is_temporary(name)])
+    remove_earlier_reserve(filesystem, directory)
     if repaired is not None:
+        remove_reserve(filesystem, directory)
         repair.carry_out(filesystem, directory, identity, end_file, findings)
         del findings  # The log may be large.
         findings = examine(filesystem, directory, identity, distrusted, limit)
@@ -128,7 +130,7 @@ def _reset_stale(log: SegmentedLog, snapshot: SnapshotMeta) -> None:
 
 
 def _is_temporary(name: str) -> bool:
-    return name == RESERVE_NAME or (name.endswith(".tmp") and name.startswith(("log-", "snapshot-")))
+    return name.endswith(".tmp") and name.startswith(("log-", "snapshot-"))
 
 
 def _remove(filesystem: FileSystem, paths: Sequence[Path]) -> None:

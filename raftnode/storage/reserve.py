@@ -1,77 +1,284 @@
-"""Disk space for when the disk is full: a file that can be removed.
+"""The reserve: disk space that a server holds in advance, so that it can always replace its log with a snapshot.
 
-The log has to grow even then, by votes and by changes already in flight; without votes, there is no leader. A prepared
-segment is not enough. File systems such as btrfs and ZFS never overwrite data in place, so each save takes new space.
-And a server that was stopped cleanly has no prepared segment when it starts again.
+It consists of these files::
 
-It is spent in two halves. Changes that free space may use the first, so that the second is left for elections.
+    reserve                         becomes the next snapshot
+    reserve-log-1, reserve-log-2    become the next segments of the log
+    reserve-inode                   stands in for ``reserve`` until there is an old snapshot to reuse
+    reserve-small                   gives way to a small file that the application replaces
 
-The content is random, because compressed zeros would take no space. It needs no flush: the space is taken by the write.
+The disk is *full* while the reserve can't be topped up. Snapshots and segments are then written into these files, and
+those that they replace become the reserve in turn. The blocks and inodes never return to the file system, so neither
+uploads nor other programs can take them. Only what the new file needs beyond the old one has to be allocated again.
+
+File systems such as ZFS never overwrite data in place, so each write takes new space there. The reserve then shrinks
+to make room for it.
+
+The content doesn't matter, and needs no flush: allocating it takes the space, and each start tops it up again.
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
+import threading
+from collections.abc import Iterator
 from pathlib import Path
 from random import Random
 from typing import Final
 
+from raftnode.storage.errors import FULL_ERRORS, TEMPORARY_ERRORS
 from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
 
 RESERVE_BYTES: Final = 1 << 20
+"""The least that is held for the log. The other minimums and maximums derive from it."""
 RESERVE_NAME: Final = "reserve"
-"""It is removed when storage is opened, which may need room too, and then made again."""
-_HALVES: Final = 2
+"""Releases up to 0.9.0 have only this file, and remove it when they start."""
+SMALL_NAME: Final = "reserve-small"
+_SEGMENT_NAMES: Final = ("reserve-log-1", "reserve-log-2")
+_INODE_NAME: Final = "reserve-inode"
+NAMES: Final = (SMALL_NAME, _INODE_NAME, *_SEGMENT_NAMES, RESERVE_NAME)
+"""In the order in which they get free space."""
+_BLOCK_BYTES: Final = 4096
+_WIPED_AT_ONCE_BYTES: Final = 1 << 20
+_lending: Final = threading.Lock()
+"""Keeps `Reserve.top_up` from taking the space of `small_file_lent`."""
+
+
+def remove_earlier_reserve(filesystem: FileSystem, directory: Path) -> None:
+    """Remove the single file of an earlier release, so that the log gets its share of that first. Raises OSError."""
+    if {*NAMES}.intersection(filesystem.list_directory(directory)) == {RESERVE_NAME}:
+        filesystem.unlink(directory / RESERVE_NAME)
+
+
+def remove_reserve(filesystem: FileSystem, directory: Path) -> None:
+    """Free all space for a start that needs it. Opening the log takes back the rest. Raises OSError."""
+    for name in sorted({*NAMES}.intersection(filesystem.list_directory(directory))):
+        filesystem.unlink(directory / name)
+
+
+@contextlib.contextmanager
+def small_file_lent(filesystem: FileSystem, directory: Path) -> Iterator[None]:
+    """Free an inode and a few blocks during a ``with`` block, and take back what is free afterwards."""
+    path = directory / SMALL_NAME
+    with _lending:
+        try:
+            filesystem.unlink(path)
+        except FileNotFoundError:
+            yield
+            return
+        try:
+            yield
+        finally:
+            with contextlib.suppress(OSError), opened(filesystem, path, OpenMode.CREATE) as handle:
+                _grow(filesystem, handle, _small_bytes())
+
+
+def _small_bytes() -> int:
+    return RESERVE_BYTES // 32
+
+
+def _grow(filesystem: FileSystem, handle: int, target_bytes: int) -> None:
+    """Extend a file in ever smaller steps, since the free space that is reported ignores quotas. Raises OSError."""
+    step_bytes = target_bytes
+    while (size_bytes := filesystem.size(handle)) < target_bytes:
+        try:
+            filesystem.take_space(handle, min(size_bytes + step_bytes, target_bytes))
+        except OSError as error:
+            step_bytes = min(step_bytes, target_bytes - size_bytes) // 2
+            if error.errno not in FULL_ERRORS or step_bytes < _BLOCK_BYTES // 2:
+                raise
 
 
 class Reserve:
-    """The reserve of one directory. Use it in one thread at a time."""
+    """The reserve of one directory. May be used from any thread."""
 
     def __init__(self, filesystem: FileSystem, directory: Path) -> None:
-        """Start without a reserve."""
+        """Start without knowing the files of an earlier run. `top_up` finds them."""
         self._filesystem = filesystem
-        self._path = directory / RESERVE_NAME
-        self._halves = 0
+        self._directory = directory
+        self._sizes = dict.fromkeys(NAMES, 0)
+        self._snapshot_bytes = 0
+        self._lock = threading.RLock()
+        self.log_segment_bytes = 0
+        """The size of the log's largest segment so far. A busy log has large ones, and many changes in flight."""
+        self._wanted = self._compute_wanted()
+
+    # Sizes
+
+    def expect_snapshot(self, size_bytes: int) -> None:
+        """Note how large a snapshot of the current state would be, at most."""
+        self._snapshot_bytes = size_bytes
+        self._wanted = self._compute_wanted()
+
+    def _compute_wanted(self) -> dict[str, int]:
+        segment_bytes = RESERVE_BYTES // 2
+        scaled_bytes = max(self.log_segment_bytes // 8, self._snapshot_bytes // 16)
+        while segment_bytes < min(scaled_bytes, 16 * RESERVE_BYTES):
+            segment_bytes *= 2
+        # Changes in flight still reach the state after the disk is found full.
+        in_flight_bytes = max(RESERVE_BYTES // 8, min(self.log_segment_bytes // 4, 4 * RESERVE_BYTES))
+        return {
+            SMALL_NAME: _small_bytes(),
+            _INODE_NAME: min(RESERVE_BYTES, 1),
+            **dict.fromkeys(_SEGMENT_NAMES, segment_bytes),
+            RESERVE_NAME: self._snapshot_bytes + in_flight_bytes,
+        }
+
+    def _target_bytes(self, name: str) -> int:
+        """Return to what size a file is topped up. The snapshot's gets more, so that few changes make it grow."""
+        wanted_bytes = self._wanted[name]
+        return wanted_bytes + wanted_bytes // 16 + RESERVE_BYTES // 8 if name == RESERVE_NAME else wanted_bytes
 
     @property
-    def exists(self) -> bool:
-        """Whether at least the last half is left."""
-        return self._halves > 0
+    def segment_bytes(self) -> int:
+        """The size of a segment from the reserve."""
+        return self._wanted[_SEGMENT_NAMES[0]]
 
     @property
     def is_whole(self) -> bool:
-        """Whether both halves are."""
-        return self._halves == _HALVES
+        """Whether it needs no topping up."""
+        sizes = self._sizes
+        return all(sizes[name] >= wanted_bytes for name, wanted_bytes in self._wanted.items())
 
-    def make(self) -> None:
-        """Add the missing halves. Raises OSError, and leaves no part of a half behind."""
-        if self.is_whole:
+    def log_bytes(self, *, from_snapshot: bool) -> int:
+        """Return how much is held for the log, with or without the space for the snapshot."""
+        return sum(self._sizes[name] for name in _SEGMENT_NAMES) + (self._sizes[RESERVE_NAME] if from_snapshot else 0)
+
+    # Getting space
+
+    def top_up(self) -> bool:
+        """Take as much of the missing space as there is, and return whether that is all. Raises OSError."""
+        with self._lock, _lending:
+            self._wanted = self._compute_wanted()
+            for name in NAMES:
+                try:
+                    self._top_up(name)
+                except OSError as error:
+                    if error.errno not in FULL_ERRORS | TEMPORARY_ERRORS:
+                        raise
+            return self.is_whole
+
+    def _top_up(self, name: str) -> None:
+        if not self._wanted[name]:
             return
-        with opened(self._filesystem, self._path, OpenMode.WRITE if self.exists else OpenMode.CREATE) as handle:
+        filesystem = self._filesystem
+        try:
+            handle = filesystem.open(self._directory / name, OpenMode.WRITE)
+        except FileNotFoundError:
+            self._sizes[name] = 0
+            handle = filesystem.open(self._directory / name, OpenMode.CREATE)
+        try:
+            if filesystem.size(handle) < self._wanted[name]:
+                _grow(filesystem, handle, self._target_bytes(name))
+        finally:
+            self._sizes[name] = filesystem.size(handle)
+            filesystem.close(handle)
+
+    def has_room_beside(self) -> bool:
+        """Return whether `RESERVE_BYTES` are free, by taking them for a moment. Raises OSError."""
+        filesystem = self._filesystem
+        with self._lock:
             try:
-                while not self.is_whole:
-                    content = Random(f"{self._path} {self._halves}").randbytes(RESERVE_BYTES // _HALVES)
-                    write_all(self._filesystem, handle, [content], self._halves * len(content), flush=False)
-                    self._halves += 1
-            except OSError:
-                self._shrink_to(self._halves)
-                raise
+                with opened(filesystem, self._directory / RESERVE_NAME, OpenMode.WRITE) as handle:
+                    size_bytes = filesystem.size(handle)
+                    try:
+                        if RESERVE_BYTES:
+                            filesystem.take_space(handle, size_bytes + RESERVE_BYTES)
+                    finally:
+                        filesystem.truncate(handle, size_bytes)
+            except OSError as error:
+                if error.errno not in {errno.ENOENT, *FULL_ERRORS, *TEMPORARY_ERRORS}:
+                    raise
+                return False
+        return True
 
-    def free_first_half(self) -> None:
-        """Free the first half if it is left."""
+    def absorb(self, path: Path) -> None:
+        """Remove a file, and keep as much of its space as the reserve lacks. Raises OSError."""
         if self.is_whole:
-            self._shrink_to(1)
+            self._filesystem.unlink(path)
+            return
+        with opened(self._filesystem, path) as handle:
+            size_bytes = self._filesystem.size(handle)
+        gains = {name: min(size_bytes, self._wanted[name]) - self._sizes[name] for name in NAMES}
+        name = max(gains, key=gains.__getitem__)
+        if gains[name] > 0:
+            self._recycle(path, name, min(size_bytes, self._target_bytes(name)))
+        else:
+            self._filesystem.unlink(path)
+        self.top_up()
+        self._filesystem.flush_directory(self._directory)  # Space that a power cut frees may go to others.
 
-    def free(self) -> None:
-        """Remove the file if it exists."""
-        if self.exists:
-            self._shrink_to(0)
+    def _recycle(self, path: Path, name: str, size_bytes: int) -> None:
+        """Turn a file into one of the reserve. Overwrite it first, since its content may be purged later."""
+        filesystem = self._filesystem
+        temporary = path.with_suffix(".tmp")
+        filler = Random(name).randbytes(min(size_bytes, _WIPED_AT_ONCE_BYTES))  # Compressed zeros would take no space.
+        try:
+            if temporary != path:
+                filesystem.rename(path, temporary)
+                path = temporary
+                filesystem.flush_directory(self._directory)  # Otherwise a crash could leave a damaged file in use.
+            with opened(filesystem, path, OpenMode.WRITE) as handle:
+                for offset in range(0, size_bytes, _WIPED_AT_ONCE_BYTES):
+                    write_all(filesystem, handle, [filler[: size_bytes - offset]], offset, flush=True)
+                with self._lock:
+                    filesystem.truncate(handle, size_bytes)
+                    filesystem.rename(path, self._directory / name)
+                    self._sizes[name] = size_bytes
+        except OSError as error:
+            if error.errno not in FULL_ERRORS:
+                raise
+            filesystem.unlink(path)
 
-    def _shrink_to(self, halves: int) -> None:
-        with contextlib.suppress(OSError):
-            if halves:
-                with opened(self._filesystem, self._path, OpenMode.WRITE) as handle:
-                    self._filesystem.truncate(handle, halves * (RESERVE_BYTES // _HALVES))
-            else:
-                self._filesystem.unlink(self._path)
-            self._halves = halves
+    # Using space
+
+    def take_for_segment(self, target: Path) -> bool:
+        """Rename a file for a segment. Return False if there is none. Raises OSError."""
+        return self._take(max(_SEGMENT_NAMES, key=self._sizes.__getitem__), target)
+
+    def take_for_snapshot(self, target: Path) -> bool:
+        """Rename the file for a snapshot, or else one that at least has an inode. Raises OSError."""
+        return self._take(RESERVE_NAME, target) or self._take(_INODE_NAME, target)
+
+    def _take(self, name: str, target: Path) -> bool:
+        with self._lock:
+            if not self._sizes[name]:
+                return False
+            self._sizes[name] = 0
+            try:
+                self._filesystem.rename(self._directory / name, target)
+            except FileNotFoundError:
+                return False
+            return True
+
+    def release_for_log(self, size_bytes: int, *, from_snapshot: bool) -> bool:
+        """Free up to this much for a save that has failed. Return False if nothing is left."""
+        names = (RESERVE_NAME, *_SEGMENT_NAMES, SMALL_NAME) if from_snapshot else _SEGMENT_NAMES
+        return any(self._release(name, size_bytes, kept_bytes=0) for name in names)
+
+    def release_for_snapshot(self, size_bytes: int) -> bool:
+        """Free up to this much for a snapshot or its attachments. Return False if nothing is left.
+
+        The log keeps half a segment, so that deletes and elections go on if the snapshot fails.
+        """
+        smaller, larger = sorted(_SEGMENT_NAMES, key=self._sizes.__getitem__)
+        kept = {RESERVE_NAME: 0, smaller: 0, larger: self.segment_bytes // 2}
+        return any(self._release(name, size_bytes, kept_bytes=kept_bytes) for name, kept_bytes in kept.items())
+
+    def trim(self) -> None:
+        """Free what is no longer needed, now that a snapshot has shown the size of the state."""
+        for name in NAMES:
+            self._release(name, self._sizes[name], kept_bytes=self._target_bytes(name))
+
+    def _release(self, name: str, size_bytes: int, *, kept_bytes: int) -> bool:
+        with self._lock:
+            if self._sizes[name] <= kept_bytes:
+                return False
+            self._sizes[name] = max(self._sizes[name] - max(size_bytes, _BLOCK_BYTES), kept_bytes)
+            with (
+                contextlib.suppress(OSError),
+                opened(self._filesystem, self._directory / name, OpenMode.WRITE) as handle,
+            ):
+                self._filesystem.truncate(handle, self._sizes[name])
+            return True

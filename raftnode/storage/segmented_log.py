@@ -9,25 +9,26 @@ If a frame doesn't fit into the segment, the log continues in the blank file tha
 made. The segment's header and first frame are written and flushed, then the file gets its name, and the directory is
 flushed. Without a blank file, the log continues past the end of the current segment, which is only slower.
 
-If the disk is full, the save is repeated with the space of the reserve (:mod:`raftnode.storage.reserve`).
+If the disk is full, the log continues in the files of the reserve (:mod:`raftnode.storage.reserve`).
 
 Threads: ``save``, ``reset``, ``retire`` and ``close`` need one thread. ``prepare_next``, ``compact`` and ``read``
 may run in others at the same time. A lock protects the list of segments and the index. The blank file is handed over by
-setting one attribute, which only ``prepare_next`` fills and only ``save`` clears.
+setting one attribute, which only ``prepare_next`` fills and only ``save`` clears. ``top_up_reserve`` may shorten it.
 """
 
 from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 import attrs
 
+from raftnode.storage import reserve
 from raftnode.storage.checksums import CHECKSUMS, FORMAT_VERSION, Checksum
 from raftnode.storage.errors import FULL_ERRORS, DiskFull, DiskHealth, EntriesGone, LogCorrupt
-from raftnode.storage.filesystem import FileSystem, OpenMode, write_all
+from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
 from raftnode.storage.log_end import LogEnd
 from raftnode.storage.log_format import (
     HEADER_BYTES,
@@ -40,7 +41,6 @@ from raftnode.storage.log_format import (
 from raftnode.storage.log_index import read_entries
 from raftnode.storage.log_recovery import FoundLog
 from raftnode.storage.read_back import WrittenSegment
-from raftnode.storage.reserve import Reserve
 from raftnode.storage.segments import (
     Blank,
     Segment,
@@ -50,6 +50,7 @@ from raftnode.storage.segments import (
     make_blank,
     next_size_bytes,
     segment_path,
+    take_blank,
     write_blank,
 )
 from statemachine.interface.events import EntryId, HardState, Stretch
@@ -57,7 +58,8 @@ from statemachine.interface.events import EntryId, HardState, Stretch
 BIG_SAVE_BYTES = 128 * 1024
 """If saves are on average this big, new segments aren't filled with zeros first."""
 _AVERAGED_SAVES = 16
-_SMALL_SEGMENT_BYTES = 4096
+_PATIENT_SAVES = 20
+"""A save is tried this many times before it takes the space of the next snapshot, which may be about to free some."""
 
 _NEVER_VOTED = HardState(0, None)
 
@@ -116,17 +118,22 @@ class SegmentedLog:
         """Called when a new segment or hard state is durable."""
         self._blank: Blank | None = None
         self._spares = SpareSegments(filesystem, directory)
-        self.reserve = Reserve(filesystem, directory)
-        """For reading only."""
+        self._blank_lock = threading.Lock()
+        """Held while the blank file is written or shortened."""
+        self.reserve = reserve.Reserve(filesystem, directory)
         self._segments_lock = threading.Lock()
         """Protects the list of segments and the index."""
         self._prepare_lock = threading.Lock()
         self._average_save_bytes = 0.0
-        with contextlib.suppress(OSError):
-            self.reserve.make()
-        self._no_room_to_prepare = not self.reserve.is_whole
+        self._is_reserve_short = False
+        self._no_room_to_prepare = False
         self._no_room_to_save = False
+        self._failed_saves = 0
+        self.snapshot_lacks_room = False
+        """Whether the last snapshot didn't even fit into the reserve. Only deletes can help, so they get its space."""
         self._closed = False
+        with contextlib.suppress(OSError):
+            self._is_reserve_short = not self.reserve.top_up()
 
     @classmethod
     def create(
@@ -191,7 +198,7 @@ class SegmentedLog:
             if found.last_frame_offset is not None:
                 offset = found.last_frame_offset
                 frame = filesystem.read(handle, active.size_bytes - offset, offset)
-                write_all(filesystem, handle, [frame], offset, flush=True)
+                _write_again(filesystem, directory, handle, frame, offset)
             filesystem.flush(handle)
             filesystem.flush_directory(directory)
             capacity_bytes = filesystem.size(handle)
@@ -246,8 +253,8 @@ class SegmentedLog:
 
     @property
     def disk_full(self) -> bool:
-        """Whether the last save, or the last attempt to prepare a segment, found the disk full."""
-        return self._no_room_to_prepare or self._no_room_to_save
+        """Whether the reserve couldn't be topped up, or is even used up."""
+        return self._is_reserve_short or self._no_room_to_prepare or self._no_room_to_save
 
     @property
     def is_stuck(self) -> bool:
@@ -255,17 +262,20 @@ class SegmentedLog:
         return self._no_room_to_save
 
     @property
-    def is_overflowing(self) -> bool:
-        """Whether the disk is full and the prepared space is used up, so that each save takes more of what is left."""
+    def has_room_for_deletes(self) -> bool:
+        """Whether the log can take a few more entries, and still has room for elections then."""
+        room_bytes = self._prepared_bytes + self.reserve.log_bytes(from_snapshot=self.snapshot_lacks_room)
+        return room_bytes >= reserve.RESERVE_BYTES // 4 and not self._no_room_to_save
+
+    @property
+    def _prepared_bytes(self) -> int:
         position = self._position
-        return self._no_room_to_prepare and self._blank is None and position.offset > position.capacity_bytes
+        blank = self._blank
+        return max(position.capacity_bytes - position.offset, 0) + (0 if blank is None else blank.size_bytes)
 
     @property
     def needs_next(self) -> bool:
-        """Whether it is time to call prepare_next.
-
-        If that finds the disk full, the room that is left has to take the changes in flight, and then deletes.
-        """
+        """Whether it is time to call prepare_next."""
         if not self._no_room_to_prepare:
             capacity_bytes = self._position.capacity_bytes
             room_bytes = capacity_bytes - self._position.offset
@@ -303,8 +313,11 @@ class SegmentedLog:
         except DiskFull:
             with self._prepare_lock:  # Preparing a segment has taken space too, if it is in progress.
                 self._no_room_to_prepare = True
-                self._write_with_reserve(body)
+                self._failed_saves += 1
+                can_wait = bool(stretches) and self._failed_saves <= _PATIENT_SAVES and not self.snapshot_lacks_room
+                self._write_with_reserve(body, from_snapshot=not can_wait)
         self._no_room_to_save = False
+        self._failed_saves = 0
         self._average_save_bytes += (frame_bytes - self._average_save_bytes) / _AVERAGED_SAVES
         if hard_state is not None:
             self._hard_state = hard_state
@@ -381,22 +394,26 @@ class SegmentedLog:
 
     def _write(self, body: FrameBody) -> None:
         """Write a frame after the last one, in a new segment if necessary. Raises DiskFull, DiskFailed."""
-        blank = self._blank
-        if blank is not None and self._position.offset + body.frame_bytes > self._position.capacity_bytes:
-            with contextlib.suppress(_BlankGone):
-                self._start_segment(blank, body)
-                return
+        if self._position.offset + body.frame_bytes > self._position.capacity_bytes:
+            with self._blank_lock, contextlib.suppress(_BlankGone):
+                if self._blank is not None:
+                    self._start_segment(self._blank, body)
+                    return
         self._append(body)
 
-    def _write_with_reserve(self, body: FrameBody) -> None:
-        self.reserve.free_first_half()
-        try:
-            self._write(body)
-        except DiskFull:
-            if not self.reserve.exists:
-                raise
-            self.reserve.free()
-            self._write(body)
+    def _write_with_reserve(self, body: FrameBody, *, from_snapshot: bool) -> None:
+        """Write a frame that has found the disk full. Raises DiskFull, DiskFailed."""
+        if self._blank is None:
+            with self._preparing():
+                self._blank = take_blank(self._filesystem, self._directory, self.reserve)
+        may_fit = body.frame_bytes <= self._prepared_bytes + self.reserve.log_bytes(from_snapshot=from_snapshot)
+        while True:
+            try:
+                self._write(body)
+                return
+            except DiskFull:
+                if not (may_fit and self.reserve.release_for_log(body.frame_bytes, from_snapshot=from_snapshot)):
+                    raise
 
     def _append(self, body: FrameBody) -> None:
         """Write a frame after the last one."""
@@ -427,7 +444,7 @@ class SegmentedLog:
             first_index=self._next_index,
             hard_state=self._hard_state,
             previous_end=old.offset,
-            is_reused=blank.is_reused,
+            is_reused=blank.is_reused or blank.is_from_reserve,
             format_version=self.format_version,
         )
         check, buffers = encode_frame(body, header.salt, old.chain, old.sequence, header.checksum)
@@ -478,23 +495,69 @@ class SegmentedLog:
             self._prepare_lock.release()
 
     def _prepare(self) -> None:
+        self._health.require()
+        if self._closed or self._no_room_to_save:  # A save that waits for room comes first.
+            return
+        if self._is_reserve_short:
+            self._top_up_reserve()
+        if self._blank is None:
+            last_bytes = max(self._position.capacity_bytes, self._earlier_bytes)
+            size_bytes = self._segment_bytes or next_size_bytes(last_bytes)
+            self._find_blank(size_bytes, write_zeros=self._average_save_bytes < BIG_SAVE_BYTES)
+        self._top_up_reserve()
+        self._no_room_to_prepare = self._blank is None
+
+    def _find_blank(self, size_bytes: int, *, write_zeros: bool) -> None:
+        """Recycle a segment or create one. Without the space for that, take a smaller one from the reserve."""
+        filesystem = self._filesystem
+        if not self._is_reserve_short:
+            with self._preparing():
+                spare = self._spares.take(size_bytes)
+                self._blank = spare or make_blank(filesystem, self._directory, size_bytes, write_zeros=write_zeros)
+        if self._blank is None:
+            with self._preparing():
+                self._blank = take_blank(filesystem, self._directory, self.reserve)
+
+    @contextlib.contextmanager
+    def _preparing(self) -> Iterator[None]:
+        """End a ``with`` block quietly if the disk is full. Raises DiskFailed."""
         try:
-            self._health.require()
-            if self._closed or self._no_room_to_save:  # A save that waits for room comes first.
-                return
-            self.reserve.make()
-            if self._blank is None:
-                last_bytes = max(self._position.capacity_bytes, self._earlier_bytes)
-                size_bytes = self._segment_bytes or next_size_bytes(last_bytes)
-                write_zeros = self._average_save_bytes < BIG_SAVE_BYTES
-                self._blank = self._spares.take(size_bytes) or make_blank(
-                    self._filesystem, self._directory, size_bytes, write_zeros=write_zeros
-                )
-            self._no_room_to_prepare = False
+            yield
         except OSError as error:
             if error.errno not in FULL_ERRORS:
                 raise self._health.failed("preparing a segment in", self._directory, error) from error
-            self._no_room_to_prepare = True
+
+    def top_up_reserve(self) -> None:
+        """Take the space that the reserve lacks, and set ``disk_full`` accordingly. Raises DiskFailed."""
+        with self._prepare_lock:
+            self._health.require()
+            if not self._closed:
+                self._top_up_reserve()
+
+    def _top_up_reserve(self) -> None:
+        held = self.reserve
+        held.log_segment_bytes = max(held.log_segment_bytes, self._position.capacity_bytes)
+        with self._health.critical("reserving space in", self._directory):
+            is_whole = held.top_up()
+            if not is_whole:
+                self._free_prepared_space()
+                is_whole = held.top_up()
+        self._is_reserve_short = not is_whole
+
+    def has_free_space(self) -> bool:
+        """Return whether there is some space beside the reserve. Raises DiskFailed."""
+        with self._prepare_lock, self._health.critical("reserving space in", self._directory):
+            self._free_prepared_space()
+            return self.reserve.has_room_beside()
+
+    def _free_prepared_space(self) -> None:
+        """Remove the spare segments, and shorten the blank file to the size of one from the reserve. Raises OSError."""
+        self._spares.remove_all()
+        size_bytes = self.reserve.segment_bytes
+        with self._blank_lock, self._preparing():
+            if (blank := self._blank) is not None and 0 < size_bytes < blank.size_bytes:
+                self._filesystem.truncate(blank.handle, size_bytes)
+                self._blank = attrs.evolve(blank, size_bytes=size_bytes)
 
     def change_format(self, format_version: int) -> None:
         """Start a segment of a new format. If the disk is full, the next one will have it. Raises DiskFailed."""
@@ -514,37 +577,32 @@ class SegmentedLog:
         with self._prepare_lock:
             self._spares.first_number = self._segments[-1].number + 1
             self.remove_spares()
-            try:
-                if (blank := self._blank) is not None and blank.is_reused:
-                    self._blank = None
+            if (blank := self._blank) is not None and blank.is_reused:
+                self._blank = None
+                with self._preparing():
                     discard(self._filesystem, blank)
-                if self.is_overflowing:
-                    self._start_small_segment()
-                    return True
-                if self._blank is None:  # The log hasn't outgrown its segment, so the size doesn't double.
-                    size_bytes = self._segment_bytes or next_size_bytes(self._position.capacity_bytes // 2)
-                    self._blank = make_blank(self._filesystem, self._directory, size_bytes, write_zeros=False)
+            if self._blank is None:  # The log hasn't outgrown its segment, so the size doesn't double.
+                size_bytes = self._segment_bytes or next_size_bytes(self._position.capacity_bytes // 2)
+                self._find_blank(size_bytes, write_zeros=False)
+            if self._blank is None:
+                return False
+            retired = self._segments[-1]
+            try:
                 self._start_segment(self._blank, encode_body(self._hard_state, ()))
             except DiskFull:
                 self._no_room_to_save = False  # No save waits for room.
                 return False
-            except OSError as error:
-                if error.errno not in FULL_ERRORS:
-                    raise self._health.failed("preparing a segment in", self._directory, error) from error
-                return False
+            if self.disk_full:
+                self._free_unused_end(retired)
+                self._top_up_reserve()
         return True
 
-    def _start_small_segment(self) -> None:
-        """Continue in a file that grows with each save. Raises OSError, DiskFull, DiskFailed."""
-        # The disk counts as full until a segment of the usual size fits, since changes in flight need that room.
-        self._earlier_bytes = max(self._earlier_bytes, self._position.capacity_bytes)
-        blank = make_blank(self._filesystem, self._directory, _SMALL_SEGMENT_BYTES)
-        try:
-            self._start_segment(blank, encode_body(self._hard_state, ()))
-        except DiskFull:
-            self._no_room_to_save = False  # Even if discarding fails.
-            discard(self._filesystem, blank)
-            raise
+    def _free_unused_end(self, segment: Segment) -> None:
+        """Shorten a segment that wasn't filled, but keep it large enough for the reserve."""
+        size_bytes = max(segment.size_bytes, self.reserve.segment_bytes)
+        with contextlib.suppress(OSError), opened(self._filesystem, segment.path, OpenMode.WRITE) as handle:
+            if self._filesystem.size(handle) > size_bytes:
+                self._filesystem.truncate(handle, size_bytes)
 
     @property
     def has_retired(self) -> bool:
@@ -567,7 +625,10 @@ class SegmentedLog:
         # Oldest first: then a crash leaves no gap, or one that recovery knows to be harmless.
         for segment in removable:
             with self._health.critical("removing", segment.path):
-                self._spares.keep(segment.path)
+                if self.disk_full:
+                    self.reserve.absorb(segment.path)
+                else:
+                    self._spares.keep(segment.path)
 
     def remove_spares(self) -> None:
         """Free the disk space of segments kept for reuse. Raises DiskFailed."""
@@ -584,11 +645,13 @@ class SegmentedLog:
             blank, self._blank = self._blank, None
             position = self._position
             try:
-                if self._health.failure is None:
+                if self._health.failure is None and self.disk_full:  # Others would take any space that is freed.
+                    if blank is not None:
+                        self._filesystem.close(blank.handle)
+                        self.reserve.absorb(blank.path)
+                elif self._health.failure is None:
                     self._filesystem.truncate(position.handle, position.offset)
                     self._filesystem.flush(position.handle)
-                    if self.disk_full:  # Others would take the space, and the next start needs it.
-                        _add_room(self._filesystem, position.handle, position.offset, self._segment_bytes)
                     if blank is not None:
                         discard(self._filesystem, blank)
                     self._spares.remove_all()
@@ -599,6 +662,17 @@ class SegmentedLog:
                     raise self._health.failed("closing", self._segments[-1].path, error) from error
             finally:
                 self._filesystem.close(position.handle)
+
+
+def _write_again(filesystem: FileSystem, directory: Path, handle: int, frame: bytes, offset: int) -> None:
+    """Overwrite a frame with itself, which takes space on file systems that copy on write. Raises OSError."""
+    try:
+        write_all(filesystem, handle, [frame], offset, flush=True)
+    except OSError as error:
+        if error.errno not in FULL_ERRORS:
+            raise
+        reserve.remove_reserve(filesystem, directory)
+        write_all(filesystem, handle, [frame], offset, flush=True)
 
 
 def _add_room(filesystem: FileSystem, handle: int, size_bytes: int, segment_bytes: int | None) -> None:

@@ -10,6 +10,8 @@ system's metadata doesn't change. So segments are prepared before they are neede
 * Otherwise a new file is filled with zeros.
 * If saves are big, writing zeros first would keep the disk twice as busy. Then the new file's space is only reserved.
 
+On a full disk, segments come from the reserve instead (:mod:`raftnode.storage.reserve`).
+
 Sizes double from SIZE_BYTES_MIN to SIZE_BYTES_MAX, so that a small cluster needs little disk space.
 """
 
@@ -27,6 +29,7 @@ import attrs
 from raftnode.buffers import Chunk
 from raftnode.storage.filesystem import FileSystem, OpenMode
 from raftnode.storage.log_format import FRAME_HEAD_BYTES
+from raftnode.storage.reserve import Reserve
 
 SIZE_BYTES_MIN = 256 * 1024
 SIZE_BYTES_MAX = 16 * 1024 * 1024
@@ -59,6 +62,8 @@ class Blank:
     size_bytes: int
     is_reused: bool = False
     """Whether it is a recycled segment, which still has its old contents."""
+    is_from_reserve: bool = False
+    """Whether it has arbitrary contents, but no entries."""
 
 
 def segment_path(directory: Path, number: int) -> Path:
@@ -91,6 +96,21 @@ def make_blank(filesystem: FileSystem, directory: Path, size_bytes: int, *, writ
         discard(filesystem, Blank(handle, path, size_bytes))
         raise
     return Blank(handle, path, size_bytes)
+
+
+def take_blank(filesystem: FileSystem, directory: Path, reserve: Reserve) -> Blank | None:
+    """Return a file of the reserve, or None. Raises OSError."""
+    path = directory / TEMPORARY_NAME
+    if not reserve.take_for_segment(path):
+        return None
+    handle = filesystem.open(path, OpenMode.WRITE)
+    blank = Blank(handle, path, filesystem.size(handle), is_from_reserve=True)
+    try:
+        filesystem.flush(handle)
+    except OSError:
+        discard(filesystem, blank)
+        raise
+    return blank
 
 
 def _write_zeros(filesystem: FileSystem, handle: int, size_bytes: int) -> None:

@@ -380,6 +380,16 @@ class SimulatedDisk:
         """See FileSystem."""
         write_all(self, handle, [bytes(size_bytes)], 0, flush=False)
 
+    def take_space(self, handle: int, size_bytes: int) -> None:
+        """See FileSystem. The space survives a power cut, since a real journal commits it within seconds."""
+        _, file = self._opened(handle)
+        start = len(file.visible)
+        try:
+            write_all(self, handle, [bytes(size_bytes - start)], start, flush=False)
+        finally:
+            with self._lock:
+                file.flush()
+
     def _flush(self, path: Path, file: _File) -> None:
         try:
             self._raise_fault(Call.FLUSH, path.name)

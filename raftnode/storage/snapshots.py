@@ -22,8 +22,9 @@ from pathlib import Path
 import attrs
 
 from raftnode.storage.checksums import CHECKSUM, Checksum
-from raftnode.storage.errors import DiskFailed, DiskFull, DiskHealth, SnapshotCorrupt, SnapshotGone
+from raftnode.storage.errors import FULL_ERRORS, DiskFailed, DiskFull, DiskHealth, SnapshotCorrupt, SnapshotGone
 from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
+from raftnode.storage.reserve import Reserve
 from raftnode.storage.snapshot_format import (
     CHUNK_BYTES_MAX,
     CHUNK_HEAD,
@@ -115,6 +116,8 @@ class SnapshotStore:
         """Snapshots that are being sent, by (index, term). Newer ones don't replace them."""
         self._lock = threading.Lock()
         self._temporary_number = 0
+        self.reserve: Reserve | None = None
+        """Lends its space to new snapshots, and gets that of old ones. Set when storage is opened."""
 
     @property
     def latest(self) -> SnapshotMeta | None:
@@ -132,15 +135,14 @@ class SnapshotStore:
         with self._lock:
             return next((meta for meta in self._kept if (meta.index, meta.term) == (index, term)), None)
 
-    def create(self, index: int, term: int) -> SnapshotWriter:
+    def create(self, index: int, term: int, *, in_reserve: bool = False) -> SnapshotWriter:
         """Start writing a snapshot of the state after this entry. Raises DiskFull, DiskFailed."""
-        return SnapshotWriter(
-            self, self._create_temporary(), encode_header(self._cluster_hash, index, term), index, term
-        )
+        file = self._create_temporary(in_reserve=in_reserve)
+        return SnapshotWriter(self, file, encode_header(self._cluster_hash, index, term), index, term)
 
-    def receive(self, index: int, term: int) -> SnapshotReceiver:
+    def receive(self, index: int, term: int, *, in_reserve: bool = False) -> SnapshotReceiver:
         """Start receiving a snapshot from another server. Raises DiskFull, DiskFailed."""
-        return SnapshotReceiver(self, self._create_temporary(), index, term)
+        return SnapshotReceiver(self, self._create_temporary(in_reserve=in_reserve), index, term)
 
     def read(self, meta: SnapshotMeta) -> Generator[bytes, None, None]:
         """Yield the chunks as they were given to the writer, each after checking it.
@@ -178,12 +180,12 @@ class SnapshotStore:
         finally:
             self._filesystem.close(handle)
 
-    def _create_temporary(self) -> _TemporaryFile:
+    def _create_temporary(self, *, in_reserve: bool) -> _TemporaryFile:
         self._health.require()
         with self._lock:
             self._temporary_number += 1
             path = self._directory / f"snapshot-{self._temporary_number}.tmp"
-        return _TemporaryFile(self._filesystem, path, self._health)
+        return _TemporaryFile(self._filesystem, path, self._health, self.reserve if in_reserve else None)
 
     def publish(self, file: _TemporaryFile, index: int, term: int, size_bytes: int) -> SnapshotMeta:
         """Give a complete and flushed file its name, and remove old snapshots. Called by writers and receivers."""
@@ -231,7 +233,10 @@ class SnapshotStore:
         for path in paths:
             # Somebody may have moved a damaged file away.
             with self._health.critical("removing", path), contextlib.suppress(FileNotFoundError):
-                self._filesystem.unlink(path)
+                if self.reserve is None:
+                    self._filesystem.unlink(path)
+                else:
+                    self.reserve.absorb(path)
 
     def verify(self, file: _TemporaryFile, index: int, term: int) -> int:
         """Check a received file, and return its length. Called by receivers. Raises SnapshotCorrupt, DiskFailed."""
@@ -253,13 +258,18 @@ def _by_index(meta: SnapshotMeta) -> tuple[int, int]:
 class _TemporaryFile:
     """A file that will become a snapshot. It is removed after any error that leaves its contents unknown."""
 
-    def __init__(self, filesystem: FileSystem, path: Path, health: DiskHealth) -> None:
+    def __init__(self, filesystem: FileSystem, path: Path, health: DiskHealth, reserve: Reserve | None) -> None:
+        """With a ``reserve``, use its file and its space."""
         self._filesystem = filesystem
         self._health = health
+        self._reserve = reserve
         self.path = path
         try:
-            self.handle = filesystem.open(path, OpenMode.CREATE)
+            exists = reserve is not None and reserve.take_for_snapshot(path)
+            self.handle = filesystem.open(path, OpenMode.WRITE if exists else OpenMode.CREATE)
         except OSError as error:
+            with contextlib.suppress(OSError):  # It may have come from the reserve, which takes the space back.
+                filesystem.unlink(path)
             raise health.error_for("creating", path, error) from error
         self._open = True
 
@@ -267,7 +277,7 @@ class _TemporaryFile:
         """Write and flush."""
         self._require_open()
         try:
-            write_all(self._filesystem, self.handle, buffers, offset, flush=True)
+            self._write_all(buffers, offset, flush=True)
         except OSError as error:
             raise self._error(error) from error
 
@@ -275,12 +285,34 @@ class _TemporaryFile:
         """Write without flushing. After DiskFull the file stays, and the write can be repeated."""
         self._require_open()
         try:
-            write_all(self._filesystem, self.handle, [data], offset, flush=False)
+            self._write_all([data], offset, flush=False)
         except OSError as error:
             failure = self._health.error_for("writing", self.path, error)
             if isinstance(failure, DiskFailed):
                 self.remove()
             raise failure from error
+
+    def _write_all(self, buffers: list[bytes], offset: int, *, flush: bool) -> None:
+        while True:
+            try:
+                write_all(self._filesystem, self.handle, buffers, offset, flush=flush)
+                return
+            except OSError as error:
+                if error.errno not in FULL_ERRORS or self._reserve is None:
+                    raise
+                missing_bytes = offset + sum(map(len, buffers)) - self._filesystem.size(self.handle)
+                if not self._reserve.release_for_snapshot(missing_bytes):
+                    raise
+
+    def end_at(self, size_bytes: int) -> None:
+        """Return the part of the reserve's file that wasn't written."""
+        self._require_open()
+        if self._reserve is not None:
+            try:
+                self._filesystem.truncate(self.handle, size_bytes)
+                self._reserve.top_up()
+            except OSError as error:
+                raise self._error(error) from error
 
     def flush(self) -> None:
         """Flush the file."""
@@ -299,6 +331,9 @@ class _TemporaryFile:
             raise self._error(error) from error
         self._open = False
         self._filesystem.close(self.handle)
+        if self._reserve is not None:  # It may have replaced a snapshot of the same entry.
+            with self._health.critical("reserving space beside", target):
+                self._reserve.top_up()
 
     def remove(self) -> None:
         """Close and remove the file, unless that is done. If it can't be removed, the next start does it."""
@@ -306,7 +341,10 @@ class _TemporaryFile:
             self._open = False
             with contextlib.suppress(OSError):
                 self._filesystem.close(self.handle)
-                self._filesystem.unlink(self.path)
+                if self._reserve is None or self._health.failure is not None:
+                    self._filesystem.unlink(self.path)
+                else:
+                    self._reserve.absorb(self.path)
 
     def _require_open(self) -> None:
         if not self._open:
@@ -354,6 +392,7 @@ class SnapshotWriter:
         self._buffered.append(footer)
         self._buffered_bytes += len(footer)
         self._write_buffered()
+        self._file.end_at(size_bytes)
         self._file.flush()
         return self._store.publish(self._file, self._index, self._term, size_bytes)
 
@@ -392,7 +431,8 @@ class SnapshotReceiver:
         self.size_bytes = max(self.size_bytes, offset + len(data))
 
     def read(self) -> Iterator[bytes]:
-        """Yield the chunks, each after checking it. Raises SnapshotCorrupt, DiskFailed."""
+        """Yield the chunks, each after checking it. Raises SnapshotCorrupt, DiskFull, DiskFailed."""
+        self._file.end_at(self.size_bytes)
         return self._store.read_received(self._file, self._index, self._term)
 
     def finish(self) -> SnapshotMeta:
@@ -400,6 +440,7 @@ class SnapshotReceiver:
 
         Raises SnapshotCorrupt, DiskFull, DiskFailed; the file is removed then.
         """
+        self._file.end_at(self.size_bytes)
         self._file.flush()
         try:
             size_bytes = self._store.verify(self._file, self._index, self._term)

@@ -8,7 +8,7 @@ A directory contains::
     end-of-log                              how far the log goes
     *.damaged                               files that a repair has set aside until the server has caught up
     clock                                   the last reading of the cluster clock
-    reserve                                 space that is freed when the disk is full
+    reserve, reserve-*                      space for the next snapshot and segments, in case the disk fills up
     *.tmp                                   unfinished or recycled files, removed at the next start
 
 Other files are left alone.
@@ -23,8 +23,8 @@ Guarantees:
   the loss. Only damage to saves since the last :meth:`Storage.record_log_end` before a crash can go unnoticed.
 
 Threads: ``save``, ``reset_to``, ``upgrade_log``, ``save_clock`` and ``close`` must be called from one thread.
-``read_entries``, ``prepare_next``, ``compact``, ``remove_spares``, ``record_log_end`` and all methods of ``snapshots``
-may run in others at the same time.
+``read_entries``, ``prepare_next``, ``top_up_reserve``, ``compact``, ``remove_spares``, ``record_log_end`` and all
+methods of ``snapshots`` and ``reserve`` may run in others at the same time.
 """
 
 from __future__ import annotations
@@ -46,6 +46,7 @@ from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.log_recovery import LoadLimit
 from raftnode.storage.read_back import Damage, WrittenFile, WrittenSnapshot
 from raftnode.storage.recovery import Recovered, recover
+from raftnode.storage.reserve import Reserve
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.snapshots import SnapshotStore
 from statemachine.interface.events import HardState, Stretch
@@ -66,8 +67,6 @@ class Storage:
     _lock_handle: int
     attachments_lack_room: bool = attrs.field(default=False, init=False)
     """Whether that application finds the disk full."""
-    snapshot_lacks_room: bool = attrs.field(default=False, init=False)
-    """Whether a snapshot is waiting for room."""
     _closed: bool = attrs.field(default=False, init=False)
 
     @classmethod
@@ -127,7 +126,11 @@ class Storage:
                 limit=limit,
             )
             log_end = LogEndKeeper(filesystem, directory, health, end_file, log, recovered.lost_entry)
+            snapshots.reserve = log.reserve
             snapshots.remove_old()  # A power failure can bring them back.
+            if recovered.snapshot is not None:  # Take back the space of an unfinished snapshot before others do.
+                log.reserve.expect_snapshot(recovered.snapshot.size_bytes)
+                log.top_up_reserve()
         except OSError as error:
             filesystem.close(lock_handle)
             # Name the file if possible, for example one that belongs to another user.
@@ -144,27 +147,33 @@ class Storage:
         return self._log.needs_next
 
     @property
-    def disk_full(self) -> bool:
-        """Whether the disk was full at the last attempt to save, or to write a segment, attachment or snapshot.
+    def reserve(self) -> Reserve:
+        """The space that is held for the log and the next snapshot."""
+        return self._log.reserve
 
-        What is left of the current segment is reserved for changes already in flight: accept no new ones.
-        """
+    @property
+    def disk_full(self) -> bool:
+        """Whether only the reserve is left: it couldn't be topped up, or something didn't fit beside it."""
         return self._log.disk_full or self.attachments_lack_room or self.snapshot_lacks_room
 
     @property
     def is_using_reserve(self) -> bool:
-        """Whether the log needs what is left of the disk, so that nothing else should be written."""
-        return not self._log.reserve.is_whole
-
-    @property
-    def is_log_overflowing(self) -> bool:
-        """Whether the disk is full, and the log has used up the space that was prepared for it."""
-        return self._log.is_overflowing
+        """Whether the reserve needs whatever becomes free, so that nothing else should be written."""
+        return self._log.disk_full
 
     @property
     def has_room_for_deletes(self) -> bool:
         """Whether the log can take a few more entries, and still has room for elections then."""
-        return self._log.reserve.exists and not self._log.is_stuck
+        return self._log.has_room_for_deletes
+
+    @property
+    def snapshot_lacks_room(self) -> bool:
+        """Whether the last snapshot didn't even fit into the reserve."""
+        return self._log.snapshot_lacks_room
+
+    @snapshot_lacks_room.setter
+    def snapshot_lacks_room(self, lacks_room: bool) -> None:
+        self._log.snapshot_lacks_room = lacks_room
 
     @property
     def is_stuck(self) -> bool:
@@ -275,6 +284,14 @@ class Storage:
         If the disk is full, set ``disk_full`` instead of raising an error. Raises DiskFailed.
         """
         self._log.prepare_next()
+
+    def top_up_reserve(self) -> None:
+        """Take the space that the reserve lacks, and update ``disk_full``. Call this in a thread. Raises DiskFailed."""
+        self._log.top_up_reserve()
+
+    def has_free_space(self) -> bool:
+        """Return whether there is some space beside the reserve. Call this in a thread. Raises DiskFailed."""
+        return self._log.has_free_space()
 
     def compact(self, first_index_kept: int) -> None:
         """Remove entries below ``first_index_kept``, as far as they fill whole segments.

@@ -278,6 +278,8 @@ class RunOptions:
     """Whether the majority comes back with its files after the fault ``recovery``."""
     bad_links: tuple[BadLink, ...] = ()
     """The links on which the cluster has to stay live after its recovery."""
+    fills_disks: bool = False
+    """Whether the run ends with a cluster whose disks fill up and stay full."""
     blobs: BlobOptions = BlobOptions(memory_bytes=1 << 30)  # noqa: RUF009 - it is frozen
     blob_bytes: int = BLOB_BYTES_MAX
     """How much of an upload goes into each blob."""

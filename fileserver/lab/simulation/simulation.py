@@ -4,7 +4,8 @@ A run has two phases. During the first, faults happen; the cluster may be slow, 
 and the cluster has to recover (:mod:`fileserver.lab.simulation.recovery`). In the end, a backup of the cluster is
 restored (:mod:`fileserver.lab.simulation.backup`), and some runs go on over bad links
 (:mod:`fileserver.lab.simulation.bad_links`). Runs with protected versions also follow them through weeks of wrong
-clocks (:mod:`fileserver.lab.simulation.protection_periods`).
+clocks (:mod:`fileserver.lab.simulation.protection_periods`). Some runs also fill the disks of a new cluster, and keep
+them full (:mod:`fileserver.lab.simulation.full_disks`).
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from itertools import cycle
 from typing import ClassVar
 from unittest.mock import patch
 
+from fileserver.lab.simulation import full_disks
 from fileserver.lab.simulation.backup import check_backup
 from fileserver.lab.simulation.bad_links import check_bad_links
 from fileserver.lab.simulation.checks import kept, purging
@@ -187,9 +189,20 @@ class Simulation:
             self.heal_and_check()
             check_backup(next(server for server in self.servers.values() if server.up))
             check_bad_links(self.environment, self.servers)
+            if self.environment.options.fills_disks:
+                self._check_full_disks()
         cluster_version = self.environment.consistency.model.cluster_version
         if self.environment.load.protectors and cluster_version >= PROTECTION_IN_CLUSTER_TIME_SINCE:
             check_protection_periods(self.environment.seed, cluster_version)
+
+    def _check_full_disks(self) -> None:
+        seed = self.environment.seed
+        options = full_disks.options_for(seed, released_only=self.environment.options.released_only)
+        other = _WithoutRestarts(seed, options, full_disks.LOAD)
+        try:
+            full_disks.check_full_disks(other.environment, other.servers)
+        finally:
+            other.drop()
 
     def start(self) -> None:
         """Start all servers and clients."""
@@ -244,3 +257,8 @@ class Simulation:
 
     def _restart(self, server: SimulatedServer) -> None:
         self.faults.restart(server)
+
+
+class _WithoutRestarts(Simulation):
+    def _restart(self, server: SimulatedServer) -> None:
+        """Leave the server down until the check starts it."""

@@ -108,6 +108,13 @@ class ClusterBackend:
         self._queries: Final = PendingQueries(node, store, self._clock, self.answer_times)
         self._next_check_bytes = 0
         self._clock_waiters: Final = ClockWaiters()
+        node.measure_state_with(self._measure_state)
+
+    def _measure_state(self) -> tuple[int, int]:
+        """Return the content that a snapshot has to save: of files, and of the history, which shares much of it."""
+        store = self.store
+        resident_bytes = store.table.resident_bytes + store.kept.resident_bytes
+        return resident_bytes + self.blobs.writer.sealed_bytes, store.history.small_bytes
 
     # For the owner
 
@@ -190,7 +197,11 @@ class ClusterBackend:
 
     def has_room(self, size_bytes: int) -> bool:
         """Return False if this server's disk is known to be too small for more content."""
-        return self.disk.has_room(size_bytes)
+        if self.disk.has_room(size_bytes):
+            return True
+        if self.disk.has_room(size_bytes - self.store.history.lineages.large_bytes):
+            self._node.disk_space.has_refused_content = True
+        return False
 
     def load(self, extent: Extent, done: Callable[[list[bytes] | None], None]) -> None:
         """Get content from the blobs. It arrives between turns, so ask for one that sends it."""
@@ -272,7 +283,7 @@ class ClusterBackend:
     def _refusal_on_full_disks(self) -> Error:
         """Return `DISK_FULL` only if deletes can be executed, since the service lets those pass."""
         node = self._node
-        if not node.disk_space.takes_deletes:
+        if node.disk_space.refuses_deletes:
             return NotApplied(Reason.DISK_EXHAUSTED)
         if node.submissions.pending_bytes + (self._changes.waiting_bytes or 0) > FULL_DISK_PENDING_BYTES_MAX:
             return Busy(Reason.DISK_FULL)

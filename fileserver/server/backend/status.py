@@ -80,7 +80,7 @@ def status_of(
         state_hash=store.state_hash(node.replica.history),
         disk_full=node.disk_space.is_full,
         read_only=node.refuses_changes,
-        refuses_deletes=node.refuses_changes and not node.disk_space.takes_deletes,
+        refuses_deletes=node.disk_space.refuses_deletes,
         memory_full=memory.refusal is not None,
         failure=failure,
         users=len(store.users.by_name),

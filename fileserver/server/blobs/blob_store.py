@@ -36,6 +36,8 @@ from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Say, outcome_of
 from raftnode.storage.filesystem import OpenMode
 
+_EXPECTED_AT_ONCE: Final = 1000
+
 
 class BlobStore:
     """The node's `Attachments`. Its owner runs the `tasks`, and calls `turn` after each turn of the node."""
@@ -134,7 +136,7 @@ class BlobStore:
         if blob.id in self.states.saved and not self._node.disk_space.is_full:
             # A file from before a restart may be damaged, and the log's copy will go.
             self.writer.apply(Trigger.DROPPED, blob.id)
-        self.writer.add(blob)
+        self.writer.add_sealed(blob)
         self.created_bytes += blob.id.size
         if self._store.is_migrating:
             self._node.request_snapshot()  # The last one has all this content.
@@ -205,7 +207,14 @@ class BlobStore:
     async def fetch(self, survey: SnapshotSurvey) -> bool:
         """Get the blobs that a received snapshot names and this server lacks. Return False if that has failed."""
         self._expect(survey.promised)
-        return await self.fetcher.fetch_all(survey.blobs)
+        if not self._node.disk_space.may_lack_attachments:
+            return await self.fetcher.fetch_all(survey.blobs)
+        # Waiting for free space would keep this server from voting for the deletes that make some.
+        for count, blob in enumerate(survey.blobs, 1):
+            self.writer.apply(Trigger.PROMISED, blob.id)
+            if count % _EXPECTED_AT_ONCE == 0:
+                await self._runtime.sleep(0)
+        return True
 
     def obtain(self, payload: bytes, sender: int, done: Callable[[bool], None]) -> None:
         """Get the blobs that a batch names."""

@@ -16,7 +16,7 @@ from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.reader import BlobReader
-from fileserver.server.blobs.states import BlobStates
+from fileserver.server.blobs.states import BlobStates, Trigger
 from fileserver.store.content.blob_counts import SLICES
 from fileserver.store.store import Store
 from raftnode.node.node import Node
@@ -83,7 +83,9 @@ class Scrubber:
             if missing := [blob_id for blob_id in without_file if blob_id not in self._states.unsaved]:
                 await self._catch_up()  # The last wait may have begun long before a snapshot brought these blobs.
             for count, blob_id in enumerate(missing, 1):
-                if not self._states.has(blob_id):
+                if self._node.disk_space.may_lack_attachments:
+                    self._states.apply(Trigger.PROMISED, blob_id)  # There may never have been room for it.
+                elif not self._states.has(blob_id):
                     await self._check(blob_id)
                 if count % _REPORTED_AT_ONCE == 0:
                     await self._runtime.sleep(0)

@@ -4,6 +4,9 @@ A file is removed even though snapshots still name it, as soon as the log is sav
 server that starts from such a snapshot applies that change before it answers a read, and applying never looks at a
 blob. So deleting files frees their space without a new snapshot, for which a full disk would have no room.
 
+A blob that was *sealed* from the content of entries is only in the log, which a snapshot is about to replace. So it may
+use the disk's reserve. Other blobs have come from clients or from other servers, and wait for free space.
+
 A file whose blob the log has yet to create is kept. It was written before a restart, or has arrived ahead of its
 entry or snapshot.
 """
@@ -11,7 +14,8 @@ entry or snapshot.
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import chain, islice
 from typing import Final, TypeAlias
@@ -37,6 +41,10 @@ from raftnode.storage.errors import DiskFull
 RETRY_US: Final = 250_000
 _WRITTEN_AT_ONCE: Final = 64
 """Each file takes a flush, and the log may be waiting for the end of the batch."""
+_RELEASES_MAX: Final = 3
+"""Others may take what the reserve frees. If that keeps happening, or the disk lacks inodes, more wouldn't help."""
+_FILE_OVERHEAD_BYTES: Final = 16 << 10
+"""For a blob's footer and a new folder."""
 _REMOVED_AT_ONCE: Final = 256
 _FREED_AT_ONCE: Final = 500
 """One change can free any number of blobs. Handling this many takes a few milliseconds."""
@@ -60,6 +68,11 @@ class BlobWriter:
     is_behind: bool = attrs.field(default=False, init=False)
     """Whether more is unsaved than should be."""
     disk_full: DiskFull | None = attrs.field(default=None, init=False)
+    sealed_bytes: int = attrs.field(default=0, init=False)
+    """The size of the unsaved blobs that were sealed from the content of entries."""
+    _sealed: dict[BlobId, None] = attrs.field(factory=dict, init=False)
+    _is_reserve_used_up: bool = attrs.field(default=False, init=False)
+    """Whether the last attempt to write those has failed even with the reserve."""
     damage_count: int = attrs.field(default=0, init=False)
     """How many damaged or missing files have been found since the start."""
     repair_count: int = attrs.field(default=0, init=False)
@@ -91,6 +104,9 @@ class BlobWriter:
             self._say("content repaired", path=str(self._directory.path_of(blob_id)))
         if old is BlobState.UNSAVED:
             self._early.pop(blob_id, None)
+            if blob_id in self._sealed:
+                del self._sealed[blob_id]
+                self.sealed_bytes -= blob_id.size
             self._limit_unsaved()
             for done in self._after_write.pop(blob_id, ()):
                 done()
@@ -105,6 +121,13 @@ class BlobWriter:
             self._work.notify_all()
         elif blob.id in self._states.saved:
             self._cache.add(blob)
+
+    def add_sealed(self, blob: Blob) -> None:
+        """Save a blob that was made from the content of entries."""
+        self.add(blob)
+        if blob.id in self._states.unsaved and blob.id not in self._sealed:
+            self._sealed[blob.id] = None
+            self.sealed_bytes += blob.id.size
 
     def add_blocks(self, blob_id: BlobId, blocks: Sequence[bytes], *, caches: bool = True) -> None:
         """Save a blob with these bytes, unless it has a file. Afterwards it stays in memory only if it ``caches``."""
@@ -159,15 +182,20 @@ class BlobWriter:
             await self._progress.wait()
 
     async def flush(self) -> None:
-        """Wait until all blobs that exist now are durable, or won't be needed after a crash. Raises DiskFull."""
+        """Wait until all blobs that exist now are durable, or won't be needed after a crash. Raises DiskFull.
+
+        A voter with a full disk only waits for sealed blobs, since it can fetch the others again.
+        """
         waiting = deque(self._states.unsaved)
         while waiting:
             if waiting[0] not in self._states.unsaved:
                 waiting.popleft()
-            elif self.disk_full is not None:
+            elif self.disk_full is None or (waiting[0] in self._sealed and not self._is_reserve_used_up):
+                await self._progress.wait()
+            elif waiting[0] in self._sealed or not self._node.disk_space.may_lack_attachments:
                 raise DiskFull(str(self.disk_full))
             else:
-                await self._progress.wait()
+                waiting.popleft()
         while self._collect():
             await self._runtime.sleep(0)
         index = next(reversed(self._garbage.values()), 0)
@@ -201,33 +229,42 @@ class BlobWriter:
 
     async def _write_unsaved(self) -> bool:
         """Write a batch, and return whether that has worked."""
-        batch = self._next_batch()
+        disk_space = self._node.disk_space
+        uses_reserve = bool(self._sealed) and (self.disk_full is not None or disk_space.is_using_reserve)
+        batch = self._next_batch(self._sealed if uses_reserve else self._waiting_ids())
         outcomes: list[str] = []
         disk_full = None
         try:
-            if batch and self._node.disk_space.is_using_reserve:
-                disk_full = DiskFull("the rest of the disk is reserved for the log")
+            if batch and disk_space.is_using_reserve and not uses_reserve:
+                disk_full = DiskFull("the rest of the disk is reserved for the log and the next snapshot")
             elif batch:
-                await self.timer.run(self._write, batch, outcomes)
+                write = self._write_with_reserve if uses_reserve else self._directory.write
+                await self.timer.run(self._write, write, batch, outcomes)
         except DiskFull as error:
             disk_full = DiskFull(str(error))  # Its traceback would keep the batch in memory.
         except OSError:
             pass  # Too many files are open, for example.
         for (blob_id, _), damage in zip(batch, outcomes, strict=False):
             self._written(blob_id, damage)
+        self._is_reserve_used_up = uses_reserve and disk_full is not None
+        if uses_reserve and disk_full is None and self._states.unsaved:
+            disk_full = self.disk_full  # That batch says nothing about the free space.
         if (disk_full is None) != (self.disk_full is None):
             self.disk_full = disk_full
             self._node.disk_space.set_attachments_lack_room(disk_full is not None)
         return len(outcomes) == len(batch) > 0
 
-    def _next_batch(self) -> _Batch:
-        batch = []
-        room_bytes = self._options.written_at_once_bytes
+    def _waiting_ids(self) -> Iterable[BlobId]:
         # Uploads and entries mustn't wait behind thousands of sealed blobs, nor starve the snapshot that needs those.
         oldest = iter(self._states.unsaved)
         half = _WRITTEN_AT_ONCE // 2
         ids = chain(islice(oldest, half), islice(self._after_write, half), islice(oldest, half))
-        for blob_id in dict.fromkeys(ids):
+        return dict.fromkeys(ids)
+
+    def _next_batch(self, ids: Iterable[BlobId]) -> _Batch:
+        batch = []
+        room_bytes = self._options.written_at_once_bytes
+        for blob_id in ids:
             if (blob := self._table.get(blob_id)) is not None:
                 batch.append((blob_id, [*map(blob.blocks.__getitem__, blob_id.block_numbers)]))
                 room_bytes -= blob_id.size
@@ -235,13 +272,22 @@ class BlobWriter:
                     break
         return batch
 
-    def _write(self, batch: _Batch, outcomes: list[str]) -> None:
+    def _write_with_reserve(self, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
+        for _ in range(_RELEASES_MAX):
+            with suppress(DiskFull):
+                self._directory.write(blob_id, blocks)
+                return
+            if not self._node.disk_space.release_for_attachments(blob_id.size + _FILE_OVERHEAD_BYTES):
+                break
+        self._directory.write(blob_id, blocks)
+
+    def _write(self, write: Callable[[BlobId, Sequence[bytes]], None], batch: _Batch, outcomes: list[str]) -> None:
         """Write blobs in a worker thread. Add an outcome for each: empty, or how its blocks are damaged."""
         written = []
         try:
             for blob_id, blocks in batch:
                 try:
-                    self._directory.write(blob_id, blocks)
+                    write(blob_id, blocks)
                     written.append("")
                 except BlobDamaged as damage:
                     written.append(f"in memory, {damage}")

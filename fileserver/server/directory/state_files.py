@@ -14,6 +14,9 @@ from typing import Final
 from fileserver.host.durable_file import write_durably
 from fileserver.host.state_format import content_of, with_checksum
 from raftnode import portable
+from raftnode.storage.errors import FULL_ERRORS
+from raftnode.storage.filesystem import OsFileSystem
+from raftnode.storage.reserve import small_file_lent
 
 _lock: Final = threading.Lock()
 """Keeps a write in another thread from passing for damage, and from being undone."""
@@ -39,8 +42,19 @@ def write_verbatim(path: Path, text: str, mode: int = 0o666) -> None:
     with _lock:
         copies = _copies.get(path.parent, {})
         copies.pop(path.name, None)  # After an error, the file may have either content.
-        write_durably(path, text, mode)
+        _write_even_if_full(path, text, mode)
         copies[path.name] = text.encode(), mode
+
+
+def _write_even_if_full(path: Path, text: str, mode: int) -> None:
+    """Write a file, with the inode and the space that the reserve holds for that if necessary. Raises OSError."""
+    try:
+        write_durably(path, text, mode)
+    except OSError as error:
+        if error.errno not in FULL_ERRORS:
+            raise
+        with small_file_lent(OsFileSystem(), path.parent):
+            write_durably(path, text, mode)
 
 
 @contextmanager
@@ -86,4 +100,4 @@ def restore(path: Path) -> None:
     with _lock:
         if copy := _copies.get(path.parent, {}).get(path.name):
             data, mode = copy
-            write_durably(path, data.decode(), mode)
+            _write_even_if_full(path, data.decode(), mode)

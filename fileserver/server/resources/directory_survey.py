@@ -27,7 +27,7 @@ from fileserver.store.content.blob_counts import BlobCounts
 from fileserver.store.store import Store
 from fileserver.store.tables.sharded_dict import SHARDS
 from raftnode.eventloop.threads import run_in_thread
-from raftnode.storage.reserve import RESERVE_NAME
+from raftnode.storage import reserve
 
 PARTS: Final = ("files", "kept", "history", "uploads", "log", "snapshots", "reserve", "other")
 _PIECES_PER_STEP: Final = 2000
@@ -148,4 +148,4 @@ def _part_of(name: str, owners: _BlobOwners) -> str:
         return "log"
     if name.startswith("snapshot-"):
         return "snapshots"
-    return "reserve" if name == RESERVE_NAME else "other"
+    return "reserve" if name in reserve.NAMES else "other"

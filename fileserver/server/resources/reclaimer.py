@@ -62,7 +62,7 @@ class Reclaimer:
         while True:
             await self._runtime.sleep(LOOK_US)
             version = self._store.version
-            if not self._is_needed:
+            if not self._is_needed():
                 reclaimed_rows = self._store.kept.removed
             elif self._store.kept.removed != reclaimed_rows or (
                 version != reclaimed_version and self._may_have_deleted(version)
@@ -72,6 +72,17 @@ class Reclaimer:
                 reclaimed_rows = self._store.kept.removed
                 # Even if changes are accepted again by now, there may be little room, or none on another server.
                 await self._reclaim(reclaimed_version)
+            elif version != reclaimed_version:
+                # A few writes may have fitted in after the deletes that were meant to make room.
+                deleted_version = self._last_deletion(max(reclaimed_version, version - _SEARCHED_AT_ONCE), version)
+                reclaimed_version = version
+                if deleted_version is not None and self._store.history.lineages.large_bytes:
+                    await self._runtime.sleep(GRACE_US)
+                    await self._reclaim(deleted_version)
+
+    def _last_deletion(self, after_version: int, last_version: int) -> int | None:
+        first_version = max(after_version + 1, self._store.history.first_version)
+        return next(filter(self._may_have_deleted, range(last_version, first_version - 1, -1)), None)
 
     async def _version_after_deletes(self) -> int:
         """Wait a few seconds at most for a pause in the changes, and return the last version."""
@@ -82,9 +93,11 @@ class Reclaimer:
                 break
         return self._store.version
 
-    @property
     def _is_needed(self) -> bool:
-        return self._node.disk_space.is_full and self._node.refuses_changes
+        """Return whether this full disk blocks changes, or whether deleted content has kept an upload out."""
+        disk_space = self._node.disk_space
+        has_refused_content, disk_space.has_refused_content = disk_space.has_refused_content, False
+        return disk_space.refuses_changes if disk_space.is_full else has_refused_content
 
     def _may_have_deleted(self, version: int) -> bool:
         """Return whether a change has removed a file, or isn't in the history."""

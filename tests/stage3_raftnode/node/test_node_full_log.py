@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from raftnode.disk_tasks import snapshot_keeper
-from raftnode.storage import reserve, segmented_log
+from raftnode.storage import reserve
 from tests.stage3_raftnode.node.clusters import Cluster, Server, open_cluster
 from tests.stage3_raftnode.storage.storage_tools import small_segments
 
@@ -21,8 +21,7 @@ pytestmark = pytest.mark.usefixtures("autojump_clock")
 def small_sizes(monkeypatch: pytest.MonkeyPatch) -> None:
     small_segments(monkeypatch, RESERVE_BYTES // 4)
     monkeypatch.setattr(reserve, "RESERVE_BYTES", RESERVE_BYTES)
-    monkeypatch.setattr(snapshot_keeper, "OVERFLOW_BYTES", RESERVE_BYTES // 4)
-    monkeypatch.setattr(segmented_log, "_SMALL_SEGMENT_BYTES", 256)
+    monkeypatch.setattr(snapshot_keeper, "EARLY_LOG_BYTES_MIN", RESERVE_BYTES // 4)
 
 
 def take_the_rest(cluster: Cluster) -> None:
@@ -32,7 +31,7 @@ def take_the_rest(cluster: Cluster) -> None:
 
 async def renew(server: Server) -> bool:
     """Grow the log but not the state. Return False if the application would refuse that."""
-    if server.node.refuses_changes and not server.node.disk_space.takes_deletes:
+    if server.node.disk_space.refuses_deletes:
         return False
     await server.append(b"")
     server.cluster.history.pop()  # It adds no item to check.
@@ -67,7 +66,7 @@ async def test_a_power_cut_while_the_log_is_replaced_loses_nothing(steps: int) -
         server = await cluster.wait_leader()
         await server.append(b"early")
         take_the_rest(cluster)
-        while not server.storage.is_log_overflowing:
+        while not server.storage.disk_full:
             assert await renew(server)
         await server.append(b"late")
         done = 0
@@ -89,16 +88,39 @@ async def test_a_power_cut_while_the_log_is_replaced_loses_nothing(steps: int) -
 
 
 @pytest.mark.slow
-async def test_a_snapshot_that_cannot_fit_is_not_retried_and_leaves_room_for_elections() -> None:
+async def test_the_reserve_grows_with_the_state() -> None:
     async with open_cluster(1) as cluster:
         server = await cluster.wait_leader()
-        item = Random(0).randbytes(2 * RESERVE_BYTES)
+        item = Random(0).randbytes(4 * RESERVE_BYTES)
         await server.append(item)
-        take_the_rest(cluster)
+        await trio.sleep(1)
+        for _ in range(250):
+            take_the_rest(cluster)
+            assert await renew(server)
+        assert server.has_said("snapshot made")
+        assert not server.has_said("no room for a snapshot")
+        await cluster.settle(item)
+
+
+@pytest.mark.slow
+async def test_a_server_that_was_full_before_it_had_a_reserve_leaves_room_for_elections() -> None:
+    async with open_cluster(1) as cluster:
+        server = await cluster.wait_leader()
+        item = Random(0).randbytes(4 * RESERVE_BYTES)
+        await server.append(item)
+        await trio.sleep(1)
+        await server.kill()
+        for name in {*reserve.NAMES} - {reserve.RESERVE_NAME}:
+            server.disk.lose(server.directory / name)
+        del server.disk.content(server.directory / reserve.RESERVE_NAME)[RESERVE_BYTES:]  # As 0.9.0 leaves it.
+        server.disk.space_bytes = server.disk.used_bytes()
+        await server.start()
+        await cluster.wait_leader()
+        renewals = 0
         while await renew(server):
-            assert not server.has_said("snapshot made")
-        await trio.sleep(16)
-        assert 0 < count_attempts(server) <= 3
+            renewals += 1
+        assert renewals > 10
+        assert not server.has_said("snapshot made")
         await server.cut_power()
         await server.start()
         await cluster.settle(item)

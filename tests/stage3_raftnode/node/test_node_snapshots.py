@@ -14,7 +14,6 @@ from raftnode.disk_tasks import snapshot_keeper
 from raftnode.disk_tasks.snapshot_keeper import LOG_GROWTH_MAX, NO_ROOM_PAUSE_US
 from raftnode.sessions.replica import Replica
 from raftnode.storage.simulated_disk import Call
-from raftnode.storage.storage import Storage
 from statemachine.interface.options import Options
 from tests.stage3_raftnode.node.clusters import Cluster, Server, T, numbered, open_cluster
 from tests.stage3_raftnode.node.machines import ListMachine
@@ -480,29 +479,19 @@ async def test_a_damaged_snapshot_is_refused(autojump_clock: MockClock) -> None:
         assert follower.has_said("snapshot installed")
 
 
-async def test_old_segments_are_removed_to_make_space_for_a_snapshot(
+async def test_old_segments_are_removed_to_top_up_the_reserve(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They were only kept for reuse."""
     small_segments(monkeypatch)
-    remove_spares = Storage.remove_spares
-    left: list[list[str]] = []
-
-    def removing(storage: Storage) -> None:
-        remove_spares(storage)
-        left.append(spares(server))
-
-    monkeypatch.setattr(Storage, "remove_spares", removing)
     async with open_cluster(1, snapshot_log_bytes=LOG_BYTES) as cluster:
         server = cluster.running[0]
-        while not spares(server):
+        while len(spares(server)) < 2:
             await append_one_by_one(server, 1, b"item")
-        assert left == []
-        server.disk.fail(Call.OPEN, errno.ENOSPC, "snapshot-")
-        while not server.has_said("no room for a snapshot"):
-            await append_one_by_one(server, 1, b"more")
-        await cluster.until(lambda: bool(left))
-        assert len(left[0]) <= 1, "only the next segment may be left"
+        server.disk.space_bytes = server.disk.used_bytes()
+        server.storage.reserve.expect_snapshot(server.disk.space_bytes)
+        server.storage.top_up_reserve()
+        assert len(spares(server)) <= 1, "only the next segment may be left"
 
 
 @pytest.mark.parametrize("call", [Call.WRITE, Call.OPEN])
@@ -510,7 +499,7 @@ async def test_no_space_for_a_snapshot(autojump_clock: MockClock, call: Call) ->
     """The incomplete file is removed, and the server tries again later."""
     async with open_cluster(1, snapshot_log_bytes=LOG_BYTES) as cluster:
         server = cluster.running[0]
-        server.disk.fail(call, errno.ENOSPC, "snapshot-", times=2)
+        server.disk.fail(call, errno.ENOSPC, "snapshot-", times=1000)
         await append_one_by_one(server, 150, b"item")
         await cluster.until(lambda: server.has_said("no room for a snapshot"))
         assert server.machine.snapshots_open == 0
@@ -519,6 +508,7 @@ async def test_no_space_for_a_snapshot(autojump_clock: MockClock, call: Call) ->
         begun = trio.current_time()
         await append_one_by_one(server, 1, b"more")
         await trio.sleep(NO_ROOM_PAUSE_US / 1e6)
+        server.disk.heal()
         await append_one_by_one(server, 1, b"again")
         await trio.sleep(NO_ROOM_PAUSE_US / 1e6)
         await append_one_by_one(server, 1, b"and again")

@@ -257,28 +257,27 @@ async def test_s3_accepts_only_deletes(
         assert not s3.list_buckets()["Buckets"]
 
 
-async def test_deletes_leave_room_for_elections(mount: Mount, make_cluster: MakeCluster) -> None:
-    cluster = on_small_disks(mount, make_cluster(3, **QUICK_ELECTIONS), 3 * MIB)
-    leader = await cluster.start()
-    async with connected(cluster.port(leader)) as client:
-        await client.write("kept", b"x")
-        for number in range(7):  # Too much for a snapshot, which would free the log's space.
-            await client.write(f"small/{number}", noise(number, 100_000))
-        await until_read_only(cluster)
-        for number in range(1000):
-            names = (noise(100 * number + each, 100).hex().encode() for each in range(100))
-            await client.send(b"begin\r\n%bcommit\r\n" % b"".join(b"delete %b\r\n" % name for name in names))
-            reply = (await client.replies(102))[-1]
-            if not reply.startswith(b"ERR_FILE_NOT_FOUND"):
-                break
-        assert reply.startswith(NO_ROOM)
-        assert b"not even for deletes" in reply
-        assert "Even deletes and lock renewals fail" in str((await client.status())["problems"])
-    for _ in range(2):
-        cluster.kill(leader)
-        async with connected(cluster.port(await cluster.leader())) as client:
-            assert await client.read("kept")
-        leader = await cluster.start(leader)
+async def test_a_repeated_key_gets_its_first_response(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = on_small_disks(mount, make_cluster(1, **QUICK_ELECTIONS), 6 * MIB)
+    await cluster.start()
+    web = Web(cluster.port(1) + 100, cluster.port(1))
+
+    def put(key: str, size_bytes: int) -> tuple[int, str | None]:
+        response = web("PUT", f"/files/{key}", noise(0, size_bytes), Idempotency_Key=key)
+        return response.status, response.headers.get("etag")
+
+    sizes = {"small": 10, "large": MIB}
+    first_responses = {key: put(key, size_bytes) for key, size_bytes in sizes.items()}
+    assert {status for status, _ in first_responses.values()} == {201}
+    await until_read_only(cluster)
+    assert {key: put(key, size_bytes) for key, size_bytes in sizes.items()} == first_responses
+    assert put("new", 10)[0] == 503
+    mount(cluster.place(1), 32 * MIB)
+
+    async def is_accepted() -> bool:
+        return put("new", 10)[0] == 201
+
+    await eventually("the refusal hasn't used up the key", is_accepted, poll=0.2)
 
 
 @pytest.mark.slow

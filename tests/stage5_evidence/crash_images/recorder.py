@@ -250,6 +250,11 @@ class Recorder:
         """See FileSystem."""
         write_all(self, handle, [bytes(size_bytes)], 0, flush=False)
 
+    def take_space(self, handle: int, size_bytes: int) -> None:
+        """See FileSystem."""
+        start = self.size(handle)
+        write_all(self, handle, [bytes(size_bytes - start)], start, flush=False)
+
     def flush(self, handle: int) -> None:
         """See FileSystem."""
         number, name = self._handles[handle]

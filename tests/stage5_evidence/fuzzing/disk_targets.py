@@ -164,7 +164,7 @@ def log_examples() -> list[bytes]:
     found = []
 
     def note() -> None:
-        files = {name: content for name, content in files_of(disk).items() if name != reserve.RESERVE_NAME}
+        files = {name: content for name, content in files_of(disk).items() if name not in reserve.NAMES}
         found.append(join_files({name: _without_blank(content) for name, content in files.items()}))
 
     opened, _ = Storage.open(DIRECTORY, IDENTITY, disk)

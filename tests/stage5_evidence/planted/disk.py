@@ -5,10 +5,12 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Sequence
 from pathlib import Path
+from unittest.mock import patch
 
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from raftnode.buffers import Chunk
 from raftnode.storage.filesystem import OpenMode
+from raftnode.storage.reserve import Reserve
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
 
@@ -29,6 +31,19 @@ class FlushForgotten(BuggyServer):
             """Do nothing."""
 
     make_disk = staticmethod(Disk)
+
+
+class NoSpaceHeldForTheSnapshot(BuggyServer):
+    """Renewals use up the log's space on a full disk, and then even deletes are refused."""
+
+    known_from = "cockroach#22387, leofs#591"
+    conditions = "faults=none fills-disks=yes"
+    seconds = 1
+    first_seed = 6
+
+    def patched(self) -> contextlib.AbstractContextManager[object]:
+        """Don't let the reserve grow with the state."""
+        return patch.object(Reserve, "expect_snapshot", lambda _reserve, _size_bytes: None)
 
 
 class DirectoryFlushForgotten(BuggyServer):

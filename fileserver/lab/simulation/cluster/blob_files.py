@@ -22,6 +22,7 @@ from fileserver.server.blobs.directory import DIRECTORY_NAME, BlobDirectory
 from fileserver.server.blobs.messages import BlobList, BlobMessage, Kind, Step
 from fileserver.server.blobs.reader import ReadCallback
 from fileserver.store.formats.batches import blobs_in
+from fileserver.store.formats.survey import SnapshotSurvey
 from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.sessions.entries import HEADER_BYTES, needs_attachments
@@ -276,6 +277,16 @@ class WatchedBlobs(BlobStore):
         """See BlobStore."""
         self._server.environment.consistency.blob_bytes.uploaded(blob_id, b"".join(blocks))
         super().keep(blob_id, blocks, caches=caches)
+
+    async def fetch(self, survey: SnapshotSurvey) -> bool:
+        """See BlobStore. As with entries, a voter whose disk has been full may go on without the blobs."""
+        has_fetched = await super().fetch(survey)
+        files = self._server.blob_files
+        if files.has_been_full and self._server.server_id in self._node.raft.configuration.voters:
+            for blob in survey.blobs:
+                if blob.id not in self.states.saved:
+                    files.note_harm(blob.id)
+        return has_fetched
 
     def load(self, extent: Extent, done: ReadCallback) -> None:
         """See BlobStore."""

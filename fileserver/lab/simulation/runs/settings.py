@@ -78,6 +78,9 @@ FIRST_SEED_WITH_PROTECTION: Final = 100
 MARKS: Final = 0.5
 FIRST_SEED_WITH_MARKS: Final = 100
 """In this share of the runs with rules, from this seed on, ordinary clients write locks and change them."""
+FULL_DISKS: Final = 0.1
+FIRST_SEED_WITH_FULL_DISKS: Final = 100
+"""This share of the runs, from this seed on, ends with disks that stay full."""
 RELEASED_ONLY: Final = 0.25
 """In this share of the runs, the servers don't opt in to the open cluster version."""
 SHARED_NAMES: Final = 0.75
@@ -241,6 +244,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("released-only", _Part.OPTIONS, "released_only", _YesOrNo()),
         Setting("packs-files", _Part.OPTIONS, "packs_files", _YesOrNo()),
         Setting("old-majority", _Part.OPTIONS, "old_majority", _YesOrNo()),
+        Setting("fills-disks", _Part.OPTIONS, "fills_disks", _YesOrNo()),
         Setting("history-bytes", _Part.OPTIONS, "history_bytes", _Whole(0, 1 << 40)),
         Setting("history-changes", _Part.OPTIONS, "history_changes", _SIZE),
         Setting("max-file-bytes", _Part.OPTIONS, "max_file_bytes", _Whole(1_000_000, 1 << 30)),
@@ -358,7 +362,7 @@ def draw(seed: int) -> Scenario:
     options = attrs.evolve(options, old_majority=Random(f"old majority {seed}").random() < 0.5)
     options = attrs.evolve(options, released_only=Random(f"released only {seed}").random() < RELEASED_ONLY)
     packs_files = seed >= FIRST_SEED_WITH_PACKING and Random(f"packing {seed}").random() < PACKING
-    options = attrs.evolve(options, packs_files=packs_files)
+    options = _with_full_disks(attrs.evolve(options, packs_files=packs_files), seed)
     load = attrs.evolve(load, tunnel=Random(f"tunnel {seed}").random() < 0.5)
     if Random(f"standbys {seed}").random() < STANDBYS and not load.initial_files:
         load = attrs.evolve(load, standbys=1)
@@ -399,6 +403,11 @@ def _with_tcp(options: RunOptions, seed: int) -> RunOptions:
     if rng.random() < BAD_LINKS and options.suits_bad_links:
         options = attrs.evolve(options, bad_links=(rng.choice(list(BadLink)),))
     return options
+
+
+def _with_full_disks(options: RunOptions, seed: int) -> RunOptions:
+    fills_disks = seed >= FIRST_SEED_WITH_FULL_DISKS and Random(f"full disks at the end {seed}").random() < FULL_DISKS
+    return attrs.evolve(options, fills_disks=fills_disks)
 
 
 def _with_keys(load: Load, seed: int) -> Load:

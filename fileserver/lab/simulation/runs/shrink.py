@@ -51,6 +51,7 @@ CALM: Mapping[str, Value] = {
     "mounts": 0,
     "edits": 0.0,
     "marks": 0.0,
+    "fills-disks": False,
     "shared": 0.0,
     "corner-cases": False,
     "old-majority": False,

@@ -19,7 +19,7 @@ CALM = (
     "servers=5 clients=2 fault-pause-us=2000000 "
     "loss=0.0 repeats=0.0 long-delays=0.0 in-order=yes delay-us-max=500 apply-us=0 turn-us=0 keepers=0 publishers=0 "
     "programs=0 followers=0 lockers=0 memcached=0 careless=0 verifiers=0 uploaders=0 mounts=0 standbys=0 updaters=0 "
-    "services=0 sites=none racers=0 keyed=0 marks=0 bandwidth=none bad-links=none"
+    "services=0 sites=none racers=0 keyed=0 marks=0 fills-disks=no bandwidth=none bad-links=none"
 )
 """Few clients: most of a run's time would go to their requests, and these tests are about the faults."""
 
@@ -192,7 +192,7 @@ def test_disks_do_not_rot_if_the_members_to_come_would_be_too_few() -> None:
     values = settings.parse(
         "faults=recovery,members,lost-disk,crash-in-call,rot,power-cut,partition fault-pause-us=1500000 "
         "files=3 initial-files=0 big=0.0 shared=0 corner-cases=no old-majority=no tunnel=no standbys=0 updaters=0 "
-        "services=0 sites=none racers=0 keyed=0 marks=0 bandwidth=none bad-links=none"
+        "services=0 sites=none racers=0 keyed=0 marks=0 fills-disks=no bandwidth=none bad-links=none"
     )
     assert run_trial(Trial(seed=5021, duration_us=60 * SECOND_US, values=values)).failure is None
 

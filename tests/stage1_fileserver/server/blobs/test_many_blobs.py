@@ -45,7 +45,7 @@ class Server:
         self.store, self.runtime = Store(), TrioRuntime(after_a_moment)
         self.store.upgrade(BLOBS_SINCE)
         raft = SimpleNamespace(commit_index=0, persisted_index=0, is_leader=False, leader_id=1)
-        disk_space = SimpleNamespace(is_full=False, is_using_reserve=False)
+        disk_space = SimpleNamespace(is_full=False, is_using_reserve=False, may_lack_attachments=False)
         self.node = SimpleNamespace(raft=raft, disk_space=disk_space, supported_version=lambda _server: BLOBS_SINCE)
         self.node.inbox = Inbox(ignore, ignore)
         self.node.attach = self.node.set_saturated = ignore

@@ -58,7 +58,7 @@ async def scrub(directory: Directory, rounds: int, files_at_once: int) -> tuple[
     store, states, runtime = Store(), BlobStates(directory.recover()), TrioRuntime(at_once)
     store.sealer.next_number = len(IDS) + 1
     blobs = [*map(store.sealer.table.open, IDS)]
-    node = SimpleNamespace(read_barrier=lambda passed: passed())
+    node = SimpleNamespace(read_barrier=lambda passed: passed(), disk_space=SimpleNamespace(may_lack_attachments=False))
     options = BlobOptions(memory_bytes=0, scrubbed_at_once_bytes=files_at_once * FILE_BYTES_MIN)
     cache = BlobCache(store.sealer.table, lambda: 0)
     writer = BlobWriter(

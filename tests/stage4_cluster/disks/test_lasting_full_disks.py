@@ -1,0 +1,151 @@
+"""Disks that stay full, on real file systems."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import TypeAlias
+
+import pytest
+import trio
+
+from fileserver.client import Client, ClientError
+from fileserver.server.directory import state_files
+from tests.support.clusters import Cluster, MakeCluster, Mount, eventually, noise
+
+MIB = 1 << 20
+DISK_BYTES = 16 * MIB
+TURNOVERS = 10
+UPLOAD_BYTES = 300_000
+
+MountDisk: TypeAlias = Callable[[Path], None]
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(params=["tmpfs", "ext4"])
+def mount_disk(request: pytest.FixtureRequest, mount: Mount, tmp_path: Path) -> Iterator[MountDisk]:
+    places: list[Path] = []
+
+    def mount_ext4(place: Path) -> None:
+        image = tmp_path / f"image-{len(places)}"
+        image.touch()
+        os.truncate(image, DISK_BYTES)
+        for command in (["mkfs.ext4", "-q", "-m0", image], ["mount", "-o", "loop", image, place]):
+            try:
+                subprocess.run(command, capture_output=True, text=True, check=True)
+            except (OSError, subprocess.CalledProcessError) as error:
+                pytest.skip(f"needs mkfs.ext4 and a loop device: {getattr(error, 'stderr', error)}")
+        places.append(place)
+        (place / "lost+found").rmdir()
+
+    yield mount_ext4 if request.param == "ext4" else lambda place: mount(place, DISK_BYTES)
+    for place in places:
+        subprocess.run(["umount", "--lazy", place], check=True)
+
+
+async def start_with_state(mount_disk: MountDisk, cluster: Cluster) -> Client:
+    for server_id in cluster.ids:
+        cluster.place(server_id).mkdir()
+        mount_disk(cluster.place(server_id))
+    await cluster.start()
+    client = Client([f"127.0.0.1:{cluster.port(each)}" for each in cluster.ids], timeout_seconds=60)
+    client.write("lock", "holder", expires_in_seconds=600)
+    for first in range(0, 1500, 100):
+        with client.transaction() as batch:
+            for number in range(first, first + 100):
+                batch.write(f"small/{number}", noise(number, 1000), expires_in_seconds=600)
+    return client
+
+
+def is_uploaded(cluster: Cluster, name: str) -> bool:
+    with Client(f"127.0.0.1:{cluster.port(1)}", retry=False) as client, suppress(ClientError):
+        return bool(client.write(name, os.urandom(UPLOAD_BYTES)))
+    return False
+
+
+def renew(client: Client) -> None:
+    with client.transaction() as batch:
+        for _ in range(50):  # The checks make this renewal as large as 200 plain ones.
+            batch.check(os.urandom(500).hex(), 0)
+        batch.touch("lock", 600)
+
+
+def turn_log_over(cluster: Cluster, client: Client, meanwhile: Callable[[], object]) -> None:
+    """Renew the lock until every server has removed all segments that it has now."""
+    segments = [path for server_id in cluster.ids for path in cluster.place(server_id).glob("log-*.seg")]
+    for _ in range(1000):
+        if not any(map(Path.exists, segments)):
+            return
+        renew(client)
+        meanwhile()
+    pytest.fail("the log isn't shortened")
+
+
+@pytest.mark.parametrize("size", [1, 3])
+async def test_a_full_cluster_keeps_working(mount_disk: MountDisk, make_cluster: MakeCluster, size: int) -> None:
+    cluster = make_cluster(size)
+    with await start_with_state(mount_disk, cluster) as client:
+        uploads = refusals = 0
+        while refusals < 5:
+            uploads += 1
+            refusals = 0 if is_uploaded(cluster, f"uploads/{uploads}") else refusals + 1
+            await trio.sleep(0.2 * refusals)
+        for number in range(TURNOVERS):
+            client.touch(f"small/{number}", 1)
+            turn_log_over(cluster, client, lambda: None)
+            is_uploaded(cluster, f"uploads/late-{number}")  # It takes any space that has become free.
+        cluster.kill(*cluster.ids)
+        await cluster.start()
+        turn_log_over(cluster, client, lambda: None)
+        assert client.read("lock").content == b"holder"
+
+        async def have_expired() -> bool:
+            return len([*client.list("small/")]) == 1500 - TURNOVERS
+
+        await eventually("the files expire", have_expired)
+        client.delete_all("uploads/")
+
+        async def is_writable() -> bool:
+            return all(is_uploaded(cluster, f"again/{number}") for number in range(5))
+
+        await eventually("deleting has made room", is_writable, 60, poll=0.5)
+    for server_id in cluster.ids:
+        assert "the disk is full" in cluster.log(server_id)
+        assert "no room for a snapshot" not in cluster.log(server_id)
+
+
+async def test_another_program_takes_all_space_and_inodes(mount_disk: MountDisk, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    with await start_with_state(mount_disk, cluster) as client:
+        await cluster.stop(1)  # This creates the file last-state.
+        await cluster.start()
+        place = cluster.place(1)
+        other = place / "other"
+        other.mkdir()
+        if shutil.disk_usage(place).total == DISK_BYTES:  # tmpfs has millions of inodes by default.
+            await trio.run_process(["mount", "-o", "remount,nr_inodes=200", place])
+
+        with (other / "data").open("ab", buffering=0) as data:
+
+            def take_the_rest() -> None:
+                with suppress(OSError):
+                    while True:
+                        (other / os.urandom(4).hex()).touch()
+                with suppress(OSError):
+                    while True:
+                        data.write(bytes(1 << 16))
+
+            for _ in range(TURNOVERS):
+                turn_log_over(cluster, client, take_the_rest)
+            await cluster.stop(1)
+            take_the_rest()
+            state_files.write(place / "last-state", "a small file")
+            assert state_files.read(place / "last-state") == b"a small file"
+            await cluster.start()
+            turn_log_over(cluster, client, take_the_rest)
+        assert client.read("lock").content == b"holder"
