@@ -17,6 +17,7 @@ import pytest
 from click.testing import CliRunner
 
 from raftnode.storage import findings, log_format, recovery, segmented_log
+from raftnode.storage.errors import LogCorrupt
 from raftnode.storage.log_format import SegmentHeader
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.segments import SpareSegments
@@ -184,7 +185,9 @@ class TestTheJudgeSees:
             judge_scenario("hard state")
 
     def test_torn_saves_mistaken_for_damage(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(log_format, "find_frame", lambda data, start, salt, sequence_min, checksum: start + 8)
+        monkeypatch.setattr(
+            "raftnode.storage.log_recovery.Torn", lambda path, offset, _size: LogCorrupt(path, offset, "it is torn")
+        )
         with pytest.raises(Wrong, match="refused"):
             judge_scenario("append")
 

@@ -2,7 +2,8 @@
 
 For every byte and every new value, storage has to do the following:
 
-* In the log before the last frame: refuse it, without changing or removing anything.
+* In the log before the last frame: refuse it, without changing or removing anything. An earlier segment with
+  only terms and votes isn't needed, since the next header has them: recover everything.
 * In the last frame: recover the log up to there, and report something torn. This can't be told from a save interrupted
   by a crash (see raftnode.storage.log_recovery).
 * In the zeros after it: recover everything, and report something torn. In an earlier segment, data after the log's end
@@ -209,13 +210,14 @@ def judge_flips(case: Case, values: Values, *, stride: int = 1, start: int = 0) 
         content = case.image[name]
         for offset in range(start, len(content), stride):
             for value in values(offset, content[offset], rng):
-                disk.content(DIRECTORY / name)[offset] = value
+                changed = disk.content(DIRECTORY / name)
+                changed[offset] = value
                 try:
                     outcome = _judge_flip(case, disk, name, offset)
                 except Wrong as error:
                     raise Wrong(f"{name} with {value} at {offset} in place of {content[offset]}: {error}") from error
                 tally.outcomes[outcome] += 1
-                disk.content(DIRECTORY / name)[offset] = content[offset]
+                changed[offset] = content[offset]
                 disk.process_killed()
                 disk.lose(DIRECTORY / LOG_END_NAME)
                 if not _is_as_before(case, disk):
@@ -264,6 +266,9 @@ def _judge_flip(case: Case, disk: SimulatedDisk, name: str, offset: int) -> Outc
 def _must_refuse(case: Case, name: str, offset: int) -> bool:
     """Return whether storage has to refuse damage at this offset."""
     if name.endswith(".seg"):
+        has_entries = bool(case.state[2])
+        if name != case.last_name and not has_entries:
+            return False
         return offset < (case.last_frame if name == case.last_name else case.ends[name])
     return name.endswith(".snap") and case.state[1] is not None and case.state[1][0] == 40
 
@@ -272,7 +277,7 @@ def _judge_last(case: Case, state: State, name: str, offset: int, *, is_torn: bo
     """Check a log that was opened: at most its last frame may be missing."""
     if _must_refuse(case, name, offset):
         raise Wrong("it was not refused")
-    in_last_frame = offset < case.ends[name]
+    in_last_frame = name == case.last_name and offset < case.ends[name]
     if is_torn != (name == case.last_name):
         raise Wrong("it was not reported, or wrongly")
     if state != (case.state_without_last if in_last_frame else case.state):

@@ -139,9 +139,12 @@ class Judge:
 
     def _recover(self, disk: SimulatedDisk, origin: str) -> tuple[Storage, Recovered]:
         try:
-            return open_storage(disk)
+            storage, recovered = open_storage(disk)
         except StorageError as error:
             raise Wrong(f"{origin}\nrefused: {error!r}") from error
+        if recovered.skipped_damage or recovered.repaired is not None:
+            raise Wrong(f"{origin}: a part was refused as damaged: {recovered.skipped_damage or recovered.repaired}")
+        return storage, recovered
 
     def _check_files(self, disk: SimulatedDisk, storage: Storage, recovered: Recovered, origin: str) -> None:
         if recovered.damaged_snapshots:
