@@ -52,7 +52,7 @@ class RequestVoteResult:
     vote_granted: bool
     pre_vote: bool = False
     may_have_forgotten: bool = False
-    """The voter started with an empty or damaged disk and hasn't caught up yet."""
+    """The voter started with an empty or damaged disk and hasn't caught up yet. Not set if a damaged one refuses."""
     last_log_term: int = 0
     """The term of the last entry in the voter's log."""
 

@@ -22,8 +22,9 @@ attempts: they may just be slow to start because they have data to read. Servers
 Damaged logs
 ------------
 A server whose log was damaged may have forgotten something too, but it knows where its log ended (``lost_entry``).
-Until it has caught up, it doesn't campaign, and it votes only for candidates that have at least as much. So even if
-most servers are damaged, nobody is elected who lacks what they acknowledged.
+Until it has caught up, it doesn't campaign, and it votes only for candidates that have at least as much. Its refusal
+counts like that of a server that remembers. So even if most servers are damaged or empty, nobody is elected who lacks
+what a damaged one acknowledged.
 """
 
 from __future__ import annotations

@@ -152,7 +152,9 @@ class RoleState:
 
     def _answer_vote(self, candidate: ServerId, term: int, *, granted: bool, pre_vote: bool) -> None:
         raft = self.raft
-        result = RequestVoteResult(term, granted, pre_vote, raft.may_have_forgotten, raft.log.last_term)
+        knows_its_end = raft.lost_entry is not None
+        is_discounted = raft.may_have_forgotten and (granted or not knows_its_end)
+        result = RequestVoteResult(term, granted, pre_vote, is_discounted, raft.log.last_term)
         raft.answer(candidate, result)
 
     def request_vote_result(self, sender: ServerId, message: RequestVoteResult) -> None:

@@ -269,7 +269,18 @@ def test_a_damaged_server_votes_only_for_candidates_with_all_that_it_lost(
 ) -> None:
     ((_, answer),) = sent(receive(damaged_server(), 2, RequestVote(9, 2, index, term, pre_vote=True)))
     assert isinstance(answer, RequestVoteResult)
-    assert (answer.vote_granted, answer.may_have_forgotten) == (is_granted, True)
+    assert (answer.vote_granted, answer.may_have_forgotten) == (is_granted, is_granted)
+
+
+def test_a_damaged_server_keeps_an_empty_one_from_electing_a_candidate_that_is_behind() -> None:
+    """That leader would overwrite what is left of the damaged log, which may be the last copy."""
+    three = Configuration(voters=(1, 2, 3))
+    behind = Raft(3, three, OPTIONS, random.Random(0), Restored(hard_state=HardState(7, None)), 0)
+    request = dict(sent(step(behind, Timeout(), behind.deadline_us)))[1]
+    ((_, refusal),) = sent(receive(damaged_server(three), 3, request))
+    receive(behind, 1, refusal)
+    receive(behind, 2, RequestVoteResult(8, vote_granted=True, pre_vote=True, may_have_forgotten=True))
+    assert behind.role is Role.PRE_CANDIDATE
 
 
 def test_a_damaged_server_needs_its_lost_entries_even_if_they_are_not_committed_yet() -> None:
