@@ -119,7 +119,7 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
 
 
 def _say_what_follows(directory: Path, contents: DirectoryContents) -> None:
-    if contents.loss is not None and not contents.has_peers:
+    if contents.is_catching_up and not contents.has_peers:
         print("start it as before")
         return
     server = contents.server_id

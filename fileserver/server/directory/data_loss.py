@@ -18,8 +18,10 @@ from statemachine.interface.configuration import Configuration
 class DataLost(StorageError):
     """A single server has lost saved changes."""
 
-    def __init__(self, directory: Path, repair: Repair) -> None:
-        super().__init__(f"{repair.damage}. {what_is_lost(repair)} {advice_without_peers(directory)}")
+    def __init__(self, directory: Path, repair: Repair | None) -> None:
+        """Without a ``repair``, an interrupted ``recover`` has already set the damaged files aside."""
+        loss = f"{directory} has lost changes." if repair is None else f"{repair.damage}. {what_is_lost(repair)}"
+        super().__init__(f"{loss} {advice_without_peers(directory)}")
 
 
 def has_peers(members: Configuration, server_id: int) -> bool:

@@ -87,7 +87,7 @@ def _open(
     require_not_replaced(directory)
     require_sound(directory)
 
-    def accepts_loss(repair: Repair) -> bool:
+    def accepts_loss(repair: Repair | None) -> bool:
         members = first_members(members_file.read(directory, config), config)
         if not data_loss.has_peers(members.configuration, server_id):
             raise data_loss.DataLost(directory, repair)
@@ -103,6 +103,8 @@ def _open(
         limit=load_limit(config.snapshot_log_bytes),
     )
     try:
+        if recovered.lost_entry is not None:
+            accepts_loss(recovered.repaired)
         identity.unmark_founder(directory)
         if members_file.read(directory, config) is None:
             members_file.write(directory, Members(configuration_of(config.servers)))

@@ -10,7 +10,10 @@ from pathlib import Path
 import pytest
 import trio
 
+from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.log_end import LOG_END_NAME
+from raftnode.storage.log_recovery import find_owner
+from raftnode.storage.storage import Storage
 from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster, eventually, noise, run_program
 from tests.support.line_client import connected
 
@@ -175,3 +178,49 @@ async def test_the_end_is_recorded_without_a_clean_stop(make_cluster: MakeCluste
         return check(copy)[0]
 
     await eventually("the record covers the write", is_loss_noticed)
+
+
+@pytest.mark.slow
+async def test_an_empty_server_does_not_help_to_overwrite_a_damaged_one(make_cluster: MakeCluster) -> None:
+    """Server 3 has missed the writes, server 2 has lost its disk, and server 1 has lost only the last write."""
+    cluster = make_cluster(3, **QUICK_ELECTIONS)
+    await cluster.start()
+    await cluster.same_everywhere()
+    await cluster.stop(3)
+    await cluster.leader()
+    async with connected(cluster.port(1)) as client:
+        await client.write("balance", b"latest")
+        await client.write("other", b"the last write")
+    await cluster.same_everywhere()
+    await cluster.stop(1, 2)
+    segment = cluster.segments(1)[-1]
+    os.truncate(segment, segment.read_bytes().index(b"the last write"))
+    shutil.rmtree(cluster.place(2))
+    cluster.launch(1, 2, 3)
+    await expect_no_leader(cluster)
+    await cluster.stop(1, 2, 3)
+    assert "What is left: files: 1," in check(cluster.place(1))[1]
+
+
+@pytest.mark.slow
+async def test_a_single_server_still_refuses_after_an_interrupted_recover(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        version = await client.write("balance", b"latest")
+    await cluster.stop(1)
+    directory = cluster.place(1)
+    shorten(cluster.segments(1)[-1])
+    owner = find_owner(OsFileSystem(), directory, os.listdir(directory))
+    assert owner is not None
+    storage, _ = Storage.open(directory, owner, OsFileSystem(), accepts_loss=lambda _repair: True)
+    storage.close()  # That is the first step of recover.
+    assert "refuses to start" in check(directory)[1]
+    refusal = run_program("fileserver", "--config", cluster.config_file, "--id", 1)
+    assert refusal.returncode == 1
+    assert f"fileserver recover {directory}" in refusal.stderr
+    assert "from the others" not in refusal.stderr
+    assert run_program("fileserver", "recover", "--yes", directory).stdout.endswith("start it as before\n")
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        assert await client.write("balance", b"new") > version
