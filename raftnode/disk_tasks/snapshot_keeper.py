@@ -263,7 +263,7 @@ class SnapshotKeeper:
             self._sent_whole.add(transfer)
         try:
             data = self._storage.snapshots.read_raw(meta, header.offset, wanted.length)
-        except SnapshotGone:
+        except (SnapshotCorrupt, SnapshotGone):
             data = None
         if data is None or len(data) < wanted.length:
             self._suspect(meta.path)

@@ -11,10 +11,12 @@ import struct
 from pathlib import Path
 from zlib import crc32
 
+from raftnode.storage.bad_blocks import read_if_possible
 from raftnode.storage.errors import DiskFailed, DiskHealth
 from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
 
 CLOCK_NAME = "clock"
+NO_READING = (0, None)
 _READING = struct.Struct("<QQI4x")
 _CHECKED = struct.Struct("<QQ")
 _EARLIER_READING = struct.Struct("<QI4x")
@@ -22,12 +24,12 @@ _EARLIER_CHECKED = struct.Struct("<Q")
 
 
 def read_clock(filesystem: FileSystem, directory: Path) -> tuple[int, int | None]:
-    """Return the clock in microseconds and the term, or (0, None) if the file is damaged. Raises OSError.
+    """Return the clock in microseconds and the term, or NO_READING if the file is damaged. Raises OSError.
 
     Earlier versions didn't save the term; it is None then.
     """
     with opened(filesystem, directory / CLOCK_NAME) as handle:
-        data = filesystem.read(handle, _READING.size, 0)
+        data = read_if_possible(filesystem, handle, _READING.size, 0) or b""
     if len(data) == _READING.size:
         clock_us, term, check = _READING.unpack(data)
         if check == crc32(_CHECKED.pack(clock_us, term)):
@@ -36,7 +38,7 @@ def read_clock(filesystem: FileSystem, directory: Path) -> tuple[int, int | None
         clock_us, check = _EARLIER_READING.unpack(data)
         if check == crc32(_EARLIER_CHECKED.pack(clock_us)):
             return clock_us, None
-    return 0, None
+    return NO_READING
 
 
 class ClockFile:

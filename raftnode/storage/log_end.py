@@ -25,6 +25,7 @@ from zlib import crc32
 
 import attrs
 
+from raftnode.storage.bad_blocks import read_if_possible, salvage
 from raftnode.storage.errors import FULL_ERRORS, TEMPORARY_ERRORS, DiskHealth
 from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
 from raftnode.storage.log_format import VOTED_FOR_NOBODY, StorageIdentity
@@ -116,10 +117,10 @@ def _valid_records(filesystem: FileSystem, path: Path, mode: OpenMode) -> list[R
 def _read_slots(filesystem: FileSystem, path: Path, mode: OpenMode) -> list[bytes]:
     try:
         with opened(filesystem, path, mode) as handle:
-            data = filesystem.read(handle, _SLOTS * _SLOT_BYTES, 0)
+            data, _ = salvage(filesystem, handle)
     except FileNotFoundError:
         return []
-    return [data[:_SLOT_BYTES], data[_SLOT_BYTES:]]
+    return [data[:_SLOT_BYTES], data[_SLOT_BYTES : _SLOTS * _SLOT_BYTES]]
 
 
 class LogEndFile:
@@ -135,6 +136,7 @@ class LogEndFile:
         self._generation = 0 if earlier is None else earlier.generation + 1
         """Advances with each flush, so that no write touches the slot that a power cut would leave."""
         self._is_name_durable = False
+        self._may_be_unreadable = earlier is None
         self._lock = threading.Lock()
         self.flushed: LogEnd | None = None
         """The latest record that is known to be durable."""
@@ -160,6 +162,7 @@ class LogEndFile:
         with self._lock:  # The first look may have met a write, but it doesn't make saves wait.
             if self._is_intact():
                 return None
+            self._may_be_unreadable = True
         for _ in range(_SLOTS):
             self.advance(current_end, flush=True)
         return Damage(self._path, "a record is missing or invalid", is_repaired=self._is_intact())
@@ -194,7 +197,17 @@ class LogEndFile:
         """Open the file by its name each time, so that a deleted one is created again."""
         with self._lock:
             try:
+                if self._may_be_unreadable:
+                    self._may_be_unreadable = False
+                    self._remove_if_unreadable()
                 return self._filesystem.open(self._path, OpenMode.WRITE)
             except FileNotFoundError:
                 self._is_name_durable = False
                 return self._filesystem.open(self._path, OpenMode.CREATE)
+
+    def _remove_if_unreadable(self) -> None:
+        """Make way for a new file, since a part of a bad block can't be overwritten."""
+        with opened(self._filesystem, self._path, OpenMode.VERIFY) as handle:
+            data = read_if_possible(self._filesystem, handle, _SLOTS * _SLOT_BYTES, 0)
+        if data is None:
+            self._filesystem.unlink(self._path)

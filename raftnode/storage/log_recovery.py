@@ -26,6 +26,7 @@ from pathlib import Path
 import attrs
 
 from raftnode.storage import log_format, log_index
+from raftnode.storage.bad_blocks import PAGE_BYTES, UNREADABLE, read_if_possible, salvage
 from raftnode.storage.checksums import FORMAT_VERSION
 from raftnode.storage.errors import LogCorrupt, WrongDirectory
 from raftnode.storage.filesystem import FileSystem, opened
@@ -197,7 +198,7 @@ def find_log(
         log.covered_index = covered_index
         following = headers.get(number + 1)
         known_end = following.previous_end if isinstance(following, SegmentHeader) else None
-        log = _read_segment(log, path, _read_file(filesystem, path), header, known_end, recorded)
+        log = _read_segment(filesystem, log, path, header, known_end, recorded)
         if limit is not None:
             log.limit_memory(limit)
     return log
@@ -216,15 +217,26 @@ def _run_for(log: FoundLog | None, path: Path, header: SegmentHeader) -> FoundLo
 
 
 def _read_segment(
-    log: FoundLog, path: Path, data: bytes, header: SegmentHeader, known_end: int | None, recorded: LogEnd | None
+    filesystem: FileSystem,
+    log: FoundLog,
+    path: Path,
+    header: SegmentHeader,
+    known_end: int | None,
+    recorded: LogEnd | None,
 ) -> FoundLog:
     """Add a segment to a run, and begin another run after each damaged place. Return the last run."""
+    with opened(filesystem, path) as handle:
+        data, bad_offsets = salvage(filesystem, handle)
     limit = len(data) if known_end is None else known_end
     start = HEADER_BYTES
     while True:
         end = _read_frames(log, path, data, header, start, limit)
         log.segments.append(Segment(header.number, path, end, log.next_index))
-        if known_end is None:
+        bad_offset = next((offset for offset in bad_offsets if end < offset + PAGE_BYTES), None)
+        has_more = end < limit and not data.startswith(_ZERO_HEAD, end)
+        if bad_offset is not None and has_more:  # A crash doesn't explain that.
+            log.damage = LogCorrupt(path, bad_offset, UNREADABLE)
+        elif known_end is None:
             rest = _check_rest(path, data, end, header, log.sequence)
             if isinstance(rest, LogCorrupt):
                 log.damage = rest
@@ -262,11 +274,6 @@ def _resume(
     return None
 
 
-def _read_file(filesystem: FileSystem, path: Path) -> bytes:
-    with opened(filesystem, path) as handle:
-        return filesystem.read(handle, filesystem.size(handle), 0)
-
-
 def find_owner(filesystem: FileSystem, directory: Path, names: Sequence[str]) -> StorageIdentity | None:
     """Return whose log is in a directory, without the cluster's name, which isn't there. None if there is no log.
 
@@ -289,9 +296,12 @@ def find_owner(filesystem: FileSystem, directory: Path, names: Sequence[str]) ->
 
 
 def _read_any_header(filesystem: FileSystem, path: Path) -> SegmentHeader:
+    with opened(filesystem, path) as handle:
+        data = read_if_possible(filesystem, handle, HEADER_BYTES, 0)
+    if data is None:
+        raise LogCorrupt(path, 0, UNREADABLE)
     try:
-        with opened(filesystem, path) as handle:
-            return log_format.decode_header(filesystem.read(handle, HEADER_BYTES, 0))
+        return log_format.decode_header(data)
     except log_format.BadHeader as error:
         raise LogCorrupt(path, 0, str(error)) from error
     except log_format.OtherVersion as error:

@@ -12,7 +12,7 @@ from pathlib import Path
 import attrs
 
 from raftnode.storage import repair
-from raftnode.storage.clock_file import CLOCK_NAME, read_clock
+from raftnode.storage.clock_file import CLOCK_NAME, NO_READING, read_clock
 from raftnode.storage.errors import DiskFailed, DiskHealth, StorageError
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.findings import Repair, examine
@@ -76,12 +76,14 @@ def recover(
     Raises StorageError, OSError.
     """
     names = filesystem.list_directory(directory)
-    clock = read_clock(filesystem, directory) if CLOCK_NAME in names else (0, None)
+    clock = read_clock(filesystem, directory) if CLOCK_NAME in names else NO_READING
     findings = examine(filesystem, directory, identity, distrusted, limit)
     repaired = findings.repair
     if repaired is not None and findings.lost_entry is not None and not accepts_loss(repaired):
         raise repaired.damage
     _remove(filesystem, [directory / name for name in names if _is_temporary(name)])
+    if CLOCK_NAME in names and clock == NO_READING:  # A part of a bad block can't be overwritten.
+        filesystem.unlink(directory / CLOCK_NAME)
     remove_earlier_reserve(filesystem, directory)
     if repaired is not None:
         remove_reserve(filesystem, directory)

@@ -19,6 +19,7 @@ setting one attribute, which only ``prepare_next`` fills and only ``save`` clear
 from __future__ import annotations
 
 import contextlib
+import errno
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
@@ -26,6 +27,7 @@ from pathlib import Path
 import attrs
 
 from raftnode.storage import reserve
+from raftnode.storage.bad_blocks import UNREADABLE
 from raftnode.storage.checksums import CHECKSUMS, FORMAT_VERSION, Checksum
 from raftnode.storage.errors import FULL_ERRORS, DiskFull, DiskHealth, EntriesGone, LogCorrupt
 from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
@@ -367,6 +369,8 @@ class SegmentedLog:
                 raise
             if isinstance(error, FileNotFoundError):
                 raise LogCorrupt(segment.path, 0, "it is missing") from error
+            if error.errno == errno.EIO:
+                raise LogCorrupt(segment.path, start.offset, UNREADABLE) from error
             raise self._health.failed("reading", segment.path, error) from error
 
     def _require_open(self) -> None:

@@ -34,6 +34,7 @@ from pathlib import Path
 import attrs
 
 from raftnode.buffers import Chunk
+from raftnode.storage.bad_blocks import PAGE_BYTES
 from raftnode.storage.filesystem import BUFFERS_MAX, OpenMode, write_all
 
 APPEND_BLOCK_BYTES = 512
@@ -77,9 +78,16 @@ class _File:
     durable: bytearray = attrs.Factory(bytearray)
     waiting: list[tuple[int, bytes | None]] = attrs.Factory(list)
     """(offset, data) for a write, (size, None) for a truncation."""
+    bad_pages: set[int] = attrs.Factory(set)
+    """The offsets of the pages that can't be read."""
+
+    def bad_pages_within(self, start: int, end: int) -> set[int]:
+        return {page for page in self.bad_pages if start < page + PAGE_BYTES and page < end}
 
     def change(self, offset: int, data: bytes | None) -> None:
         apply_write(self.visible, offset, data)
+        if data is None:
+            self.bad_pages = self.bad_pages_within(0, offset)
         self.waiting.append((offset, data))
 
     def flush(self) -> None:
@@ -120,6 +128,14 @@ class _File:
         if damage < 0.1 and not any(self.durable[offset : offset + len(data)]):
             data = bytes(len(data)) if damage < 0.05 else rng.randbytes(len(data))
         apply_write(self.durable, offset, data)
+
+
+def _overwrite_bad_pages(path: Path, file: _File, start: int, end: int) -> None:
+    """Heal the pages that a write replaces. It has to read those that it only changes, and fails then."""
+    for page in file.bad_pages_within(start, end):
+        if page < start or end < min(page + PAGE_BYTES, len(file.visible)):
+            raise OSError(errno.EIO, os.strerror(errno.EIO), str(path))
+        file.bad_pages.remove(page)
 
 
 def apply_write(content: bytearray, offset: int, data: bytes | None) -> None:
@@ -263,6 +279,12 @@ class SimulatedDisk:
         file.visible[offset] ^= mask
         file.durable[offset] ^= mask
 
+    def make_unreadable(self, path: Path, offset: int) -> None:
+        """Make reads of the page with this byte fail with EIO, and also writes, until one replaces the whole page."""
+        file = self._file(path)
+        file.flush()
+        file.bad_pages.add(offset - offset % PAGE_BYTES)
+
     def shorten(self, path: Path, size_bytes: int) -> None:
         """Cut off the end of a file for good, behind the back of the tested code."""
         file = self._file(path)
@@ -344,6 +366,8 @@ class SimulatedDisk:
         """See FileSystem."""
         path, file = self._opened(handle)
         with self._call(Call.READ, path.name):
+            if file.bad_pages and file.bad_pages_within(offset, offset + size_bytes):
+                raise OSError(errno.EIO, os.strerror(errno.EIO), str(path))
             return bytes(file.visible[offset : offset + size_bytes])
 
     def write(self, handle: int, buffers: Sequence[Chunk], offset: int, *, flush: bool) -> int:
@@ -360,6 +384,8 @@ class SimulatedDisk:
                     data = data[: max(len(data) - missing_bytes, 0)]
                     if not data:
                         raise OSError(errno.ENOSPC, "no room", str(path))
+            if file.bad_pages:
+                _overwrite_bad_pages(path, file, offset, offset + len(data))
             file.change(offset, data)
             if flush and not cut:
                 self._flush(path, file)

@@ -21,6 +21,7 @@ from pathlib import Path
 
 import attrs
 
+from raftnode.storage.bad_blocks import UNREADABLE, read_if_possible
 from raftnode.storage.checksums import CHECKSUM, Checksum
 from raftnode.storage.errors import FULL_ERRORS, DiskFailed, DiskFull, DiskHealth, SnapshotCorrupt, SnapshotGone
 from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
@@ -160,10 +161,10 @@ class SnapshotStore:
     def read_raw(self, meta: SnapshotMeta, offset: int, length_bytes: int) -> bytes:
         """Return a piece of the file to send to another server; shorter only at the end.
 
-        The piece isn't checked: the receiver does that. Raises SnapshotGone, DiskFailed.
+        The piece isn't checked: the receiver does that. Raises SnapshotCorrupt, SnapshotGone, DiskFailed.
         """
         with self._reading(meta.path) as handle:
-            return self._filesystem.read(handle, length_bytes, offset)
+            return _read(self._filesystem, handle, meta.path, length_bytes, offset)
 
     @contextlib.contextmanager
     def _reading(self, path: Path) -> Iterator[int]:
@@ -454,6 +455,14 @@ class SnapshotReceiver:
         self._file.remove()
 
 
+def _read(filesystem: FileSystem, handle: int, path: Path, size_bytes: int, offset: int) -> bytes:
+    """Return a part of a snapshot. Raises SnapshotCorrupt, OSError."""
+    data = read_if_possible(filesystem, handle, size_bytes, offset)
+    if data is None:
+        raise SnapshotCorrupt(path, offset, UNREADABLE)
+    return data
+
+
 def _check_ends(
     filesystem: FileSystem, handle: int, path: Path, cluster_hash: bytes, entry: tuple[int, int]
 ) -> tuple[Footer, Checksum]:
@@ -462,13 +471,13 @@ def _check_ends(
     Return the footer and the checksum of the chunks. Raises SnapshotCorrupt, OSError.
     """
     try:
-        checksum = check_header(filesystem.read(handle, HEADER_BYTES, 0), cluster_hash, *entry)
+        checksum = check_header(_read(filesystem, handle, path, HEADER_BYTES, 0), cluster_hash, *entry)
     except BadSnapshot as error:
         raise SnapshotCorrupt(path, 0, str(error)) from error
     size_bytes = filesystem.size(handle)
     footer_offset = max(size_bytes - FOOTER_BYTES, HEADER_BYTES)
     try:
-        footer = decode_footer(filesystem.read(handle, FOOTER_BYTES, footer_offset))
+        footer = decode_footer(_read(filesystem, handle, path, FOOTER_BYTES, footer_offset))
         if (footer.index, footer.term, footer.size_bytes) != (*entry, size_bytes):
             raise BadSnapshot("its footer belongs to another file")
     except BadSnapshot as error:
@@ -484,7 +493,7 @@ def read_chunks(
     end = footer.size_bytes - FOOTER_BYTES
     offset = HEADER_BYTES
     check = count = data_bytes = 0
-    head = filesystem.read(handle, CHUNK_HEAD.size, offset)
+    head = _read(filesystem, handle, path, CHUNK_HEAD.size, offset)
     while True:
         size_bytes, chunk_check = CHUNK_HEAD.unpack(head)
         if size_bytes == FOOTER_MARK:
@@ -492,8 +501,8 @@ def read_chunks(
         begin = offset + CHUNK_HEAD.size
         if begin + size_bytes > end:
             raise SnapshotCorrupt(path, offset, "a chunk extends past the end")
-        chunk = filesystem.read(handle, size_bytes, begin)
-        head = filesystem.read(handle, CHUNK_HEAD.size, begin + size_bytes)
+        chunk = _read(filesystem, handle, path, size_bytes, begin)
+        head = _read(filesystem, handle, path, CHUNK_HEAD.size, begin + size_bytes)
         check = checksum(chunk, check)
         if check != chunk_check or len(head) != CHUNK_HEAD.size:
             raise SnapshotCorrupt(path, offset, "a chunk's checksum is wrong")

@@ -15,6 +15,7 @@ from typing import Final
 
 from fileserver.host.state_format import CONTACT_NAME, content_of, has_checksum
 from fileserver.server.directory import copy_marks, identity, last_state, members_file, protections, state_files
+from raftnode.storage.bad_blocks import UNREADABLE
 from raftnode.storage.errors import TEMPORARY_ERRORS
 from raftnode.storage.read_back import Damage
 
@@ -55,7 +56,7 @@ def find_damage(directory: Path) -> list[Damage]:
         except OSError as error:
             if error.errno != errno.EIO:
                 raise
-            found.append(Damage(path, "the disk can't read it"))
+            found.append(Damage(path, UNREADABLE))
     return found
 
 

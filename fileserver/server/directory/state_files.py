@@ -5,6 +5,7 @@ A damaged file counts as missing (:mod:`fileserver.host.state_format`). A server
 
 from __future__ import annotations
 
+import errno
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -29,6 +30,10 @@ def read(path: Path) -> bytes | None:
     try:
         return content_of(path.read_bytes())
     except (FileNotFoundError, ValueError):
+        return None
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
         return None
 
 

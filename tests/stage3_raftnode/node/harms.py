@@ -7,7 +7,7 @@ from pathlib import Path
 from raftnode.storage.filesystem import OpenMode, opened
 from tests.stage3_raftnode.node.clusters import Server
 
-HARMS = ("flipped", "shortened", "deleted")
+HARMS = ("flipped", "unreadable", "shortened", "deleted")
 OFFSET = 140
 """Within the first frame of a segment, and within even the smallest snapshot."""
 
@@ -16,6 +16,8 @@ def damage(server: Server, path: Path, harm: str, offset: int = OFFSET) -> None:
     """Damage a file for good."""
     if harm == "flipped":
         server.disk.damage(path, offset, 1)
+    elif harm == "unreadable":
+        server.disk.make_unreadable(path, offset)
     elif harm == "deleted":
         server.disk.lose(path)
     else:

@@ -91,7 +91,7 @@ async def test_a_server_that_starts_with_a_long_log_serves_from_disk(autojump_cl
 async def test_a_log_that_cannot_be_read_ends_the_server(autojump_clock: MockClock) -> None:
     async with open_cluster(snapshot_log_bytes=LOG_BYTES) as cluster:
         leader, follower = await behind(cluster)
-        leader.disk.fail(Call.READ, errno.EIO, "log-")
+        leader.disk.fail(Call.READ, errno.ENXIO, "log-")
         cluster.network.heal_all()
         await cluster.until(lambda: not leader.running)
         assert isinstance(leader.ended_by, BaseExceptionGroup)

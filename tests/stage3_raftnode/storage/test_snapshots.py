@@ -287,7 +287,7 @@ class TestReceiving:
     def test_a_disk_that_fails_while_checking(self, disk: SimulatedDisk, storage: Storage) -> None:
         receiver = storage.snapshots.receive(7, 2)
         receiver.write(0, file_of(self.chunks))
-        disk.fail(Call.READ, errno.EIO, "snapshot")
+        disk.fail(Call.READ, errno.ENXIO, "snapshot")
         with pytest.raises(DiskFailed, match="reading"):
             receiver.finish()
         assert names(disk) == []
@@ -334,7 +334,7 @@ class TestFailures:
 
     def test_read_errors(self, disk: SimulatedDisk, storage: Storage) -> None:
         meta = take_snapshot(storage, 1, 1)
-        disk.fail(Call.READ, errno.EIO)
+        disk.fail(Call.READ, errno.ENXIO)
         with pytest.raises(DiskFailed, match="reading"):
             storage.snapshots.read_raw(meta, 0, 10)
         disk.fail(Call.OPEN, errno.EMFILE)

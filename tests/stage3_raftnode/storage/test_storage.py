@@ -451,8 +451,8 @@ def test_the_clock_is_a_hint(place: Place) -> None:
         storage.save_clock(2**63, 2**62)
     recovered = recover(*place)
     assert (recovered.clock_us, recovered.clock_term) == (2**63, 2**62)
+    filesystem.unlink(directory / "clock")
     for damaged in (b"\1" * 16, b"\1" * 24, b"short"):
-        filesystem.unlink(directory / "clock")
         handle = filesystem.lock(directory / "clock")
         filesystem.write(handle, [damaged], 0, flush=False)
         filesystem.close(handle)

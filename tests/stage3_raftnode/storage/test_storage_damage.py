@@ -5,6 +5,7 @@ Most of these logs have no record of their end, as if a crash had come before it
 
 from __future__ import annotations
 
+import errno
 import shutil
 from itertools import accumulate
 from pathlib import Path
@@ -342,10 +343,10 @@ def test_an_unknown_format_is_named() -> None:
         open_storage(disk)
 
 
-def test_a_read_error_is_a_failed_disk() -> None:
+def test_a_missing_device_is_a_failed_disk() -> None:
     disk = SimulatedDisk()
     recover(disk)
-    disk.fail(Call.READ, 5, ".seg")
+    disk.fail(Call.READ, errno.ENXIO, ".seg")
     with pytest.raises(DiskFailed, match="recovering"):
         open_storage(disk)
     recover(disk)

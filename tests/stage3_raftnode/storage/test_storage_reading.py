@@ -213,7 +213,7 @@ def test_a_disk_that_cannot_be_read_has_failed() -> None:
     disk = SimulatedDisk()
     storage, _ = open_storage(disk)
     storage.save(None, [stretch(1, 1, b"a")])
-    disk.fail(Call.READ, errno.EIO)
+    disk.fail(Call.READ, errno.ENXIO)
     with pytest.raises(DiskFailed, match="reading"):
         storage.read_entries(1, 1)
     with pytest.raises(DiskFailed, match="reading"):

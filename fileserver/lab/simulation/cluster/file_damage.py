@@ -1,4 +1,4 @@
-"""Damage to a server's own files: a flipped bit, a lost end or a deleted file. ``blob_files`` damages its content."""
+"""Damage to a server's files: a flipped bit, a bad block, a lost end or deletion. ``blob_files`` damages content."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from raftnode.storage.simulated_disk import SimulatedDisk
 
 NEWEST_SEGMENT_SHARE = 0.4
 """How often the newest segment is chosen on purpose: nothing in the log shows that its end is lost."""
+UNREADABLE_BITS = 3
+"""Flipping one of a byte's lowest bits makes its page unreadable instead, as on a file system with checksums."""
 
 
 def damage_any_file(disk: SimulatedDisk, directory: Path, rng: Random) -> str:
@@ -27,5 +29,9 @@ def damage_any_file(disk: SimulatedDisk, directory: Path, rng: Random) -> str:
     if how == "shorten":
         disk.shorten(path, offset)
         return f"{name} is cut off at {offset}"
-    disk.damage(path, offset, 1 << rng.randrange(8))
+    bit = rng.randrange(8)
+    if bit < UNREADABLE_BITS:
+        disk.make_unreadable(path, offset)
+        return f"{name} is unreadable at {offset}"
+    disk.damage(path, offset, 1 << bit)
     return f"{name} is corrupt at {offset}"
