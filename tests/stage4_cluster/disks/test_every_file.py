@@ -24,7 +24,7 @@ from tests.support.prepared_servers import Site
 
 Harm = Callable[[Path], None]
 LARGE = noise(1, 300_000)
-WITHOUT_STATE = re.compile(r".*\.log|.*\.tmp|pid|reserve|scrub").fullmatch
+WITHOUT_STATE = re.compile(r".*\.log|.*\.tmp|pid|reserve.*|scrub").fullmatch
 """Nothing relies on the content of these, so their damage needs no report."""
 REWRITTEN_ANYWAY = re.compile(r"clock|lock|end-of-log").fullmatch
 """These are empty, or the next write may heal them before anybody looks."""
