@@ -120,6 +120,7 @@ class SnapshotKeeper:
     _count_changes: Callable[[], int] = attrs.field(default=lambda: 0, init=False)
     _covered_changes: int = attrs.field(default=0, init=False)
     _measure_state: Callable[[], Sequence[int]] = attrs.field(default=tuple, init=False)
+    _measure_growth: Callable[[], int] = attrs.field(default=lambda: 0, init=False)
     _covered_measures: Sequence[int] = attrs.field(default=(), init=False)
     _snapshot_bytes: int = attrs.field(default=0, init=False)
     _unfreed_log_bytes: int = attrs.field(default=0, init=False)
@@ -167,19 +168,22 @@ class SnapshotKeeper:
         """Tell the reserve how large the next snapshot can be.
 
         The files that a snapshot replaces have to become the reserve for the one after it. Where the state has grown by
-        more than the log, they are too small for that, so this growth counts twice.
+        more than the log, they are too small for that, so this growth counts twice. So does future growth.
         """
         logged_bytes = self._applied_bytes - self._covered_bytes
         grown_bytes = max(map(sub, self._measure_state(), self._covered_measures), default=0)
         unlogged_bytes = max(grown_bytes - logged_bytes, 0) + self.count_uncovered_changes() * CHANGE_BYTES
-        self._storage.reserve.expect_snapshot(self._snapshot_bytes + logged_bytes + 2 * unlogged_bytes)
+        doubled_bytes = 2 * (unlogged_bytes + self._measure_growth())
+        self._storage.reserve.expect_snapshot(self._snapshot_bytes + logged_bytes + doubled_bytes)
 
-    def measure_state_with(self, measure_state: Callable[[], Sequence[int]]) -> None:
+    def measure_state_with(self, measure_state: Callable[[], Sequence[int]], measure_growth: Callable[[], int]) -> None:
         """Size the reserve by the application's measures too, in bytes. Call this before applying the log.
 
-        A snapshot grows by no more than the log or one of these does, whichever is more.
+        A snapshot grows by no more than the log or one of these does, whichever is more. ``measure_growth`` returns
+        how much it can still grow by the changes that a full disk accepts.
         """
         self._measure_state = measure_state
+        self._measure_growth = measure_growth
         self._covered_measures = measure_state()
 
     @property

@@ -264,9 +264,9 @@ class Node:
         """Make snapshots after many changes too, since a short entry can contain thousands."""
         self._snapshots.count_changes_with(count_changes)
 
-    def measure_state_with(self, measure_state: Callable[[], Sequence[int]]) -> None:
+    def measure_state_with(self, measure_state: Callable[[], Sequence[int]], measure_growth: Callable[[], int]) -> None:
         """Hold disk space for a state that grows faster than the log, as it does with copies and compressed entries."""
-        self._snapshots.measure_state_with(measure_state)
+        self._snapshots.measure_state_with(measure_state, measure_growth)
 
     def count_uncovered_changes(self) -> int:
         """Count the changes since the last snapshot."""

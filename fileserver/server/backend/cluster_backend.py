@@ -27,6 +27,7 @@ from fileserver.server.backend.pending_blobs import PendingBlobs
 from fileserver.server.backend.pending_changes import PendingChanges
 from fileserver.server.backend.pending_queries import PendingQueries
 from fileserver.server.backend.request_clock import RequestClock
+from fileserver.server.backend.snapshot_sizes import SnapshotSizes
 from fileserver.server.backend.status import status_of
 from fileserver.server.backend.unavailability import redirect_to_leader, upgrade_needed
 from fileserver.server.blobs.blob_store import BlobStore
@@ -108,13 +109,8 @@ class ClusterBackend:
         self._queries: Final = PendingQueries(node, store, self._clock, self.answer_times)
         self._next_check_bytes = 0
         self._clock_waiters: Final = ClockWaiters()
-        node.measure_state_with(self._measure_state)
-
-    def _measure_state(self) -> tuple[int, int]:
-        """Return the content that a snapshot has to save: of files, and of the history, which shares much of it."""
-        store = self.store
-        resident_bytes = store.table.resident_bytes + store.kept.resident_bytes
-        return resident_bytes + self.blobs.writer.sealed_bytes, store.history.small_bytes
+        sizes = SnapshotSizes(store, blobs)
+        node.measure_state_with(sizes.measure, sizes.growth_from_deletes)
 
     # For the owner
 

@@ -11,7 +11,7 @@ from fileserver.store.invariants.violation import require, require_equal, requir
 from fileserver.store.tables.kept import version_table
 from fileserver.store.tables.kept.chains import Chains
 from fileserver.store.tables.kept.renamed import RenamedVersions
-from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT, Row
+from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT, TOMBSTONE, Row
 from fileserver.store.tables.kept.row_index import RowIndex
 from fileserver.store.tables.kept.rule_table import RuleTable
 from fileserver.store.tables.kept.version_table import VersionTable
@@ -51,15 +51,19 @@ def _check_order(index: RowIndex) -> None:
 
 
 def _check_totals(table: VersionTable) -> None:
-    rows = versions = charged_bytes = resident_bytes = digest = 0
+    rows = tombstones = name_bytes = versions = charged_bytes = resident_bytes = digest = 0
     for row in table.index.all_rows():
         rows += 1
+        tombstones += bool(row.flags & TOMBSTONE)
+        name_bytes += len(row.name)
         digest += row.version * 256 + row.flags + (row.until << 72)
         if row.flags & KEPT:
             versions += 1
             charged_bytes += row.charged_bytes
             resident_bytes += version_table._memory_of(row.content)
     require_equal("the number of rows", table.rows, rows)
+    require_equal("the number of tombstones", table.tombstones, tombstones)
+    require_equal("the length of the rows' names", table.name_bytes, name_bytes)
     require_equal("the number of kept versions", table.versions, versions)
     require_equal("the charged bytes of kept versions", table.charged_bytes, charged_bytes)
     require_equal("the memory of kept versions", table.resident_bytes, resident_bytes)

@@ -93,6 +93,8 @@ class FileTable:
     """The names whose layouts have changed. It isn't replicated: the compactor removes what it has looked at."""
     _loaded_layouts: dict[int, Layout] = attrs.field(factory=dict, init=False)
     """By the id of the content, which copies share."""
+    added_name_bytes: int = attrs.field(default=0, init=False)
+    """The total length of the names that this server has added since it loaded the store."""
     digest: int = attrs.field(default=0, init=False)
     _by_identity: ShardedDict[int, Name] = attrs.field(factory=ShardedDict, init=False)
     """The files whose identity isn't their version. Files that are only ever written cost no entry."""
@@ -162,6 +164,7 @@ class FileTable:
                 view.save(name, old)
         if old is NO_FILE:
             self.files.unpacked.add(name, file)
+            self.added_name_bytes += len(name)
         old_version, old_deadline_us, old_size, old_content, old_attributes, _, old_origin = old
         version, deadline_us, size, content, attributes, modified_us, origin = file
         if old_deadline_us or deadline_us:

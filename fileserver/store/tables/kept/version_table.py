@@ -132,6 +132,9 @@ class VersionTable:
     rows: int = attrs.field(default=0, init=False)
     versions: int = attrs.field(default=0, init=False)
     """How many rows are kept versions."""
+    tombstones: int = attrs.field(default=0, init=False)
+    name_bytes: int = attrs.field(default=0, init=False)
+    """The total length of the names in all rows."""
     charged_bytes: int = attrs.field(default=0, init=False)
     resident_bytes: int = attrs.field(default=0, init=False)
     """The memory that the content takes beside its blobs."""
@@ -437,6 +440,9 @@ class VersionTable:
         if new is not None and new.deadline_us:
             leaf.numbers[at * WIDTH + TTL_SECONDS] = new.exptime(change.clock_us)
         self.rows += 1
+        self.name_bytes += len(name)
+        if flags & TOMBSTONE:
+            self.tombstones += 1
         self._sum_of_flags += flags
         self._sum_of_versions += version
 
@@ -624,6 +630,9 @@ class VersionTable:
         """Update the totals and the other indexes for a row with these numbers."""
         flags = leaf.flags[at]
         self.rows += sign
+        self.name_bytes += sign * len(leaf.names[at])
+        if flags & TOMBSTONE:
+            self.tombstones += sign
         self._sum_of_flags += sign * flags
         self._sum_of_versions += sign * numbers[VERSION]
         self._sum_of_untils += sign * numbers[UNTIL]
