@@ -784,7 +784,7 @@ class RetireStandby:
     address: bytes
 
 
-@command(18, "checkpoint")
+@command(18, "checkpoint", needs_disk=False)
 class Checkpoint:
     """Have all servers hash their files as they are at this point of the log."""
 
