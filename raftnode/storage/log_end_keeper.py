@@ -33,7 +33,6 @@ class LogEndKeeper:
         lost_entry: EntryId | None,
     ) -> None:
         """Record the end of a log that was just opened. Raises OSError, DiskFailed."""
-        self._filesystem = filesystem
         self._directory = directory
         self._health = health
         self._file = file
@@ -59,8 +58,17 @@ class LogEndKeeper:
         """Record the end durably. Ignore a full disk. Raises DiskFailed."""
         if self._set_aside and not self._log.end.hard_state.may_have_forgotten:
             with self._health.critical("removing damaged files in", self._directory):
-                remove_set_aside(self._filesystem, self._set_aside)
+                remove_set_aside(self._log.reserve, self._set_aside)
         self._file.advance(self._current_end, flush=True)
+
+    def remove_damaged_snapshots(self) -> None:
+        """Remove the snapshots that a repair has set aside, now that a leader has sent one. Raises DiskFailed.
+
+        They have only committed entries, which a leader has too. On a full disk, the next snapshot needs their space.
+        """
+        snapshots = [path for path in self._set_aside.copy() if path.name.startswith("snapshot-")]
+        with self._health.critical("removing damaged files in", self._directory):
+            remove_set_aside(self._log.reserve, snapshots)
 
     def scrub(self) -> Damage | None:
         """Check the record, and repair it. Raises DiskFailed."""

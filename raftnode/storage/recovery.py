@@ -19,7 +19,7 @@ from raftnode.storage.findings import Repair, examine
 from raftnode.storage.log_end import LogEndFile
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.log_recovery import LoadLimit, Torn
-from raftnode.storage.reserve import remove_earlier_reserve, remove_reserve
+from raftnode.storage.reserve import make_room_for_repair, remove_earlier_reserve
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.snapshots import SnapshotMeta, SnapshotStore
 from statemachine.interface.events import EntryId, HardState, Stretch
@@ -86,7 +86,7 @@ def recover(
         filesystem.unlink(directory / CLOCK_NAME)
     remove_earlier_reserve(filesystem, directory)
     if repaired is not None:
-        remove_reserve(filesystem, directory)
+        make_room_for_repair(filesystem, directory)
         repair.carry_out(filesystem, directory, identity, end_file, findings)
         del findings  # The log may be large.
         findings = examine(filesystem, directory, identity, distrusted, limit)

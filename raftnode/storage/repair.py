@@ -19,6 +19,7 @@ from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
 from raftnode.storage.findings import Findings, Repair
 from raftnode.storage.log_end import LogEnd, LogEndFile
 from raftnode.storage.log_format import SegmentHeader, StorageIdentity, encode_body, encode_frame
+from raftnode.storage.reserve import Reserve
 from raftnode.storage.segments import TEMPORARY_NAME, segment_path
 
 SET_ASIDE_SUFFIX: Final = ".damaged"
@@ -72,9 +73,9 @@ def find_set_aside(filesystem: FileSystem, directory: Path) -> list[Path]:
     return [directory / name for name in ours if name.endswith(SET_ASIDE_SUFFIX)]
 
 
-def remove_set_aside(filesystem: FileSystem, paths: list[Path]) -> None:
-    """Remove such files, and take them off the list. Raises OSError."""
+def remove_set_aside(reserve: Reserve, paths: list[Path]) -> None:
+    """Give the space of such files to the reserve, and take them off the list. Raises OSError."""
     while paths:
         with suppress(FileNotFoundError):  # An operator may have taken it.
-            filesystem.unlink(paths[-1])
+            reserve.absorb(paths[-1])
         paths.pop()

@@ -22,7 +22,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import threading
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -53,7 +53,16 @@ def remove_earlier_reserve(filesystem: FileSystem, directory: Path) -> None:
 
 def remove_reserve(filesystem: FileSystem, directory: Path) -> None:
     """Free all space for a start that needs it. Opening the log takes back the rest. Raises OSError."""
-    for name in sorted({*NAMES}.intersection(filesystem.list_directory(directory))):
+    _remove(filesystem, directory, NAMES)
+
+
+def make_room_for_repair(filesystem: FileSystem, directory: Path) -> None:
+    """Free a few inodes and one segment, but keep the space for the snapshot that heals the server. Raises OSError."""
+    _remove(filesystem, directory, (SMALL_NAME, _INODE_NAME, _SEGMENT_NAMES[-1]))
+
+
+def _remove(filesystem: FileSystem, directory: Path, names: Collection[str]) -> None:
+    for name in sorted({*names}.intersection(filesystem.list_directory(directory))):
         filesystem.unlink(directory / name)
 
 
@@ -111,6 +120,10 @@ class Reserve:
         self._snapshot_bytes = size_bytes
         self._wanted = self._compute_wanted()
 
+    def expect_at_least(self, size_bytes: int) -> None:
+        """Note the size of a snapshot that was just written or received."""
+        self.expect_snapshot(max(self._snapshot_bytes, size_bytes))
+
     def _compute_wanted(self) -> dict[str, int]:
         segment_bytes = RESERVE_BYTES // 2
         scaled_bytes = max(self.log_segment_bytes // 8, self._snapshot_bytes // 16)
@@ -118,11 +131,13 @@ class Reserve:
             segment_bytes *= 2
         # Changes in flight still reach the state after the disk is found full.
         in_flight_bytes = max(RESERVE_BYTES // 8, min(self.log_segment_bytes // 4, 4 * RESERVE_BYTES))
+        # While a snapshot is written, the log may fill its two segments. Refilling them must leave enough for the next.
+        refill_bytes = len(_SEGMENT_NAMES) * segment_bytes
         return {
             SMALL_NAME: _small_bytes(),
             _INODE_NAME: min(RESERVE_BYTES, 1),
             **dict.fromkeys(_SEGMENT_NAMES, segment_bytes),
-            RESERVE_NAME: self._snapshot_bytes + in_flight_bytes,
+            RESERVE_NAME: self._snapshot_bytes + in_flight_bytes + refill_bytes,
         }
 
     def _target_bytes(self, name: str) -> int:

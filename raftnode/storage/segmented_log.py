@@ -628,7 +628,7 @@ class SegmentedLog:
             self._index.drop_before(self._segments[0].number)
         # Oldest first: then a crash leaves no gap, or one that recovery knows to be harmless.
         for segment in removable:
-            with self._health.critical("removing", segment.path):
+            with self._health.critical("removing", segment.path), contextlib.suppress(FileNotFoundError):
                 if self.disk_full:
                     self.reserve.absorb(segment.path)
                 else:

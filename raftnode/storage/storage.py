@@ -319,6 +319,7 @@ class Storage:
         if latest is None or latest.index < index or (latest.index == index and latest.term != term):
             raise ValueError(f"no snapshot covers entry {index} of term {term}")
         self._log.reset(index, term)
+        self._log_end.remove_damaged_snapshots()
         self._log.compact(index + 1)
 
     @property

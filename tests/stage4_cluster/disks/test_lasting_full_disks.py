@@ -15,7 +15,7 @@ import trio
 
 from fileserver.client import Client, ClientError
 from fileserver.server.directory import state_files
-from tests.support.clusters import Cluster, MakeCluster, Mount, eventually, noise
+from tests.support.clusters import RARE_ELECTIONS, Cluster, MakeCluster, Mount, eventually, noise, run_program
 
 MIB = 1 << 20
 DISK_BYTES = 16 * MIB
@@ -149,3 +149,87 @@ async def test_another_program_takes_all_space_and_inodes(mount_disk: MountDisk,
             await cluster.start()
             turn_log_over(cluster, client, take_the_rest)
         assert client.read("lock").content == b"holder"
+
+
+def take_free_space(cluster: Cluster) -> None:
+    for server_id in cluster.ids:
+        with (cluster.place(server_id) / "other").open("ab", buffering=0) as data, suppress(OSError):
+            while True:
+                data.write(bytes(1 << 16))
+
+
+async def keep_full(cluster: Cluster, client: Client) -> None:
+    """Let another program take all space, including what two turnovers of the log free."""
+    for _ in range(2):
+        take_free_space(cluster)
+        turn_log_over(cluster, client, lambda: None)
+
+    async def refuses_changes() -> bool:
+        take_free_space(cluster)
+        renew(client)
+        return bool(client.status()["read_only"])
+
+    await eventually("the disks are full", refuses_changes)
+
+
+@pytest.mark.parametrize("has_rule", [False, True])
+async def test_long_names_and_tombstones_fit_into_the_reserve(
+    mount: Mount, make_cluster: MakeCluster, has_rule: bool
+) -> None:
+    """A snapshot has each name several times, and deleting a file under a rule makes it larger."""
+    cluster = make_cluster(1)
+    with await start_with_state(lambda place: mount(place, 8 * DISK_BYTES), cluster) as client:
+        if has_rule:
+            client.keep("long/", versions=5)
+        for first in range(0, 5000, 200):
+            with client.transaction() as batch:
+                for number in range(first, first + 200):
+                    batch.write(f"long/{noise(number, 100).hex()}/{'folder/' * 60}file", b"content")
+        await keep_full(cluster, client)
+        client.delete_all("long/")
+        for _ in range(3):
+            turn_log_over(cluster, client, lambda: None)
+    assert "no room for a snapshot" not in cluster.log(1)
+
+
+async def test_verify_replaces_a_deleted_log_on_a_full_disk(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    with await start_with_state(lambda place: mount(place, DISK_BYTES), cluster) as client:
+        await keep_full(cluster, client)
+        cluster.segments(1)[-1].unlink()
+        verified = run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "verify")
+        assert "hold the same files" in verified.stdout, verified.stderr
+        turn_log_over(cluster, client, lambda: None)
+        cluster.kill(1)
+        await cluster.start()
+        assert client.read("lock").content == b"holder"
+
+
+async def test_a_full_follower_replaces_its_damaged_snapshots(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3, **RARE_ELECTIONS)
+    with await start_with_state(lambda place: mount(place, DISK_BYTES), cluster) as client:
+        await keep_full(cluster, client)
+        follower = await cluster.follower()
+        place = cluster.place(follower)
+
+        async def has_whole_reserve() -> bool:
+            return not [*place.glob("snapshot-*.tmp")] and len([*place.glob("snapshot-*.snap")]) == 1
+
+        await eventually("the follower has finished its snapshot", has_whole_reserve)
+        cluster.kill(follower)
+        for path in place.glob("snapshot-*.snap"):
+            with path.open("r+b") as file:
+                file.write(b"damage")
+
+        async def keep_taking() -> None:
+            while True:
+                take_free_space(cluster)
+                await trio.sleep(0.05)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(keep_taking)
+            await cluster.start(follower)
+            await cluster.same_everywhere()
+            nursery.cancel_scope.cancel()
+        for _ in range(2):
+            turn_log_over(cluster, client, lambda: None)
