@@ -30,7 +30,7 @@ PATIENCE_US: Final = 60 * SECOND_US
 """How long a request is repeated while there is no leader, or while deletes have yet to free their space."""
 RETRY_US: Final = 250_000
 TAKING_PAUSE_US: Final = 20_000
-DISK_BYTES: Final = 6 << 20
+DISK_BYTES: Final = 8 << 20
 ROUNDS: Final = 6
 RENEWALS_PER_ROUND: Final = 12
 RENEWAL_CHECKS: Final = 50
