@@ -325,6 +325,7 @@ class SnapshotKeeper:
         """Replace the log and the previous snapshots, whose space refills the reserve. Raises DiskFull, DiskFailed."""
         storage = self._storage
         await self._drop_covered()
+        await self._runtime.run_blocking(storage.reserve.favour_snapshot, self._snapshot_bytes)
         is_worth_retiring = storage.last_segment_bytes >= self._early_log_bytes // 2
         can_retire = not (storage.is_stuck or storage.snapshot_lacks_room)  # Each attempt would waste a segment.
         has_retired = is_worth_retiring and can_retire and await self._saver.retire_log()

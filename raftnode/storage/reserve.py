@@ -277,9 +277,21 @@ class Reserve:
 
         The log keeps half a segment, so that deletes and elections go on if the snapshot fails.
         """
-        smaller, larger = sorted(_SEGMENT_NAMES, key=self._sizes.__getitem__)
-        kept = {RESERVE_NAME: 0, smaller: 0, larger: self.segment_bytes // 2}
+        kept = {RESERVE_NAME: 0, **self._kept_for_log()}
         return any(self._release(name, size_bytes, kept_bytes=kept_bytes) for name, kept_bytes in kept.items())
+
+    def favour_snapshot(self, size_bytes: int) -> None:
+        """Move space from the segments to a snapshot of this size, before the log uses it up."""
+        with self._lock:
+            for name, kept_bytes in self._kept_for_log().items():
+                missing_bytes = size_bytes - self._sizes[RESERVE_NAME]
+                if missing_bytes > 0 and self._release(name, missing_bytes, kept_bytes=kept_bytes):
+                    with contextlib.suppress(OSError):  # Writing the snapshot reports a failing disk.
+                        self._top_up(RESERVE_NAME)
+
+    def _kept_for_log(self) -> dict[str, int]:
+        smaller, larger = sorted(_SEGMENT_NAMES, key=self._sizes.__getitem__)
+        return {smaller: 0, larger: self.segment_bytes // 2}
 
     def trim(self) -> None:
         """Free what is no longer needed, now that a snapshot has shown the size of the state."""
