@@ -174,6 +174,7 @@ class SnapshotKeeper:
         grown_bytes = max(map(sub, self._measure_state(), self._covered_measures), default=0)
         unlogged_bytes = max(grown_bytes - logged_bytes, 0) + self.count_uncovered_changes() * CHANGE_BYTES
         doubled_bytes = 2 * (unlogged_bytes + self._measure_growth())
+        self._storage.reserve.holds_second = not self._snapshot_bytes
         self._storage.reserve.expect_snapshot(self._snapshot_bytes + logged_bytes + doubled_bytes)
 
     def measure_state_with(self, measure_state: Callable[[], Sequence[int]], measure_growth: Callable[[], int]) -> None:

@@ -3,6 +3,7 @@
 It consists of these files::
 
     reserve                         becomes the next snapshot
+    reserve-second                  takes the place of ``reserve`` after the first snapshot, which replaces none
     reserve-log-1, reserve-log-2    become the next segments of the log
     reserve-inode                   stands in for ``reserve`` until there is an old snapshot to reuse
     reserve-small                   gives way to a small file that the application replaces
@@ -37,7 +38,8 @@ RESERVE_NAME: Final = "reserve"
 SMALL_NAME: Final = "reserve-small"
 _SEGMENT_NAMES: Final = ("reserve-log-1", "reserve-log-2")
 _INODE_NAME: Final = "reserve-inode"
-NAMES: Final = (SMALL_NAME, _INODE_NAME, *_SEGMENT_NAMES, RESERVE_NAME)
+_SECOND_NAME: Final = "reserve-second"
+NAMES: Final = (SMALL_NAME, _INODE_NAME, *_SEGMENT_NAMES, RESERVE_NAME, _SECOND_NAME)
 """In the order in which they get free space."""
 _BLOCK_BYTES: Final = 4096
 _WIPED_AT_ONCE_BYTES: Final = 1 << 20
@@ -108,6 +110,11 @@ class Reserve:
         self._directory = directory
         self._sizes = dict.fromkeys(NAMES, 0)
         self._snapshot_bytes = 0
+        self.holds_second = False
+        """Whether to hold the space for two snapshots, because there is no old one to reuse.
+
+        Otherwise the second would need the log's space, which other programs can take on its way to the reserve.
+        """
         self._lock = threading.RLock()
         self.log_segment_bytes = 0
         """The size of the log's largest segment so far. A busy log has large ones, and many changes in flight."""
@@ -138,6 +145,7 @@ class Reserve:
             _INODE_NAME: min(RESERVE_BYTES, 1),
             **dict.fromkeys(_SEGMENT_NAMES, segment_bytes),
             RESERVE_NAME: self._snapshot_bytes + in_flight_bytes + refill_bytes,
+            _SECOND_NAME: self._snapshot_bytes if self.holds_second else 0,
         }
 
     def _target_bytes(self, name: str) -> int:
@@ -254,7 +262,12 @@ class Reserve:
 
     def take_for_snapshot(self, target: Path) -> bool:
         """Rename the file for a snapshot, or else one that at least has an inode. Raises OSError."""
-        return self._take(RESERVE_NAME, target) or self._take(_INODE_NAME, target)
+        with self._lock:
+            is_taken = self._take(RESERVE_NAME, target) or self._take(_INODE_NAME, target)
+            second_bytes = self._sizes[_SECOND_NAME]
+            if self._take(_SECOND_NAME, self._directory / RESERVE_NAME):
+                self._sizes[RESERVE_NAME] = second_bytes
+            return is_taken
 
     def _take(self, name: str, target: Path) -> bool:
         with self._lock:
@@ -297,6 +310,9 @@ class Reserve:
         """Free what is no longer needed, now that a snapshot has shown the size of the state."""
         for name in NAMES:
             self._release(name, self._sizes[name], kept_bytes=self._target_bytes(name))
+        if not self.holds_second:
+            with self._lock, contextlib.suppress(OSError):
+                self._filesystem.unlink(self._directory / _SECOND_NAME)
 
     def _release(self, name: str, size_bytes: int, *, kept_bytes: int) -> bool:
         with self._lock:

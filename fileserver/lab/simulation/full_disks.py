@@ -30,7 +30,7 @@ PATIENCE_US: Final = 60 * SECOND_US
 """How long a request is repeated while there is no leader, or while deletes have yet to free their space."""
 RETRY_US: Final = 250_000
 TAKING_PAUSE_US: Final = 20_000
-DISK_BYTES: Final = 8 << 20
+DISK_BYTES: Final = 16 << 20
 ROUNDS: Final = 6
 RENEWALS_PER_ROUND: Final = 12
 RENEWAL_CHECKS: Final = 50
@@ -114,7 +114,7 @@ class _Trial:
 
     def _store_state(self) -> None:
         self._demand(b"keep 1 0 0 kept/\r\n")
-        for first in range(0, self._rng.choice((100, 400, 900)), 100):
+        for first in range(0, self._rng.choice((100, 400, 2_400)), 100):
             writes = [self._write(b"small/%d" % number, 1_000) for number in range(first, first + 100)]
             self._demand(b"begin\r\n", *writes, b"commit\r\n")
         for number in range(ROUNDS):
