@@ -285,11 +285,17 @@ async def test_full_disks(mount: Mount, make_cluster: MakeCluster, figure: Figur
     last_version = 0
     async with connected(cluster.port(3)) as client:
         refusal = b""
+        refusals = 0
         for number in range(200):
             reply = await client.ask(change("write", f"file-{number}", noise(number, 100_000)))
             if not reply.startswith(b"OK "):
                 refusal = reply
-                break
+                refusals += 1
+                if refusals == 5:
+                    break
+                await trio.sleep(0.3 * refusals)  # The first snapshot makes the reserve smaller.
+                continue
+            refusals = 0
             last_version = acknowledged[f"file-{number}"] = version_in(reply)
         figure(f"disks of 6 MiB took {len(acknowledged)} files of 100,000 bytes")
         assert refusal.startswith(b"ERR_INTERNAL "), refusal
