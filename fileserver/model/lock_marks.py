@@ -15,7 +15,8 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.model.files import Attributes, File, PackedOrigin
-from fileserver.model.keeping.kept import FOREVER
+from fileserver.model.keeping.kept import FOREVER, UNRECORDED
+from fileserver.model.keeping.ttls import began_permanent
 from fileserver.model.metadata_table import Origin
 
 LOCK_MARK: Final = ("quintet-lock", "1")
@@ -45,8 +46,9 @@ def _is_marked_lock(file: File, recorded_ttl: int | None) -> bool:
 
     It is data if it ended without a deadline, or got one only from a touch. Released logs depend on this rule.
     """
-    is_permanent = not file.deadline_us if recorded_ttl is None else recorded_ttl >= FOREVER
-    return not is_permanent and not Origin(*file.origin).deadline_since
+    if recorded_ttl is None:
+        recorded_ttl = UNRECORDED if file.deadline_us else FOREVER
+    return not began_permanent(file, recorded_ttl)
 
 
 def is_announcement(file: File) -> bool:
