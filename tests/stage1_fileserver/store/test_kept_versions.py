@@ -278,7 +278,7 @@ def test_what_is_no_longer_due_stays(store):
     assert (store.kept.versions, store.files) == (1, 1)
 
 
-@pytest.mark.parametrize(("cluster_version", "left"), [(4, []), (5, [b"s/held"])])
+@pytest.mark.parametrize(("cluster_version", "left"), [(4, []), (5, [b"s/held"]), (9, [b"s/held"])])
 def test_a_lifecycle_rule_spares_a_held_lock(cluster_version, left):
     store = new_store(cluster_version=cluster_version)
     files = Write(b"s/held", b"me", 10, (LOCK_MARK,)), Write(b"s/copy", b"", 0, (LOCK_MARK,)), Write(b"s/data", b"", 10)
@@ -557,6 +557,7 @@ def test_a_revert_is_one_transaction_that_moves_no_content_and_can_be_undone(sto
     [
         (3, {b"s/data": b"old", b"s/released": b"old", b"s/retaken": b"old", b"s/overwritten": b"old"}),
         (4, {b"s/data": b"old", b"s/retaken": b"new", b"s/taken": b"new"}),
+        (9, {b"s/data": b"new", b"s/retaken": b"new", b"s/taken": b"new"}),
     ],
 )
 def test_a_revert_neither_brings_back_nor_deletes_a_lock(cluster_version, left):

@@ -12,8 +12,10 @@ from fileserver.model.commands import (
     AddToCounter,
     Append,
     Cas,
+    CheckUnlocked,
     Copy,
     CopyVersion,
+    DeleteVersion,
     Fetch,
     Patch,
     RenameAll,
@@ -219,3 +221,24 @@ def test_only_the_version_of_a_lock_request_goes_unkept(before, after):
     run(store, delete(NAME), delete(OTHER))
     for name, at, content in data:
         assert Past(store).file(name, at).content == content
+
+
+def test_a_folder_revert_neither_replaces_a_held_lock_nor_brings_back_a_kept_one():
+    store = new_store(cluster_version=7)  # Rules still kept locks.
+    run(store, KEEP, write(NAME), propose(Write(OTHER, b"1", 10, MARK)), delete(OTHER))
+    store.upgrade(LOCK_FIELD_SINCE)
+    _, reverted, checked = run(store, LOCK, propose(RevertAll(b"d/", 2)), together(propose(CheckUnlocked(NAME))))
+    assert reverted == 0
+    assert is_lock(store.lookup(NAME))
+    assert store.lookup(OTHER) is None
+    assert checked.error.reason is Reason.IN_USE
+
+
+@pytest.mark.parametrize(("later", "exptime"), [([], 50), ([write(NAME), delete(NAME)], 0)], ids=["own", "foreign"])
+def test_an_old_version_is_uncovered_with_the_ttl_of_only_its_own_tombstone(later, exptime):
+    store = new_store(cluster_version=7)  # Only tombstones recorded TTLs.
+    run(store, KEEP, write(NAME, b"data", 50), delete(NAME), *later)
+    store.upgrade(LOCK_FIELD_SINCE)
+    run(store, *(propose(DeleteVersion(NAME, version)) for version in range(2, store.version + 1)))
+    assert store.lookup(NAME).content == b"data"
+    assert store.lookup(NAME).exptime(0) == exptime

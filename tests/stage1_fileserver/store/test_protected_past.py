@@ -102,8 +102,11 @@ def test_losses_from_before_the_rule_was_locked_stay_unknown() -> None:
     assert isinstance(Past(restored(vault.store.snapshot())).file(NAME, 1), Gone)
 
 
-def test_a_former_lock_cannot_backdate_later_changes() -> None:
-    vault = Vault(LOCK_RULE, LOCK_FILE, c.Write(b"b/g", b"good"))
+@pytest.mark.parametrize("cluster_version", [8, 9])
+def test_a_former_lock_cannot_backdate_later_changes(cluster_version: int) -> None:
+    vault = Vault()
+    vault.store = new_store(cluster_version=cluster_version)
+    vault.do(LOCK_RULE, LOCK_FILE, c.Write(b"b/g", b"good"))
     date_us = vault.store.date_us
     vault.clock_us += SECOND_US
     vault.do(c.Write(b"b/g", b"bad"), c.SetAttributes(NAME, (("a", "b"),)), c.Touch(NAME, 0))
