@@ -54,6 +54,7 @@ CASES = [
     (disk(10_000, 1_000_000), "disk_nearly_full", "10,000 of 1,000,000 MiB"),
     ({"memory_full": True}, "memory_full", "refuses changes"),
     ({"content": {"damaged_files": 3}}, "content_damaged", "(files: 3)"),
+    ({"damaged": ["birth-mark", "clock"]}, "storage_damaged", "rewritten yet: birth-mark, clock"),
     ({"refusals": [{"id": 3, "why": "bad certificate"}]}, "peer_refused", "to server 3: bad certificate"),
     ({"rivals": [{"id": 3, "host": "a"}]}, "peer_refused", "server 3 at a belongs to another cluster"),
     ({"duplicates": [{"id": 3, "addresses": ["a:1", "b:1"]}]}, "duplicate_server", "3 runs twice, at a:1 and b:1"),
