@@ -215,7 +215,7 @@ async def test_a_server_with_a_damaged_log_gets_the_rest_from_the_others(make_cl
         await check_files(client, files)
 
 
-async def test_a_leader_that_finds_its_log_damaged_is_replaced(make_cluster: MakeCluster) -> None:
+async def test_a_leader_that_finds_its_log_damaged_repairs_it(make_cluster: MakeCluster) -> None:
     """It notices when it reads old entries for a follower that was down."""
     cluster = make_cluster(3, snapshot_log_bytes=4 * MIB, **RARE_ELECTIONS)
     leader = await cluster.start()
@@ -227,11 +227,15 @@ async def test_a_leader_that_finds_its_log_damaged_is_replaced(make_cluster: Mak
     segment = cluster.segments(leader)[1]
     flip(segment, 5000)
     cluster.launch(follower)
-    assert await cluster.exit_status(leader) == 1
-    assert f"{segment} is damaged" in cluster.log(leader)
-    other = await cluster.leader()
+
+    async def is_removed() -> bool:
+        return not segment.exists()
+
+    await eventually("the damaged segment is removed", is_removed)
+    assert any(segment.name in line and "damaged" in line for line in cluster.log(leader).splitlines())
     await cluster.same_everywhere()
-    async with connected(cluster.port(other)) as client:
+    assert await cluster.leader() == leader
+    async with connected(cluster.port(follower)) as client:
         await check_files(client, {f"file-{number}": noise(number, 60_000) for number in range(50)})
 
 
