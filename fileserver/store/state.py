@@ -52,6 +52,8 @@ class State:
     packing: PackingLimits = attrs.field(factory=PackingLimits, repr=False)
     version: int = attrs.field(default=0, init=False)
     """The last version used; 0 for a new store."""
+    skipped_versions: int = attrs.field(default=0, init=False, repr=False)
+    """How many versions a restore or a recovery has skipped since this state was loaded. Not part of snapshots."""
     clock_us: int = attrs.field(default=0, init=False)
     """The cluster clock when the last batch was applied, in microseconds."""
     date_us: int = attrs.field(default=0, init=False)
@@ -103,6 +105,15 @@ class State:
     def sealable_bytes(self) -> int:
         """How much loose content of files and kept versions the leader could move into blobs."""
         return self.table.sealable.size_bytes + self.kept.sealable.size_bytes
+
+    def count_changes(self) -> int:
+        """Return a counter that rises by one with each change. Unlike the version, it never jumps."""
+        return self.version - self.skipped_versions
+
+    def skip_to(self, version: int) -> None:
+        """Continue after a higher version, without any change."""
+        self.skipped_versions += version - self.version
+        self.version = version
 
     def is_purged(self, name: Name, version: int) -> bool:
         """Return whether a version must not be read from the history, even if its content is still there."""

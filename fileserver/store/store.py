@@ -340,7 +340,7 @@ class Store(State):
         """Skip the versions that others may have given out, and begin a new history. 0 is an unknown date."""
         self.purges.finish(self.history)
         before = self.version
-        self.version = last_skipped_version(self.version, date_us)
+        self.skip_to(last_skipped_version(self.version, date_us))
         if self.cluster_version >= RULE_GAPS_SINCE:
             self.kept.rules.load(RuleSet(rule_gaps=[skipped_between(before, self.version)]))
         self.history.restart(self.version + 1)

@@ -158,7 +158,7 @@ def begin_import(command: commands.BeginImport, state: State) -> int:
         is_new = not state.version and not state.kept.rules.protected  # The backup's rules would replace locked ones.
         if not is_new or not 0 <= command.last_version <= IMPORTED_VERSION_MAX:
             raise Refused(WrongVersion(state.version))
-        state.version = command.last_version + SKIPPED_VERSIONS
+        state.skip_to(command.last_version + SKIPPED_VERSIONS)
         state.history.restart(state.version + 1)
         state.last_backup_us = 0  # A backup of the empty cluster has none of the restored files.
         state.unfinished_import = Import(command.name, state.clock_us)
