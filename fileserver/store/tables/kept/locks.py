@@ -27,6 +27,8 @@ def is_unkept_lock(index: RowIndex, name: Name, file: File) -> bool:
 
 def without_locks(change: FileChange, rule: KeepRule, index: RowIndex) -> FileChange | None:
     """Return a change as the rows see it; None if it concerns only locks."""
+    if not (change.old and is_lock(change.old)) and not (change.new and is_lock(change.new)):
+        return change  # Every expiry under a rule comes here.
     name = change.name
     old = change.old
     new = change.new
