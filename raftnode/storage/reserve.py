@@ -149,9 +149,11 @@ class Reserve:
         }
 
     def _target_bytes(self, name: str) -> int:
-        """Return to what size a file is topped up. The snapshot's gets more, so that few changes make it grow."""
+        """Return to what size a file is topped up. Those for snapshots get more, so that few changes make them grow."""
         wanted_bytes = self._wanted[name]
-        return wanted_bytes + wanted_bytes // 16 + RESERVE_BYTES // 8 if name == RESERVE_NAME else wanted_bytes
+        if wanted_bytes and name in (RESERVE_NAME, _SECOND_NAME):
+            return wanted_bytes + wanted_bytes // 16 + RESERVE_BYTES // 8
+        return wanted_bytes
 
     @property
     def segment_bytes(self) -> int:
@@ -161,8 +163,10 @@ class Reserve:
     @property
     def is_whole(self) -> bool:
         """Whether it needs no topping up."""
-        sizes = self._sizes
-        return all(sizes[name] >= wanted_bytes for name, wanted_bytes in self._wanted.items())
+        for name, wanted_bytes in self._wanted.items():  # noqa: SIM110 - each batch asks, and a generator is slower
+            if self._sizes[name] < wanted_bytes:
+                return False
+        return True
 
     def log_bytes(self, *, from_snapshot: bool) -> int:
         """Return how much is held for the log, with or without the space for the snapshot."""
