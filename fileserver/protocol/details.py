@@ -31,7 +31,6 @@ from fileserver.model.keeping.kept import (
     VersionKind,
     exptime_for,
 )
-from fileserver.model.lock_marks import shown_attributes
 from fileserver.model.metadata_table import FIELDS, HIDDEN_ATTRIBUTES, SERVER_SET_ATTRIBUTES, Origin
 from fileserver.model.names import path_of
 from fileserver.model.schema import encode_json, schema_of
@@ -93,8 +92,11 @@ def encode_attributes(attributes: Attributes, *, is_request: bool = False) -> by
 
 def encode_attributes_of(file: File) -> bytes:
     """Return the attributes that a reply shows for a file."""
-    attributes = shown_attributes(file.attributes, file.origin) if file.origin else file.attributes
-    return encode_attributes(attributes)
+    if not file.origin:
+        return encode_attributes(file.attributes)
+    from fileserver.model.lock_marks import shown_attributes  # noqa: PLC0415 - clients don't need it
+
+    return encode_attributes(shown_attributes(file.attributes, file.origin))
 
 
 def parse_attributes(encoded: bytes) -> Attributes:
