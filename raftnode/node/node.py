@@ -430,7 +430,8 @@ class Node:
             raft.step(OverlapReads(is_rested), now_us)
 
         # Add the application's new changes and reads.
-        if self.takes_batch(application.waiting_bytes):
+        waiting_bytes = application.waiting_bytes
+        if waiting_bytes is not None and self.takes_batch(waiting_bytes):  # The first test saves most turns a call.
             self._add_batch(application.next_batch(), now_us)
         self._proposer.propose(now_us)
         if barriers.behind_batches:
