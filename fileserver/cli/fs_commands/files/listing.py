@@ -28,7 +28,6 @@ from fileserver.client.results import described
 from fileserver.client.session import Download, expect, run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.answers import FilePage
-from fileserver.model.metadata import shown_mode
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ListFiles
 from fileserver.protocol.replies import encode_listed_files
@@ -184,6 +183,8 @@ def _with_attributes(client: Client, entry: FileInfo, at: int | None) -> FileInf
 
 
 def _mode(entry: FileInfo) -> str:
+    from fileserver.model.metadata import shown_mode  # noqa: PLC0415 - only ls -l needs it
+
     return shown_mode(entry.attributes, is_folder=entry.is_folder) or ("d" if entry.is_folder else "-")
 
 
