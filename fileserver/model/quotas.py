@@ -31,6 +31,11 @@ class Quota:
     """The rest of the blobs that copied ranges keep on disk. It counts towards the limit, but only servers know it."""
 
     @property
+    def shown_bytes(self) -> int:
+        """The usage for clients. Discounts for reverts can outlast content that left before the quota was set."""
+        return max(self.used_bytes, 0)
+
+    @property
     def is_exceeded(self) -> bool:
         """Whether more is used than a limit allows."""
         return 0 < self.bytes_max < self.used_bytes + self.unused_bytes or 0 < self.files_max < self.used_files

@@ -170,3 +170,5 @@ DECLARED_ORIGINS_SINCE: Final = 9
 """The digest of a checkpoint covers the declared form of each file's origin."""
 LOCK_FIELD_SINCE: Final = 9
 """Being a lock is a field of one version, which nothing inherits (:mod:`fileserver.model.lock_marks`)."""
+REVERTS_CHARGED_ONCE_SINCE: Final = 9
+"""Quotas count content once if a revert has brought it back (:mod:`fileserver.store.tables.kept.restored`)."""

@@ -189,7 +189,7 @@ def encode_answer(answer: answers.Answer) -> bytes | Sequence[Piece]:  # noqa: C
         case BucketSettings():
             return _sized(b"BUCKET", [answer.encoded])
         case answers.Quotas(quotas):
-            items = [(each.bytes_max, each.files_max, each.used_bytes, each.used_files, each.prefix) for each in quotas]
+            items = [(it.bytes_max, it.files_max, it.shown_bytes, it.used_files, it.prefix) for it in quotas]
             return _sized(b"QUOTAS", [b"%d %d %d %d %b\n" % item for item in items])
         case answers.Status(values):
             return b"".join(_sized(b"STATUS", [json.dumps(values).encode()]))

@@ -73,7 +73,7 @@ def _fullness(quota: Quota) -> float:
 
 def _quota_metrics(chosen: Mapping[str, Name], quotas: Mapping[Name, Quota]) -> Iterator[Metric]:
     numbers: dict[tuple[str, str], Callable[[Quota], int]] = {
-        ("used_bytes", "The bytes that count for a quota."): lambda quota: quota.used_bytes + quota.unused_bytes,
+        ("used_bytes", "The bytes that count for a quota."): lambda quota: quota.shown_bytes + quota.unused_bytes,
         ("max_bytes", "The limit for these bytes; 0 means none."): lambda quota: quota.bytes_max,
         ("used_files", "The files and kept versions that count for a quota."): lambda quota: quota.used_files,
         ("max_files", "The limit for these files; 0 means none."): lambda quota: quota.files_max,

@@ -488,6 +488,7 @@ class Changes:
         """Bring back a kept version."""
         new = self.copy_version(name, file, name, attributes_after(COPY, file.attributes), deadline_us)
         self.effects[-1].is_revert = True
+        self.effects[-1].restores = file.version
         return new
 
     def mark_deleted(self, name: Name) -> int:

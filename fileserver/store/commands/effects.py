@@ -45,6 +45,8 @@ class Effect:
     edited: Range | None = None
     """The bytes that a patch has overwritten, or a truncation has cut off."""
     is_revert: bool = False
+    restores: int = 0
+    """The version of the same name whose content a revert or a copy brings back."""
 
     @property
     def freed_bytes(self) -> int:

@@ -11,6 +11,7 @@ from fileserver.model.contents import pieces_of
 from fileserver.model.files import File, Name, without_times
 from fileserver.model.keeping import tombstones
 from fileserver.model.lock_marks import is_lock
+from fileserver.store.commands.compaction import is_wasteful
 from fileserver.store.commands.effects import APPEND, Effect, SharedFile, unused_in
 from fileserver.store.content.layout import STEPS_PER_PIECE, Layout
 from fileserver.store.content.undo import undo_record
@@ -59,6 +60,8 @@ class KeptChanges:
             self._describe_deletion(change, old)
         if effect.source and effect.source.is_moved:
             self._describe_move(change, effect, effect.source)
+        if effect.restores:
+            self._describe_revert(change, effect)
         if old and effect.edited:
             change = self._merge_edit(change, effect, old)
         self._changes[effect.version] = change
@@ -78,6 +81,11 @@ class KeptChanges:
         change.tombstone_attributes = tombstones.after_deletion(old, self._state.clock_us)
         if old.renamed_us:
             change.rename = DELETED_AFTER_RENAME
+
+    def _describe_revert(self, change: FileChange, effect: Effect) -> None:
+        # Compaction is going to give fragmented content blobs of its own, which have to be paid for.
+        if effect.new_layout is None or not is_wasteful(effect.new_layout):
+            change.restores = effect.restores
 
     # Renames, and changes of attributes, which move the content to a new version of the same file
 
@@ -130,7 +138,9 @@ class KeptChanges:
         if earlier is None:
             return change
         is_append = earlier.is_append and change.is_append
-        return attrs.evolve(earlier, new=edit.new, version=edit.version, is_append=is_append, only_times=False)
+        return attrs.evolve(
+            earlier, new=edit.new, version=edit.version, is_append=is_append, only_times=False, restores=0
+        )
 
     def _add_undo_records(self) -> Work[None]:
         """Add an undo record to each change that consists only of edits, so that only overwritten bytes are kept."""

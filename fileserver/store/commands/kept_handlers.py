@@ -263,6 +263,7 @@ def _remove_by_id(command: commands.DeleteVersion, changes: Changes, uncover: Un
         # The row goes on holding its content, which older versions may need.
         flags = previous.flags & (NULL | HAS_CONTENT) | CURRENT
         row = Row(previous.name, flags, previous.id, version, *previous.began, client=previous.client)
+        row = row._replace(content_id=previous.content_id)
         kept.put(row._replace(size=previous.size, content=previous.content, protection=previous.protection))
         kept.charge_old_name(previous.file())  # The file has a new identity.
     else:

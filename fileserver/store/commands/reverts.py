@@ -71,8 +71,12 @@ def copy_onto_itself(name: Name, chosen: File, attributes: Attributes, changes: 
     deadline_us = _deadline_us(name, chosen, changes)
     current = changes.open(name)
     if current is not None and current.version == chosen.version:
-        return changes.copy(name, chosen, name, attributes, deadline_us)  # The history isn't charged for the content.
-    return changes.copy_version(name, chosen, name, attributes, deadline_us)
+        new = changes.copy(name, chosen, name, attributes, deadline_us)  # The history isn't charged for the content.
+    else:
+        new = changes.copy_version(name, chosen, name, attributes, deadline_us)
+        changes.effects[-1].is_revert = True
+    changes.effects[-1].restores = chosen.version
+    return new
 
 
 def uncover(previous: Row, current: File | None, removed: Row | None, changes: Changes) -> File:

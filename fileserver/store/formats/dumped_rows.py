@@ -81,7 +81,8 @@ def row_named(dumped_name: Name) -> Row:
 
 def row_fits_into(dumped_name: Name, cluster_version: int) -> bool:
     """Return whether a cluster version has all fields that are set in the details of a row."""
-    return _DETAILS.fits_into(row_named(dumped_name), cluster_version)
+    row = row_named(dumped_name)._replace(content_id=0)  # Without this field, the content is merely charged in full.
+    return _DETAILS.fits_into(row, cluster_version)
 
 
 def gap_without(dumped_name: Name) -> tuple[Name, Gap]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from itertools import pairwise
 
 from fileserver.model.files import Name
@@ -23,6 +24,8 @@ def check_kept(table: VersionTable) -> None:
     _check_order(table.index)
     _check_totals(table)
     _check_renamed(table)
+    restored = Counter((row.name, row.content_id, row.size) for row in table.index.all_rows() if row.content_id)
+    require_same_entries("the index of restored contents", table._restored.rows, restored)
     _check_rules(table.rules)
     for name, (_, weight) in table._chains.by_name.items():
         require_equal(f"the weight of the undo records of {name!r}", weight, Chains().weight(name, table.index))

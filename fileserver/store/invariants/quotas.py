@@ -9,6 +9,7 @@ from fileserver.model.quotas import Quota
 from fileserver.store.invariants.violation import require_equal, require_same_entries, require_same_order
 from fileserver.store.state import State
 from fileserver.store.tables import multipart_table
+from fileserver.store.tables.kept.restored import discount_in
 from fileserver.store.tables.kept.row import BARE, KEPT
 
 
@@ -31,6 +32,7 @@ def _check_usage(state: State, quota: Quota) -> None:
     for row in state.kept.index.rows_with(quota.prefix, KEPT | BARE):
         files += 1
         used_bytes += row.charged_bytes
+    used_bytes -= discount_in(state.kept.index.leaves_with(quota.prefix))
     for upload in state.multipart.scan((quota.prefix,)):
         files += upload.files
         used_bytes += upload.size

@@ -6,6 +6,7 @@ their own, which no other step or rule touches.
 
 from contextlib import contextmanager
 
+from fileserver.model.versions import REVERTS_CHARGED_ONCE_SINCE
 from tests.product.clusters import eventually
 from tests.product.model import require
 from tests.product.steps import step
@@ -69,3 +70,27 @@ def limit_versions(world, limit):
             world.manage("keep", folder, "--off")
         world.manage("purge", "-r", folder)
         require(not kept_count(), "versions outlast a purge")
+
+
+@step("revert", damage=("delete", "append", "mv"))
+def recover_within_quota(world, damage):
+    """Content that a revert brings back counts once."""
+    admin = world.admin(world.here)
+    assume(admin.status()["cluster_version"] >= REVERTS_CHARGED_ONCE_SINCE)
+    with separate_folder(world) as folder:
+        path = f"{folder}file"
+
+        def is_accepted(size):
+            return not world.via("client", "write", f"{folder}{size}", data=world.data(size)).status
+
+        world.manage("keep", folder)
+        world.manage("quota", folder, "--bytes", 100_000)
+        world.manage("write", path, data=world.data(_FILE_BYTES))
+        version = admin.stat(path).version
+        world.manage(damage, path, *{"delete": (), "append": ("junk",), "mv": (f"{path}.locked",)}[damage])
+        world.manage("revert", "-r", folder, "--at", version)
+        require(is_accepted(1000), "a quota counts reverted content twice")
+        world.manage("keep", folder, "--off")
+        world.manage("purge", "-r", folder)
+        require(not is_accepted(_FILE_BYTES), "reverted content is free after a purge")
+        world.manage("quota", folder, "--none")

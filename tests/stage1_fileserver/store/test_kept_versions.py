@@ -493,7 +493,7 @@ def test_a_mistake_that_has_used_up_the_quota_can_be_reverted(store):
 
 def test_reverts_are_no_way_around_a_quota(store):
     users = (b"root", b"admin \ntoken a b"), (b"anna", b"write s/\ntoken a b")
-    run(store, delete(b"s/a"), quota(b"s/", 4))
+    run(store, delete(b"s/a"), quota(b"s/", 4, files=1))
     run(store, *(by(Author(b"", BY_SERVER), propose(SetUser(*each, False))) for each in users))
     root, anna = (Author(name, store.users.by_name[name].credential) for name, _ in users)
     revert = propose(Revert(b"s/a", 1))

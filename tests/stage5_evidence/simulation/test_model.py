@@ -1,9 +1,11 @@
 """The simulator's model and the product's store agree on results, versions, expiry, attributes and dates."""
 
+import random
 from io import BytesIO
 from itertools import count
 
 import attrs
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -15,6 +17,7 @@ from fileserver.model.keeping.kept import RuleState
 from fileserver.model.users import Author
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.store import Store
+from tests.stage1_fileserver.store.store_commands import run
 from tests.stage5_evidence.simulation.batches import SECOND_US, encode
 
 NAMES = st.sampled_from([b"a", b"aa", b"b", b"ba"])
@@ -169,3 +172,35 @@ def test_the_past_of_a_file_is_kept_by_index() -> None:
         (0, b""),
     ]
     assert model.state_at(b"b", 5).version == 0
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_the_model_charges_reverts_as_the_store_does(seed: int) -> None:
+    choose = random.Random(seed).choice
+    model, store = FilesModel(), Store()
+    model.cluster_version = SUPPORTED_VERSION if seed % 4 else PREVIOUS_VERSION
+    store.upgrade(model.cluster_version)
+
+    def next_proposal() -> Proposal:
+        name, other = choose([(b"a", b"b"), (b"b", b"a")])
+        version = choose([1, *(row.id for row in store.kept.index.rows_of(name))])
+        changes = [
+            *(c.Write(name, b"x" * choose(range(9)), 0), c.Append(name, b"y", 100, 0), c.Delete(name, ANY_VERSION)),
+            *(c.Rename(name, other), c.Revert(name, version), c.CopyVersion(name, version, name, (), True)),
+        ]
+        others = [
+            *(c.DeleteVersion(name, version), c.Purge(name, version), c.SetQuota(b"", choose([20, 60, 900]), 0)),
+            c.SetRule(b"", choose([1, 1, 1, 1, 2, 0]), 0, choose([0, 0, 2])),
+        ]
+        transaction = Proposal((choose(changes), choose(changes)), is_transaction=True)
+        return choose([transaction, *(Proposal((each,)) for each in changes + others)])
+
+    proposals = [Proposal((c.SetRule(b"", 1, 0, 0),)), Proposal((c.SetQuota(b"", 60, 0),))]
+    for index in range(1, 150):
+        payload = encode(*proposals, cluster_version=model.cluster_version, date_us=index)
+        model.apply(index, index, 1, payload)
+        run(store, *proposals, clock_us=index, date_us=index)
+        kept_bytes, _ = model.kept.charges(b"")
+        used_bytes = store.table.quotas.by_prefix[b""].used_bytes
+        assert (store.version, used_bytes) == (model.version, store.bytes + kept_bytes), proposals
+        proposals = [next_proposal()]

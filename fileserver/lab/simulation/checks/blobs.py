@@ -68,6 +68,8 @@ def check_quotas(server_id: int, store: Store) -> None:
         held_bytes = sum(blob.id.size for blob in blobs if not blob.is_medium)  # The others are soon unsealed.
         recounted_bytes = sum(size_of(rope) + unused_bytes(rope) for rope in ropes)
         recounted_bytes += sum(row.charged_bytes for row in records) + sum(map(hidden_bytes, uploaded))
+        restored = [(row.content_id, row.size) for row in store.kept.index.rows_with(quota.prefix) if row.content_id]
+        recounted_bytes -= sum(size for _, size in restored) - sum(size for _, size in set(restored))
         if not held_bytes <= quota.used_bytes + quota.unused_bytes == recounted_bytes:
             raise Violation(f"server {server_id} has {quota}, whose content holds {held_bytes} bytes of blobs")
 

@@ -67,6 +67,8 @@ class Entry(NamedTuple):
     protection: Protection = UNPROTECTED
     until_us: int = 0
     """The date at which a kept version was replaced."""
+    shared: tuple[int, int] | None = None
+    """The first id and the size of content that reverts have given to several entries. Quotas count it once."""
 
     @property
     def charged_bytes(self) -> int:
@@ -93,6 +95,8 @@ class Effect(NamedTuple):
     has_no_entry: bool = False
     """Whether it writes a lock."""
     follows_lock: bool = False
+    restores: int = 0
+    """The version that it brings back."""
 
     @property
     def is_bare(self) -> bool:
@@ -204,6 +208,8 @@ class KeptModel:
     def charges(self, prefix: bytes) -> tuple[int, int]:
         """Return the bytes and the files that the entries with a prefix count for quotas."""
         size, versions = self.usage(prefix)
+        shared = [entry.shared for _, entry in self.under(prefix) if entry.shared]
+        size -= sum(each for _, each in shared) - sum(each for _, each in set(shared))
         return size, versions + sum(entry.is_bare for _, entry in self.under(prefix))
 
     def state_for(self, name: bytes) -> RuleState:
@@ -348,7 +354,11 @@ class KeptModel:
         leaving = [entry for name in {effect.name for effect in keeping} if (entry := self._surplus(name, 1))]
         added_bytes = sum(len(effect.old.content) for effect in keeping if not (effect.is_append or effect.is_renamed))
         added_files = len(keeping) + sum(effect.is_bare for effect in effects)
-        return added_bytes - sum(entry.charged_bytes for entry in leaving), added_files - len(leaving)
+        freed_bytes = sum(entry.charged_bytes for entry in leaving if not self._is_shared(entry))
+        return added_bytes - freed_bytes, added_files - len(leaving)
+
+    def _is_shared(self, entry: Entry) -> bool:
+        return entry.shared is not None and sum(it.shared == entry.shared for _, it in self.under(b"")) > 1
 
     # Changes
 
@@ -395,6 +405,11 @@ class KeptModel:
                 )
             entries.append(entry._replace(began_expiring=bool(new.deadline_us)))
         self.entries[name] = tuple(entries)
+        restored = self.find(name, effect.restores)
+        if restored and self.find(name, version):
+            shared = restored.shared or (restored.id, len(new.content))
+            both = restored.id, version
+            self.entries[name] = tuple(it._replace(shared=shared) if it.id in both else it for it in entries)
         self._remove_surplus(name)
 
     def charge_old_name(self, lost: FileState) -> None:
@@ -555,7 +570,7 @@ class KeptModel:
             self.add_gap(name, last.until, version)
             last = Entry(
                 VersionKind.CURRENT, last.id, version, last.since, last.is_null, last.client, protection=last.protection
-            )
+            )._replace(shared=last.shared)
         self.entries[name] = *earlier, last._replace(until=0, until_clock_us=0)
         if file:
             self.charge_old_name(file)

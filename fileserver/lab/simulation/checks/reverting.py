@@ -12,6 +12,7 @@ from fileserver.model import commands as c
 from fileserver.model.errors import NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import EventKind
 from fileserver.model.keeping.kept import VersionKind
+from fileserver.model.versions import REVERTS_CHARGED_ONCE_SINCE
 
 
 def copy_version(model: ModelState, command: c.Revert | c.CopyVersion) -> int | Error:
@@ -35,7 +36,12 @@ def copy_version(model: ModelState, command: c.Revert | c.CopyVersion) -> int | 
     if command.target == name:
         copy = writing.rewritten(model, file, _reverted_deadline(model, name, file))
     is_edit = is_revert and file.version == now.version
-    return model.link(command.target, copy, is_moved=is_edit)
+    version = model.link(command.target, copy, is_moved=is_edit)
+    if is_revert:
+        _note_restored(model, file)
+    if model.draft.effects[-1].restores and not is_edit:
+        model.draft.exempt.append(model.draft.effects[-1])
+    return version
 
 
 def revert_all(model: ModelState, command: c.RevertAll) -> int | Error:
@@ -116,8 +122,14 @@ def delete_version(model: ModelState, command: c.DeleteVersion) -> int | Error:
 def _revert(model: ModelState, name: bytes, file: FileState, deadline_us: int) -> int:
     new = writing.rewritten(model, file, deadline_us)
     version = model.link(name, new, is_moved=False)
+    _note_restored(model, file)
     model.draft.exempt.append(model.draft.effects[-1])
     return version
+
+
+def _note_restored(model: ModelState, file: FileState) -> None:
+    if model.cluster_version >= REVERTS_CHARGED_ONCE_SINCE:
+        model.draft.effects[-1] = model.draft.effects[-1]._replace(restores=file.version)
 
 
 def _reverted_deadline(model: ModelState, name: bytes, file: FileState) -> int:

@@ -102,7 +102,7 @@ def edit(model: ModelState, command: c.Patch | c.Truncate) -> int | Error:
         last = model.draft.effects.pop()
         is_append = earlier.is_append and last.is_append
         model.draft.effects.append(
-            earlier._replace(new=last.new, version=last.version, is_append=is_append, only_times=False)
+            earlier._replace(new=last.new, version=last.version, is_append=is_append, only_times=False, restores=0)
         )
     return model.version
 

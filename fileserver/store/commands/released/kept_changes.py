@@ -1,4 +1,4 @@
-"""The changes that retention rules saw before cluster version 8."""
+"""The changes that retention rules saw before cluster version 9."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from fileserver.model.versions import (
     LOCKS_NOT_KEPT_SINCE,
     METERED_WORK_SINCE,
     RENAMES_FOLLOWED_SINCE,
+    REVERTS_CHARGED_ONCE_SINCE,
     TOMBSTONE_TTL_SINCE,
 )
 from fileserver.store.commands.effects import Effect, SharedFile
@@ -28,6 +29,10 @@ class ReleasedKeptChanges(KeptChanges):
             super()._describe_deletion(change, old)
         elif self._state.cluster_version >= TOMBSTONE_TTL_SINCE:
             change.tombstone_attributes = tombstones.after_deletion(old, self._state.clock_us)
+
+    def _describe_revert(self, change: FileChange, effect: Effect) -> None:
+        if self._state.cluster_version >= REVERTS_CHARGED_ONCE_SINCE:
+            super()._describe_revert(change, effect)
 
     def _describe_move(self, change: FileChange, effect: Effect, source: SharedFile) -> None:
         if self._state.cluster_version >= KEPT_RENAMES_SINCE:

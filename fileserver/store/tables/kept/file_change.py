@@ -37,6 +37,8 @@ class FileChange:
     """Whether a lock takes the place of the old file. It gets no row, so `new` is None."""
     releases_lock: bool = False
     """Whether a lock is removed that took the place of a kept version. It has no row, so `old` is None."""
+    restores: int = 0
+    """The earlier version of this name whose content the new one shares, if any."""
 
     def kept_bytes(self) -> int:
         """Return what keeping the old version is charged."""

@@ -71,6 +71,8 @@ class Leaf:
     """The content, attributes, client and origin of one row after the other."""
     protections: list[Protection] = attrs.Factory(list)
     """The protection of each row. The list stays empty until a row has any."""
+    content_ids: list[int] = attrs.Factory(list)
+    """Likewise for `Row.content_id`."""
     kept: int = 0
     """How many of the rows are kept versions."""
     charged_bytes: int = 0
@@ -83,10 +85,16 @@ class Leaf:
 
     @classmethod
     def of(
-        cls, names: list[Name], flags: bytearray, numbers: array[int], others: list[Any], protections: list[Protection]
+        cls,
+        names: list[Name],
+        flags: bytearray,
+        numbers: array[int],
+        others: list[Any],
+        protections: list[Protection],
+        content_ids: list[int],
     ) -> Leaf:
         """Return a leaf with these columns."""
-        leaf = cls(names, flags, numbers, others, protections)
+        leaf = cls(names, flags, numbers, others, protections, content_ids)
         leaf.is_plain = PERCENT not in b"".join(names)
         leaf.kept = leaf.count_with(KEPT)
         leaf.charged_bytes = sum(leaf.column("charged_bytes"))
@@ -97,14 +105,17 @@ class Leaf:
         """Return a copy of some of the rows."""
         numbers = self.numbers[start * WIDTH : end * WIDTH]
         others = self.others[start * OTHERS_WIDTH : end * OTHERS_WIDTH]
-        return Leaf.of(self.names[start:end], self.flags[start:end], numbers, others, self.protections[start:end])
+        protections = self.protections[start:end]
+        content_ids = self.content_ids[start:end]
+        return Leaf.of(self.names[start:end], self.flags[start:end], numbers, others, protections, content_ids)
 
     def joined(self, right: Leaf) -> Leaf:
         """Return a copy of the rows, followed by those of the next leaf."""
         numbers = self.numbers + right.numbers
         others = self.others + right.others
         protections = self.all_protections() + right.all_protections() if self.protections or right.protections else []
-        return Leaf.of(self.names + right.names, self.flags + right.flags, numbers, others, protections)
+        content_ids = self.all_content_ids() + right.all_content_ids() if self.content_ids or right.content_ids else []
+        return Leaf.of(self.names + right.names, self.flags + right.flags, numbers, others, protections, content_ids)
 
     # Reading
 
@@ -113,11 +124,16 @@ class Leaf:
         numbers = _ALL_NUMBERS.unpack_from(self.numbers, at * _ROW_BYTES)
         others = self.others[at * OTHERS_WIDTH : (at + 1) * OTHERS_WIDTH]
         protection = self.protections[at] if self.protections else UNPROTECTED
-        return as_row((self.names[at], self.flags[at], *numbers, *others, protection))
+        content_id = self.content_ids[at] if self.content_ids else 0
+        return as_row((self.names[at], self.flags[at], *numbers, *others, protection, content_id))
 
     def all_protections(self) -> list[Protection]:
         """Return the protection of each row."""
         return self.protections or [UNPROTECTED] * len(self.names)
+
+    def all_content_ids(self) -> list[int]:
+        """Return the content id of each row."""
+        return self.content_ids or [0] * len(self.names)
 
     def numbers_of(self, at: int) -> tuple[int, ...]:
         """Return the `NUMBERS` of a row."""
@@ -200,12 +216,22 @@ class Leaf:
     # Changes. Only the owner of the leaf may make them.
 
     def insert(
-        self, at: int, name: Name, flags: int, numbers: tuple[int, ...], others: tuple[Any, ...], protection: Protection
+        self,
+        at: int,
+        name: Name,
+        flags: int,
+        numbers: tuple[int, ...],
+        others: tuple[Any, ...],
+        protection: Protection,
+        content_id: int = 0,
     ) -> None:
         """Insert a row, given its `NUMBERS` and its `OTHERS`."""
         if self.protections or protection is not UNPROTECTED:
             self.protections = self.all_protections()
             self.protections.insert(at, protection)
+        if self.content_ids or content_id:
+            self.content_ids = self.all_content_ids()
+            self.content_ids.insert(at, content_id)
         self.names.insert(at, name)
         self.flags.insert(at, flags)
         start = at * WIDTH
@@ -245,6 +271,8 @@ class Leaf:
         del self.names[at]
         if self.protections:
             del self.protections[at]
+        if self.content_ids:
+            del self.content_ids[at]
         start = at * WIDTH
         if self.flags.pop(at) & KEPT:
             self.kept -= 1

@@ -10,7 +10,12 @@ from fileserver.model.contents import Content
 from fileserver.model.files import Attributes, File, Name, PackedOrigin
 from fileserver.model.keeping.kept import UNPROTECTED, Instant, Protection
 from fileserver.model.schema import ClockUs, Since, StoredAs
-from fileserver.model.versions import KEPT_DEADLINES_SINCE, PROTECTION_SINCE, RENAMES_FOLLOWED_SINCE
+from fileserver.model.versions import (
+    KEPT_DEADLINES_SINCE,
+    PROTECTION_SINCE,
+    RENAMES_FOLLOWED_SINCE,
+    REVERTS_CHARGED_ONCE_SINCE,
+)
 
 # A row has exactly one of the first three flags.
 CURRENT: Final = 1
@@ -68,6 +73,8 @@ class Row(NamedTuple):
     client: bytes = b""
     origin: PackedOrigin = ()
     protection: Annotated[Protection, Since(PROTECTION_SINCE), StoredAs("lock")] = UNPROTECTED
+    content_id: Annotated[int, Since(REVERTS_CHARGED_ONCE_SINCE)] = 0
+    """The id of the first row with this content, if a revert has shared it. Even a current row then has its `size`."""
 
     def file(self, content: Content = b"") -> File:
         """Return the kept version as a file, which never expires."""
@@ -91,6 +98,6 @@ class Row(NamedTuple):
 NUMBERS: Final = slice(Row._fields.index("id"), Row._fields.index("content"))
 """The fields of a row that take eight bytes each."""
 OTHERS: Final = slice(NUMBERS.stop, Row._fields.index("protection"))
-"""The fields after them, which are objects. The protection comes last, in its own column, since few rows have any."""
+"""The fields after them, which are objects. The remaining ones have optional columns, since few rows use them."""
 as_row: Final[Callable[[tuple[Any, ...]], Row]] = partial(tuple.__new__, Row)
 """Make a row of all its fields, twice as fast as ``Row(*fields)``."""

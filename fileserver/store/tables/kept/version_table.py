@@ -11,7 +11,8 @@ Theory of operation
     A version that patches replace has only what they have overwritten (:mod:`fileserver.store.content.undo`).
 
     A change of attributes counts as an append of nothing, and a change of times alone adds no row. What a rename leaves
-    behind is free while the new name has the content (:mod:`fileserver.store.tables.kept.renamed`).
+    behind is free while the new name has the content (:mod:`fileserver.store.tables.kept.renamed`). Content that a
+    revert brings back counts once (:mod:`fileserver.store.tables.kept.restored`).
 
     A kept version records its TTL (:mod:`fileserver.model.keeping.ttls`), locks get no rows
     (:mod:`fileserver.store.tables.kept.locks`), and the limit of versions includes the temporary files of atomic saves
@@ -86,6 +87,7 @@ from fileserver.store.tables.kept.protection import (
 )
 from fileserver.store.tables.kept.released import without_deadlines
 from fileserver.store.tables.kept.renamed import RenamedVersions
+from fileserver.store.tables.kept.restored import RestoredContents, discount_in
 from fileserver.store.tables.kept.row import (
     BARE,
     CURRENT,
@@ -148,6 +150,7 @@ class VersionTable:
     _chains: Chains = attrs.field(factory=Chains, init=False)
     _renamed: RenamedVersions = attrs.field(factory=RenamedVersions, init=False)
     """The kept versions whose content is charged under a new name."""
+    _restored: RestoredContents = attrs.field(factory=RestoredContents, init=False)
     former_names: FormerNames = attrs.field(init=False)
     _default_protection: DefaultProtection = attrs.field(default=released_default_protection, init=False)
     _filter_expiring: Callable[[FileChange, KeepRule, RowIndex], FileChange | None] = attrs.field(init=False)
@@ -250,12 +253,13 @@ class VersionTable:
     def charges(self, prefix: Name) -> tuple[int, int]:
         """Return the files and the bytes that the rows with a prefix count for quotas."""
         leaves = [*self.index.leaves_with(prefix)]
-        return sum([leaf.count_with(KEPT | BARE) for leaf in leaves]), sum([leaf.charged_bytes for leaf in leaves])
+        files = sum([leaf.count_with(KEPT | BARE) for leaf in leaves])
+        return files, sum([leaf.charged_bytes for leaf in leaves]) - discount_in(leaves)
 
     # Changes of files
 
     def growth(self, changes: Iterable[FileChange]) -> Iterator[Growth]:
-        """Yield what `record` would add to the quotas, or a little more."""
+        """Yield what `record` would add to the quotas, or a little more. Reverts count without their discount."""
         seen = set()
         for given in changes:
             name = given.name
@@ -277,8 +281,12 @@ class VersionTable:
             if rule.versions and name not in seen:
                 oldest = self._oldest_beyond(rule, name, rule.versions - 1)
                 if oldest is not None:
-                    yield name, -self.index.number_at(oldest, CHARGED_BYTES), -1
+                    yield name, -self._freed_by_removal(oldest), -1
             seen.add(name)
+
+    def _freed_by_removal(self, place: Place) -> int:
+        row = self.index.row_at(place)
+        return 0 if row.content_id and self._restored.is_shared(row) else row.charged_bytes
 
     def record(self, change: FileChange) -> None:
         """Keep what a change replaces if a rule says so, add the row of the change, and apply the limit of versions."""
@@ -292,12 +300,23 @@ class VersionTable:
                 return
             change = visible
         leaf_number = self._add_change(rule, change)
+        if change.restores:
+            self._share_content(change)
         if rule.versions:
             oldest = self._oldest_beyond(rule, name, rule.versions, leaf_number)
             if oldest is not None:
                 if self.former_names.renamed.versions:
                     oldest = self.remove_temporary_versions(oldest, rule)
                 self._remove_with_tombstone(name, oldest)
+
+    def _share_content(self, revert: FileChange) -> None:
+        """Record that a revert's row has the content of an earlier one, if the rule has kept both."""
+        earlier = self.find(revert.name, revert.restores)
+        row = self.find(revert.name, revert.version)
+        if earlier is not None and row is not None:
+            content_id = earlier.content_id or earlier.id
+            self.put(earlier._replace(content_id=content_id))
+            self.put(row._replace(content_id=content_id, size=earlier.size))
 
     def adopt(self, name: Name, lock: File, clock_us: int, now_us: int) -> None:
         """Give a lock its row, because it has become data without a new version. Reverts must find it."""
@@ -616,7 +635,7 @@ class VersionTable:
     def _insert(self, leaf: Leaf, at: int, row: Row) -> None:
         fields: tuple[Any, ...] = row
         numbers = fields[NUMBERS]
-        leaf.insert(at, row.name, row.flags, numbers, fields[OTHERS], row.protection)
+        leaf.insert(at, row.name, row.flags, numbers, fields[OTHERS], row.protection, row.content_id)
         self._count(leaf, at, numbers, 1)
 
     def _replace(self, leaf: Leaf, at: int, row: Row) -> None:
@@ -636,6 +655,9 @@ class VersionTable:
         self._sum_of_flags += sign * flags
         self._sum_of_versions += sign * numbers[VERSION]
         self._sum_of_untils += sign * numbers[UNTIL]
+        if leaf.content_ids and leaf.content_ids[at]:
+            discount_bytes = self._restored.count(leaf.row(at), sign)
+            self._quotas.add(leaf.names[at], -discount_bytes, 0)
         if flags & KEPT:
             self._count_kept(leaf, at, numbers[CHARGED_BYTES], sign)
         elif flags & BARE:
