@@ -1,7 +1,7 @@
 """Reads files that the disk can't read completely, which is damage like any other.
 
 A bad sector fails with EIO. So does a flipped bit on a file system with checksums, such as btrfs or ZFS. A read is
-tried twice, so that a passing error doesn't count.
+tried twice, so that a transient error doesn't count.
 """
 
 from __future__ import annotations

@@ -51,7 +51,7 @@ class Findings:
 
     snapshots: FoundSnapshots
     log: FoundLog | None
-    """The run that continues the snapshot. None if there is none."""
+    """The run that continues the snapshot, if any."""
     recorded: LogEnd | None
     leftovers: tuple[Path, ...]
     """The segments before that run, which the snapshot covers."""

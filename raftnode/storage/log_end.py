@@ -86,7 +86,8 @@ class Record:
 
 
 def _decode(slot: bytes) -> Record | None:
-    data, check = slot[: _FIELDS.size], slot[_FIELDS.size :]
+    data = slot[: _FIELDS.size]
+    check = slot[_FIELDS.size :]
     if not data.startswith(_MAGIC) or check != _CHECK.pack(crc32(data)):
         return None
     _, cluster_hash, server_id, generation, segment, sequence, *rest = _FIELDS.unpack(data)
@@ -159,7 +160,7 @@ class LogEndFile:
         """Check both slots, and write them again unless they are valid. Raises DiskFailed."""
         if self.flushed is None or self._is_intact():  # A full disk may have prevented the first record.
             return None
-        with self._lock:  # The first look may have met a write, but it doesn't make saves wait.
+        with self._lock:  # The first check skips the lock so that saves don't wait, and may have raced with a write.
             if self._is_intact():
                 return None
             self._may_be_unreadable = True

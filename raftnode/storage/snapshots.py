@@ -269,7 +269,7 @@ class _TemporaryFile:
             exists = reserve is not None and reserve.take_for_snapshot(path)
             self.handle = filesystem.open(path, OpenMode.WRITE if exists else OpenMode.CREATE)
         except OSError as error:
-            with contextlib.suppress(OSError):  # It may have come from the reserve, which takes the space back.
+            with contextlib.suppress(OSError):  # The file may be from the reserve, which takes the space back.
                 filesystem.unlink(path)
             raise health.error_for("creating", path, error) from error
         self._open = True
@@ -333,7 +333,7 @@ class _TemporaryFile:
             raise self._error(error) from error
         self._open = False
         self._filesystem.close(self.handle)
-        if self._reserve is not None:  # It may have replaced a snapshot of the same entry.
+        if self._reserve is not None:  # The new file may have replaced a snapshot of the same entry.
             with self._health.critical("reserving space beside", target):
                 self._reserve.top_up()
 

@@ -159,7 +159,7 @@ class Protection:
     chosen: set[tuple[str, int]] = attrs.Factory(set)
     """The name and id of each version with a retention or a legal hold of its own."""
     governed: set[tuple[str, int]] = attrs.Factory(set)
-    """Those of them whose retention an admin could bypass."""
+    """The protected versions whose retention an admin could bypass."""
     challenged: set[tuple[str, int, bool]] = attrs.Factory(set)
     """The versions that have withstood a deletion, each with whether it was current then."""
     versions: dict[tuple[str, int], Protected] = attrs.Factory(dict)

@@ -93,7 +93,7 @@ def test_nobody_else_defines_what_a_lock_is():
     assert others == {
         "model/lock_marks.py",
         "store/commands/file_handlers.py",  # A write asks for a lock.
-        "store/commands/shortcut.py",  # It leaves such writes to the handler.
+        "store/commands/shortcut.py",  # The fast path leaves such writes to the handler.
         "store/queries/due.py",  # Lifecycle rules in released cluster versions.
         "store/tables/files/packed/entries.py",  # Release 0.9.0 rejects pages that contain the mark.
     }

@@ -273,7 +273,7 @@ def test_a_damaged_server_votes_only_for_candidates_with_all_that_it_lost(
 
 
 def test_a_damaged_server_keeps_an_empty_one_from_electing_a_candidate_that_is_behind() -> None:
-    """That leader would overwrite what is left of the damaged log, which may be the last copy."""
+    """Once elected, the candidate would overwrite what is left of the damaged log, which may be the last copy."""
     three = Configuration(voters=(1, 2, 3))
     behind = Raft(3, three, OPTIONS, random.Random(0), Restored(hard_state=HardState(7, None)), 0)
     request = dict(sent(step(behind, Timeout(), behind.deadline_us)))[1]

@@ -85,7 +85,7 @@ def test_a_run_that_is_killed_leaves_no_process_or_mount():
         try:
             assert run.stdout.readline().startswith(b"control on ext4")
             (first_process,) = Path(f"/proc/{run.pid}/task/{run.pid}/children").read_text().split()
-            # That process has mounted a /proc that lists its namespace: itself, the disk, and the programs.
+            # The first process has mounted a /proc that lists its namespace: itself, the disk, and the programs.
             inside = Path(f"/proc/{first_process}/root/proc")
             wait_until("a server runs", lambda: len(list(inside.glob("[0-9]*"))) > 4)
             assert "power-cuts" in (inside / "1/mounts").read_text()

@@ -248,7 +248,7 @@ class BlobWriter:
             self._written(blob_id, damage)
         self._is_reserve_used_up = uses_reserve and disk_full is not None
         if uses_reserve and disk_full is None and self._states.unsaved:
-            disk_full = self.disk_full  # That batch says nothing about the free space.
+            disk_full = self.disk_full  # A batch saved in the reserve says nothing about the free space.
         if (disk_full is None) != (self.disk_full is None):
             self.disk_full = disk_full
             self._node.disk_space.set_attachments_lack_room(disk_full is not None)

@@ -560,7 +560,7 @@ class Changes:
             meter.new_bytes += _BYTES_PER_NAME + len(name)
         if new is not None and new.attributes:
             count = len(new.attributes)
-            if new.origin:  # It counts as an attribute.
+            if new.origin:  # The origin counts as an attribute.
                 count += 1
             if count > FEW_ATTRIBUTES:
                 self.charge(_STEPS_PER_ATTRIBUTE * count)

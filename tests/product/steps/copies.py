@@ -351,7 +351,7 @@ def _check_blocked(world, missing_version, culprit):
     waited_seconds, count = time.monotonic() - written_at, len(_reports(standby))
     eventually(lambda: len(_reports(standby)) > count + 1, "a blocked standby stops reporting")
     behind_seconds = latest()["behind_seconds"]
-    is_honest = behind_seconds is None or behind_seconds > waited_seconds - 0.1  # It is rounded.
+    is_honest = behind_seconds is None or behind_seconds > waited_seconds - 0.1  # The lag is rounded.
     require(is_honest, f"the standby has been blocked for {waited_seconds:.1f} s, but reports {latest()}")
     prefix = world.top + standby.folder
     listed = [each for each in world.admin(world.here).status()["standbys"] if each["prefix"] == prefix]

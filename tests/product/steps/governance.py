@@ -105,7 +105,7 @@ def _audited(world, event):
 
 @step(weight=2, name=NAMES, how=_PROTECTIONS, action=_REMEDIES)
 def bypass_governance(world, name, how, action):
-    """Only an admin who asks for it gets past governance mode, and never past a hold or a locked rule."""
+    """Only an admin's explicit request bypasses governance mode, and nothing bypasses a hold or a locked rule."""
     _prepare(world, name)
     previous = world.model.tree.files[name]
     target = _write_governed(world, name, how)

@@ -12,7 +12,7 @@ from tests.product.ways import listing
 from tests.product.world import assume
 
 _LEAVES = ("n", "n b", "n!", "n#", "n%", "n/x", "n0", "né")
-"""Escaping puts these into another order than that of their paths, and a page has to respect both."""
+"""Names that sort differently once they are escaped. A page has to respect both orders."""
 _SIZES = (9, 0, 900, 9, 5000, 9, 140_000)
 """Medium files are never packed, and large ones only as references to blobs."""
 _SHORT_TTL_SECONDS = 5
@@ -140,7 +140,7 @@ def restart_from_snapshots(world):
         crowd.write(f"{folder}keyed", 10)
         before = _description(world.admin(world.here), folder)
         crowd.do("write_expiring", f"{folder}brief", _SHORT_TTL_SECONDS, data=world.data(9))
-        for path in sorted(crowd.files)[1::4]:  # These come last, since a write would close the gaps in its page.
+        for path in sorted(crowd.files)[1::4]:  # Delete last, since a write would close the gaps in its page.
             crowd.do("delete", path)
             del crowd.files[path], before[path]
         _restart_after_snapshots(world, f"{folder}keyed")

@@ -67,7 +67,7 @@ def protect_version(world, name, how):
     if how == "legal hold":
         result = ask(world, "put_object_legal_hold", Key=name, LegalHold={"Status": "ON"})
     else:
-        if (name, newest_version(world, name).id) in protection.versions:  # It might refuse another mode.
+        if (name, newest_version(world, name).id) in protection.versions:  # The mode may be unchangeable.
             _write_without_default(world, name)
         retention = _RETENTION | {"Mode": "GOVERNANCE" if how == "governance" else "COMPLIANCE"}
         result = ask(world, "put_object_retention", Key=name, Retention=retention)

@@ -180,8 +180,8 @@ def repeat_with_other_rights(world, name):
     world.expect(_outcome(first), Intent({name: File(request.body.content)}))
     replace_secret(world, "token")
     check_repetition(world, request, first, "anna")
-    stranger = send_keyed(world, request, "anyone")
-    require(stranger.status in {401, 403}, f"with anna's key, a stranger gets {stranger}")
+    anonymous = send_keyed(world, request, "anyone")
+    require(anonymous.status in {401, 403}, f"with anna's key, an unauthenticated client gets {anonymous}")
 
 
 @step(method=("PUT", "POST"), name=NAMES)

@@ -134,7 +134,7 @@ def test_any_damage_is_harmless_or_admitted(snapshots: tuple[int, ...], *, is_ki
 
 
 def test_damage_to_what_the_snapshot_covers_is_harmless() -> None:
-    """That includes the start of the segment in which the needed entries begin."""
+    """The snapshot also covers the start of the segment in which the needed entries begin."""
     files = files_of(written())
     needed = next(name for name, content in files.items() if entry_at(17) in content)
     older = {name for name in files if name.endswith(".seg") and name < needed}

@@ -214,7 +214,7 @@ async def test_a_single_server_still_refuses_after_an_interrupted_recover(make_c
     owner = find_owner(OsFileSystem(), directory, os.listdir(directory))
     assert owner is not None
     storage, _ = Storage.open(directory, owner, OsFileSystem(), accepts_loss=lambda _repair: True)
-    storage.close()  # That is the first step of recover.
+    storage.close()  # Opening the storage is the first step of recover.
     assert "refuses to start" in check(directory)[1]
     refusal = run_program("fileserver", "--config", cluster.config_file, "--id", 1)
     assert refusal.returncode == 1

@@ -25,9 +25,9 @@ from tests.support.prepared_servers import Site
 Harm = Callable[[Path], None]
 LARGE = noise(1, 300_000)
 WITHOUT_STATE = re.compile(r".*\.log|.*\.tmp|pid|reserve.*|scrub").fullmatch
-"""Nothing relies on the content of these, so their damage needs no report."""
+"""Files whose content nothing relies on, so their damage needs no report."""
 REWRITTEN_ANYWAY = re.compile(r"clock|lock|end-of-log").fullmatch
-"""These are empty, or the next write may heal them before anybody looks."""
+"""Files that are empty, or that the next write may repair before they are checked."""
 
 
 def flip(path: Path) -> None:

@@ -98,7 +98,7 @@ async def test_a_full_cluster_keeps_working(mount_disk: MountDisk, make_cluster:
         for number in range(TURNOVERS):
             client.touch(f"small/{number}", 1)
             turn_log_over(cluster, client, lambda: None)
-            is_uploaded(cluster, f"uploads/late-{number}")  # It takes any space that has become free.
+            is_uploaded(cluster, f"uploads/late-{number}")  # Use up any space that has become free.
         cluster.kill(*cluster.ids)
         await cluster.start()
         turn_log_over(cluster, client, lambda: None)

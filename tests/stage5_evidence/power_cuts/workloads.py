@@ -77,7 +77,7 @@ class Objects(Workload):
 
 
 class TinyFiles(Workload):
-    """Writes so many files that the store packs them."""
+    """Writes enough files for the store to pack them."""
 
     def step(self, connection: Connection, ledger: Ledger, random: Random) -> None:
         numbers = random.sample(range(40_000), 200)

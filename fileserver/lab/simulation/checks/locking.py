@@ -45,7 +45,7 @@ def note_lease(model: ModelState, commands: tuple[c.Command, ...]) -> None:
 
 
 def locked_file(model: ModelState, command: c.SetLocks) -> bytes:
-    """Return the name of the file that a command leads to; empty if there is none."""
+    """Return the name of the file that a command refers to; empty if no such file exists."""
     files = (name for name, it in model.present().items() if it.made_by or name == command.name)
     return next((name for name in files if model.past[name][-1].identity == command.identity), b"")
 

@@ -15,7 +15,7 @@ from fileserver.model.lock_marks import LOCK_MARK
 
 
 class Marks:
-    """See the module's docstring."""
+    """Tracks which versions in the model are locks."""
 
     def is_held(self, file: FileState) -> bool:
         """Return whether a current file counts as a lock."""

@@ -122,7 +122,7 @@ class Draft:
 
 
 class ModelState:
-    """See the module's docstring."""
+    """The model's files and settings, with the basic operations on them."""
 
     def __init__(self) -> None:  # noqa: PLR0915 - half are docstrings
         """Begin with no files at version 0."""

@@ -26,7 +26,7 @@ _Removing = c.SetRule | c.LockRule | c.Purge | c.DeleteVersion | c.RemoveDue | c
 
 
 class RetentionChecker:
-    """See the module's docstring."""
+    """Checks that retention rules keep every version that is not a lock."""
 
     def __init__(self, model: FilesModel) -> None:
         """Begin before the first change."""

@@ -168,6 +168,6 @@ def _has_expired(model: ModelState, name: bytes, file: FileState) -> bool:
 
 
 def _removal_of(model: ModelState, name: bytes, file: FileState) -> int:
-    """Return the first tombstone after a version; 0 if there is none."""
+    """Return the first tombstone after a version, or 0 if no tombstone follows it."""
     removals = (entry.id for entry in model.kept.of(name) if entry.kind is VersionKind.TOMBSTONE)
     return next((version for version in removals if version > file.version), 0)

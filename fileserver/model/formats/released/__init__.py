@@ -6,4 +6,4 @@ Old backups and logs contain them, and the clients of those releases still ask f
 from typing import Final
 
 LAST_CLUSTER_VERSION: Final = 7
-"""These encodings have no place for a field of a later version."""
+"""The released encodings can't represent fields of later cluster versions."""

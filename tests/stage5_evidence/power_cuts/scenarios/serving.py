@@ -57,7 +57,7 @@ def three_servers(machines: Machines) -> Iterator[None]:
 
 
 def packed_files(machines: Machines) -> Iterator[None]:
-    """Cut the power of a server with so many files that it packs them."""
+    """Cut the power of a server that has enough files to pack them."""
     clients = Clients([TinyFiles(), Objects(), KeptVersions(), SmallFiles()])
     cluster = _start_cluster(machines, 1, clients)
     _fill(cluster, clients.ledger, [write(f"tiny/{n}", machines.random.randbytes(16)) for n in range(30_000)])
