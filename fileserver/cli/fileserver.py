@@ -56,7 +56,7 @@ from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import remember_server
 from fileserver.platforms import probes
 from fileserver.server.alone import serve_alone
-from fileserver.server.directory import pidfile, stop_reason
+from fileserver.server.directory import pidfile, restarting, stop_reason
 from fileserver.server.directory.quarantine import REPLACED_NAME, Replaced
 from fileserver.server.exposure import SILENCE
 from fileserver.server.server import Provision, serve
@@ -67,7 +67,7 @@ from fileserver.systemd.ownership import handed_back
 from fileserver.systemd.starting import await_addresses, restarted_after_crash
 from raftnode.eventloop.clock import WakingClock
 from raftnode.sessions.entries import BadEntry
-from raftnode.storage.errors import DirectoryInUse, StorageError, WrongDirectory
+from raftnode.storage.errors import DirectoryInUse, LogCorrupt, StorageError, WrongDirectory
 from raftnode.versions import ReleaseTooOld
 
 ALONE_AT: Final = Address("127.0.0.1", 8080)
@@ -416,7 +416,9 @@ def run_member(
             local = LocalServer(directory, configured, server.client, client_files(config, server_id))
             opened = partial(remember_server, local)
             run = partial(serve, config, server_id, directory, server, opened=opened, provision=provision)
-            trio.run(until_stopped, stopped, run, clock=WakingClock())
+            damage = trio.run(until_stopped, stopped, run, clock=WakingClock())
+        if damage is not None:
+            restarting.restart(damage)
     except pidfile.AlreadyRunning as error:
         fail(f"server {server_id} is already running: {error}")
     except PermissionError:
@@ -425,10 +427,10 @@ def run_member(
         fail(f"{directory}: {error.strerror or error}")
 
 
-async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments: object) -> None:
+async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments: object) -> str | None:
     """Serve until a signal or a client asks to stop, and stop cleanly. A later signal ends the process at once.
 
-    If the server fails, end the program.
+    If the server fails, end the program. If a restart may repair its log, return the damage instead.
 
     Args:
         stopped: called when the server has stopped (:func:`fileserver.host.process.shutdown.handled_signals`).
@@ -440,11 +442,13 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
     why = None
     status = Exit.UNUSABLE
     os_error_status = Exit.UNUSABLE
+    is_log_damaged = False
+    signalled = trio.Event()
     try:
         async with trio.open_nursery() as watching:
             watching.start_soon(collector.Collector().run)
             async with trio.open_nursery() as nursery:
-                watching.start_soon(_cancel_at_signal, nursery.cancel_scope)
+                watching.start_soon(_cancel_at_signal, nursery.cancel_scope, signalled)
                 is_by_client = await nursery.start(serve_it, *arguments)
                 log.info("serving", extra={"pid": os.getpid()})
                 notify.status("")
@@ -457,6 +461,7 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
             watching.cancel_scope.cancel()
     except* StorageError as group:
         error = _first(group)
+        is_log_damaged = isinstance(error, LogCorrupt)
         is_misused = isinstance(error, DirectoryInUse | WrongDirectory)
         why = str(error)
         status = Exit.UNUSABLE if is_misused else Exit.FAILED
@@ -476,8 +481,12 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
             status = os_error_status
         why = f"{where}{getattr(error, 'strerror', None) or error}"
     if why is not None:
+        if is_log_damaged and not signalled.is_set() and restarting.may_repair(why):
+            log.error("restarting to repair the log", extra={"why": why})
+            return why
         _refuse(why, status)
     log.info(end)
+    return None
 
 
 def _refuse(why: str, status: Exit = Exit.UNUSABLE) -> NoReturn:
@@ -485,11 +494,12 @@ def _refuse(why: str, status: Exit = Exit.UNUSABLE) -> NoReturn:
     fail(why, status)
 
 
-async def _cancel_at_signal(scope: trio.CancelScope) -> None:
+async def _cancel_at_signal(scope: trio.CancelScope, signalled: trio.Event) -> None:
     """Cancel the server at the first signal. After its repeats, signals have their default effect again."""
     with trio.open_signal_receiver(*shutdown.stop_signals()) as signals:
         number = await anext(signals)
         log.info("stopping", extra={"signal": signal.Signals(number).name})
+        signalled.set()
         scope.cancel()
         await shutdown.skip_repeats(signals)
 

@@ -63,7 +63,7 @@ class EntryReader:
         self._work.set()
 
     async def run(self) -> None:
-        """Read requested entries until cancelled. Raises DiskFailed."""
+        """Read requested entries until cancelled. Raises DiskFailed; LogCorrupt if no snapshot can replace them."""
         while True:
             await self._work.wait()
             self._work = self._runtime.signal()
@@ -78,6 +78,8 @@ class EntryReader:
                     pass
                 except LogCorrupt as error:
                     if term == self._raft.current_term and wanted.first_index > self._raft.log.base_index:
+                        if wanted.first_index > self._raft.commit_index:
+                            raise  # The commit may depend on this follower, so an intact server has to lead.
                         # The follower waits until the repair has replaced these entries with a snapshot.
                         self._suspect(error.path)
                         await self._runtime.sleep(RETRY_US)

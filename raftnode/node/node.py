@@ -381,7 +381,7 @@ class Node:
     def tasks(self) -> tuple[Callable[[], Awaitable[None]], ...]:
         """Return the tasks to run alongside the turns, until cancelled.
 
-        They raise DiskFailed when the disk failed for good.
+        They raise DiskFailed when the disk failed for good, and LogCorrupt if only a restart can repair the log.
         """
         return (
             self._saver.run,

@@ -215,6 +215,7 @@ def _main(code: Path) -> None:
     if _templates:
         _divert(may_start_templates=False)
     sys.argv = list(request.arguments)
+    sys.orig_argv = [sys.executable, "-m", *request.arguments]
     if not hasattr(sys.modules.get(sys.argv[0]), "__path__"):
         sys.modules.pop(sys.argv[0], None)  # Runpy warns about a module that is already imported.
     signal.pthread_sigmask(signal.SIG_SETMASK, request.blocked_signals)

@@ -9,7 +9,7 @@ from trio.testing import MockClock
 
 from raftnode.disk_tasks.snapshot_keeper import MEMORY_FRACTION
 from raftnode.storage import log_index
-from raftnode.storage.errors import DiskFailed
+from raftnode.storage.errors import DiskFailed, LogCorrupt
 from raftnode.storage.simulated_disk import Call
 from statemachine.interface.options import Options
 from tests.stage3_raftnode.node.clusters import Cluster, Server, numbered, open_cluster
@@ -145,3 +145,18 @@ async def test_uncommitted_entries_that_were_not_loaded_are_replaced(autojump_cl
         cluster.network.heal_all()
         await cluster.settle()
         assert old.items == [b"first", b"second"]
+
+
+@pytest.mark.full
+async def test_a_leader_gives_up_if_its_first_commit_needs_damaged_entries(autojump_clock: MockClock) -> None:
+    """After a restart it has applied nothing, so it can send neither the entries nor a snapshot."""
+    async with open_cluster(3, snapshot_log_bytes=LOG_BYTES) as cluster:
+        leader, follower = await behind(cluster)
+        for server in cluster.others(follower):
+            await server.kill()
+        await leader.start()
+        damage(leader, leader.directory / log_names(leader.disk, leader.directory)[1], "flipped")
+        cluster.network.heal_all()
+        await cluster.until(lambda: not leader.running)
+        assert isinstance(leader.ended_by, BaseExceptionGroup)
+        assert leader.ended_by.split(LogCorrupt)[1] is None
