@@ -23,9 +23,13 @@ from fileserver.setup.standalone.buckets import with_download, without_default_c
 from fileserver.setup.standalone.environment import BUCKETS, USER, Environment, check_new_secret
 from fileserver.store.formats.batches import encode_batch
 from raftnode.eventloop.threads import run_in_thread
+from raftnode.storage.errors import FULL_ERRORS
 
-CORS_NAME: Final = "standalone-cors"
-"""An empty file. Without it, the volume's buckets date from a release that had no default CORS rule."""
+CORS_NAMES: Final = ("standalone-cors", "standalone-cors.copy")
+"""Empty files. If both are missing, the volume's buckets date from a release that had no default CORS rule.
+
+There are two so that a lost file doesn't lock browsers out of every bucket.
+"""
 
 
 async def provision(environment: Environment, member: Member) -> None:
@@ -46,7 +50,11 @@ async def provision(environment: Environment, member: Member) -> None:
             await _execute(member, USER, RemoveUser(name))
     await run_in_thread(record_admins, member.directory, {admin})
 
-    await _exempt_old_buckets(member)
+    cors_marks = [member.directory / name for name in CORS_NAMES]
+    if not await run_in_thread(_any_exists, cors_marks):
+        await _exempt_old_buckets(member)
+    await run_in_thread(_keep_marks, cors_marks)
+
     # A bucket that is no longer listed may still have the policy of an earlier start.
     listed = {f"{bucket}/".encode() for bucket in environment.buckets}
     for marker in sorted({*listed, *store.buckets.by_prefix}):
@@ -55,10 +63,6 @@ async def provision(environment: Environment, member: Member) -> None:
 
 async def _exempt_old_buckets(member: Member) -> None:
     """Keep an upgrade from opening existing buckets to other sites."""
-    done = member.directory / CORS_NAME
-    if await run_in_thread(done.exists):
-        await run_in_thread(state_files.remember, done)
-        return
     store = member.backend.store
     markers = {bucket_of(name) for name in store.table.names_with(b"")}
     for marker in sorted(markers - {b""}):
@@ -66,7 +70,23 @@ async def _exempt_old_buckets(member: Member) -> None:
         new = without_default_cors(old)
         if new != old:
             await _execute(member, BUCKETS, SetBucket(marker, old.checksum, new.encoded))
-    await run_in_thread(state_files.write_verbatim, done, "")
+
+
+def _any_exists(paths: list[Path]) -> bool:
+    return any(path.exists() for path in paths)
+
+
+def _keep_marks(paths: list[Path]) -> None:
+    """Create the missing marks, and let the scrubber watch them all. On a full disk, one is enough."""
+    for path in paths:
+        if path.exists():
+            state_files.remember(path)
+            continue
+        try:
+            state_files.write_verbatim(path, "")
+        except OSError as error:
+            if error.errno not in FULL_ERRORS or not _any_exists(paths):
+                raise
 
 
 async def _update_bucket(member: Member, marker: bytes, environment: Environment) -> None:

@@ -297,7 +297,8 @@ def test_a_web_application_needs_no_setup(local_volume, set_variables):
 def test_an_upgrade_gives_only_new_buckets_the_cors_rule(local_volume, set_variables):
     with served(local_volume) as server, server.admin() as admin:
         admin.write("old/a", "")
-    (local_volume / "server-1/standalone-cors").unlink()
+    for mark in local_volume.glob("server-1/standalone-cors*"):
+        mark.unlink()
     set_variables(buckets="old,new")
     with served(local_volume) as server, server.s3() as s3:
         assert server.allows_browsers("new")
@@ -308,6 +309,16 @@ def test_an_upgrade_gives_only_new_buckets_the_cors_rule(local_volume, set_varia
         s3.delete_bucket(Bucket="old")
         s3.create_bucket(Bucket="old")
         assert server.allows_browsers("old")
+
+
+@pytest.mark.slow
+def test_a_lost_mark_leaves_buckets_their_cors_rule(local_volume):
+    with served(local_volume) as server, server.admin() as admin:
+        admin.write("old/a", "")
+    for name in ("standalone-cors", "standalone-cors.copy"):
+        (local_volume / "server-1" / name).unlink()
+        with served(local_volume) as server:
+            assert server.allows_browsers("old")
 
 
 @pytest.mark.full
