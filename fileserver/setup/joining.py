@@ -84,7 +84,7 @@ def check_replacement(config: ClusterConfig, replaces: int) -> None:
         raise SetupError(f"the server in {config.directory} has joined already, so it can't replace another: use {how}")
     # A log that was rolled back looks like a current one, but its server would vote without what it has acknowledged.
     names = {path.name for path in data_directory(config).glob("*")}
-    has_data = bool(names - {identity.CLUSTER_ID_NAME, members_file.MEMBERS_NAME})
+    has_data = bool(names - {identity.CLUSTER_ID_NAME, *members_file.NAMES})
     if replaces == own_id and has_data:
         raise SetupError(
             f"{config.directory} still contains the data of server {own_id}: to replace it, stop the server and move "

@@ -3,6 +3,9 @@
 ``cluster.json`` names the servers with which a cluster begins. From then on the log says who its members are. This file
 is for everything that has to know them before the log is read: the server itself, and ``bin/start_cluster``. It also
 keeps the first members if ``cluster.json`` changes later. Versions before 0.2.0 wrote only a list of ids.
+
+The log doesn't name the first members. Without this file, a server would believe an edited ``cluster.json``, and could
+take itself for a majority. So the file has a copy.
 """
 
 from __future__ import annotations
@@ -21,6 +24,8 @@ from raftnode.storage.errors import FULL_ERRORS, TEMPORARY_ERRORS, DiskFailed
 from statemachine.interface.configuration import Configuration
 
 MEMBERS_NAME: Final = "members.json"
+COPY_NAME: Final = "members.copy"
+NAMES: Final = (MEMBERS_NAME, COPY_NAME)
 _ADDRESSES: Final = ("client", "http", "peer", "memcached")
 
 
@@ -38,7 +43,7 @@ class Members:
 
 
 def read(directory: Path, config: ClusterConfig | None) -> Members | None:
-    """Return the members as the server last knew them; None if it has never run, or the file is damaged.
+    """Return the members as the server last knew them; None if it has never run, or both files are damaged.
 
     ``config`` is only needed for files of early versions.
 
@@ -46,7 +51,10 @@ def read(directory: Path, config: ClusterConfig | None) -> Members | None:
         ConfigError: the file was written by an early version for other servers than ``config`` has.
         OSError: the file can't be read.
     """
-    path = directory / MEMBERS_NAME
+    return _read_file(directory / MEMBERS_NAME, config) or _read_file(directory / COPY_NAME, config)
+
+
+def _read_file(path: Path, config: ClusterConfig | None) -> Members | None:
     try:
         document = parse(state_files.read(path) or b"")
     except ValueError:
@@ -57,7 +65,7 @@ def read(directory: Path, config: ClusterConfig | None) -> Members | None:
         raise ConfigError(
             "servers", f"{path} was written by an early version, without addresses: add --config cluster.json"
         )
-    return _of_early_version(directory, document, config)
+    return _of_early_version(path.parent, document, config)
 
 
 def parse(content: bytes) -> Members | list[int]:
@@ -94,7 +102,19 @@ def write(directory: Path, members: Members) -> None:
         OSError: the process lacks resources. Try again later.
         DiskFailed: the file can't be written.
     """
-    path = directory / MEMBERS_NAME
+    for name in NAMES:
+        _write_file(directory / name, members)
+
+
+def write_missing(directory: Path, config: ClusterConfig) -> None:
+    """Restore either file from the other, or record the configured members. Raises what `read` and `write` do."""
+    members = read(directory, config) or first_members(None, config)
+    for name in NAMES:
+        if _read_file(directory / name, config) is None:
+            _write_file(directory / name, members)
+
+
+def _write_file(path: Path, members: Members) -> None:
     document = {"index": members.index, **to_document(members.configuration)}
     try:
         state_files.write(path, json.dumps(document, indent=1) + "\n")

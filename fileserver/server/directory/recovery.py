@@ -14,9 +14,8 @@ from fileserver.config import ClusterConfig
 from fileserver.host.process import collector
 from fileserver.host.process.free_memory import usable_bytes
 from fileserver.server.backend.machine import StoreMachine
-from fileserver.server.backend.members import configuration_of
 from fileserver.server.directory import data_loss, identity, last_state, members_file
-from fileserver.server.directory.members_file import Members, first_members
+from fileserver.server.directory.members_file import first_members
 from fileserver.server.directory.quarantine import require_not_replaced, require_sound
 from fileserver.server.directory.replay import replay
 from fileserver.store.store import Store
@@ -106,8 +105,7 @@ def _open(
         if recovered.lost_entry is not None:
             accepts_loss(recovered.repaired)
         identity.unmark_founder(directory)
-        if members_file.read(directory, config) is None:
-            members_file.write(directory, Members(configuration_of(config.servers)))
+        members_file.write_missing(directory, config)
     except BaseException:
         storage.close()
         raise

@@ -30,6 +30,7 @@ def _numbers(content: bytes) -> list[int]:
 _PARSERS: Final[Mapping[str, Callable[[bytes], object]]] = {
     identity.CLUSTER_ID_NAME: int,
     members_file.MEMBERS_NAME: members_file.parse,
+    members_file.COPY_NAME: members_file.parse,
     protections.FILE_NAME: json.loads,
     copy_marks.DRILLS_NAME: _numbers,
     copy_marks.RECOVERED_NAME: _numbers,

@@ -110,3 +110,11 @@ def test_too_many_open_files_are_no_failure_of_the_disk(tmp_path: Path, monkeypa
         patch.setattr(os, "open", refuse)
         with pytest.raises(OSError, match="Too many open files"):
             members_file.write(tmp_path, MEMBERS)
+
+
+def test_each_file_is_restored_from_the_other_whatever_the_configuration_says(tmp_path: Path) -> None:
+    members_file.write_missing(tmp_path, FIVE)
+    for name in 2 * members_file.NAMES:
+        (tmp_path / name).unlink()
+        assert members_file.read(tmp_path, THREE) == Members(configuration_of(FIVE.servers))
+        members_file.write_missing(tmp_path, THREE)
