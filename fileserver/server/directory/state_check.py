@@ -49,7 +49,7 @@ def find_damage(directory: Path) -> list[Damage]:
     for name, parse in _PARSERS.items():
         path = directory / name
         try:
-            parse(content_of(path.read_bytes()))
+            parse(content_of(state_files.read_verbatim(path)))
         except FileNotFoundError:
             pass
         except ValueError as error:

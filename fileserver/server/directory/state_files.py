@@ -28,13 +28,23 @@ _copies: Final[dict[Path, dict[str, tuple[bytes, int]]]] = {}
 def read(path: Path) -> bytes | None:
     """Return a file's content; None if it is missing or damaged. Raises OSError."""
     try:
-        return content_of(path.read_bytes())
+        return content_of(read_verbatim(path))
     except (FileNotFoundError, ValueError):
         return None
     except OSError as error:
         if error.errno != errno.EIO:
             raise
         return None
+
+
+def read_verbatim(path: Path) -> bytes:
+    """Return a file's bytes. Retry after EIO, so that a transient error doesn't pass for damage. Raises OSError."""
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+    return path.read_bytes()
 
 
 def write(path: Path, text: str) -> None:

@@ -80,3 +80,20 @@ def test_a_truncated_token_is_not_accepted_on_a_full_disk(tmp_path: Path, monkey
     os.truncate(tmp_path / "operator-token", 1)
     monkeypatch.setattr(os, "fsync", refuse)
     assert write_operator_token(tmp_path) == b""
+
+
+@pytest.mark.parametrize(("failures", "is_kept"), [(1, True), (2, False)])
+def test_only_a_repeated_read_error_is_damage(tmp_path: Path, monkeypatch, failures: int, *, is_kept: bool) -> None:
+    identity.write_cluster_id(tmp_path, CLUSTER_ID)
+    mark = tmp_path / identity.CLUSTER_ID_NAME
+    errors = [OSError(errno.EIO, "Input/output error")] * failures
+    read_bytes = Path.read_bytes
+
+    def read_or_fail(path: Path) -> bytes:
+        if path == mark and errors:
+            raise errors.pop()
+        return read_bytes(path)
+
+    monkeypatch.setattr(Path, "read_bytes", read_or_fail)
+    state_check.remove_damaged(tmp_path)
+    assert mark.exists() == is_kept
