@@ -145,6 +145,8 @@ class Transport:
     _nursery: trio.Nursery | None = attrs.field(default=None, init=False)
     _members_index: int = attrs.field(init=False)
     """A change of the members that this server is sure of, although its log may not have it yet."""
+    _first_peers: Mapping[int, Address] = attrs.field(init=False)
+    """The other members as of that change."""
     _book: AddressBook = attrs.field(init=False)
     _strangers: ConnectionSlots = attrs.field(init=False)
     """Incoming connections before their handshake."""
@@ -159,6 +161,7 @@ class Transport:
         self._strangers = ConnectionSlots(self.limits.strangers_count_max)
         self._book = AddressBook({**self.peers, **self.configured})
         self._members_index = self.identity.members_index
+        self._first_peers = dict(self.peers)
         self._peers = {}
         for server_id in self.peers:
             self._add_peer(server_id)
@@ -174,13 +177,15 @@ class Transport:
         """
         self.identity = attrs.evolve(self.identity, members_index=max(members_index, self._members_index))
         found = {server_id: peer_address(each) for server_id, each in addresses.items()}
+        if members_index < self._members_index:  # A damaged log may have lost the servers that can repair it.
+            found.update(self._first_peers)
         self.peers = {server_id: address for server_id, address in found.items() if address is not None}
-        for server_id in self._peers.keys() - addresses.keys():
+        for server_id in self._peers.keys() - found.keys():
             peer = self._peers.pop(server_id)
             self.refusals.pop(server_id, None)
             self._disconnect(peer)
             peer.scope.cancel()
-        for server_id in addresses.keys() - self._peers.keys():
+        for server_id in found.keys() - self._peers.keys():
             self._add_peer(server_id)
         self.on_peers_set()
 

@@ -55,7 +55,9 @@ async def _follow_members(directory: Path, config: ClusterConfig, node: Node, tr
             transport.has_moved = has_moved(present, config.server(node.options.server_id))
         if _was_removed_before(node, transport):
             node.removed.set()
-        if present == node.replica.members and present is not recorded:
+        # A damaged log may have lost changes of members that the file still has.
+        is_log_complete = node.raft.lost_entry is None
+        if is_log_complete and present == node.replica.members and present is not recorded:
             with suppress(OSError):
                 await run_in_thread(members_file.write, directory, Members(present, node.members_index))
                 recorded = present
