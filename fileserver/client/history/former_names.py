@@ -13,13 +13,13 @@ from os.path import basename
 from typing import Final
 
 from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
-from fileserver.client.session import Session, expect, run, versions_in
-from fileserver.model.answers import EventPage
+from fileserver.client.history.log import events_between
+from fileserver.client.session import Session, run, versions_in
 from fileserver.model.commands import BY_PREFIX_FILES_MAX
 from fileserver.model.events import EventKind
 from fileserver.model.keeping.kept import Version, VersionKind
 from fileserver.model.names import is_too_long
-from fileserver.model.queries import ListAllVersions, ListVersions, Log
+from fileserver.model.queries import ListAllVersions, ListVersions
 
 _SEARCHED_MAX: Final = 5000
 """How many kept versions one search looks at."""
@@ -46,23 +46,36 @@ def former_name_outside(session: Session, folder: bytes) -> bytes | None:
     """Return a name outside a folder that still has versions of a file which was moved into the folder."""
     if is_too_long(folder):
         return None
-    with suppress(DeniedError):
+    with suppress(ClientError):
         versions = versions_in(run(session.call(ListAllVersions(_SEARCHED_VERSIONS_MAX, prefix=folder))))
         # The files of one rename share its date, and the oldest version with that date is the rename's own.
         renames = {each.file.renamed_us: each for each in versions if each.file.renamed_us}
         for renamed in islice(renames.values(), _SEARCHED_RENAMES_MAX):
             former = former_name(session, renamed)
-            if former and not former.startswith(folder) and earlier_versions(session, former):
+            if former and not former.startswith(folder) and has_earlier_versions(session, former):
                 return former
     return None
 
 
 def earlier_versions(session: Session, name: bytes) -> int:
     """Count a file's earlier versions and deletions. A purge itself doesn't count those in the history."""
+    count = 0
+    query = ListVersions(name, _SEARCHED_MAX)
     with suppress(NoSuchFileError, DeniedError):
-        versions = versions_in(run(session.call(ListVersions(name))))
-        return sum(each.kind is not VersionKind.CURRENT for each in versions)
-    return 0
+        while page := versions_in(run(session.call(query))):
+            count += sum(each.kind is not VersionKind.CURRENT for each in page)
+            if len(page) < _SEARCHED_MAX:
+                break
+            query = ListVersions(name, _SEARCHED_MAX, page[-1].file.version)
+    return count
+
+
+def has_earlier_versions(session: Session, name: bytes) -> bool:
+    """Return whether a file has any earlier version or deletion."""
+    with suppress(NoSuchFileError, DeniedError):
+        newest = versions_in(run(session.call(ListVersions(name, 2))))
+        return any(each.kind is not VersionKind.CURRENT for each in newest)
+    return False
 
 
 def _among_kept(session: Session, renamed: Version) -> bytes | None:
@@ -81,9 +94,7 @@ def _among_kept(session: Session, renamed: Version) -> bytes | None:
 
 
 def _in_history(session: Session, renamed: Version) -> bytes | None:
-    log = Log(renamed.id, renamed.id + BY_PREFIX_FILES_MAX, b"")
-    pages = expect(list, run(session.call(log)))
-    events = [event for page in pages for event in expect(EventPage, page).events]
+    events = run(events_between(session, b"", renamed.id, renamed.id + BY_PREFIX_FILES_MAX))
     following = dropwhile(lambda event: event.kind == EventKind.WRITE, events)
     deletions = [*takewhile(lambda event: event.kind == EventKind.DELETE, following)]
     if [each.version for each in deletions] != [renamed.id + 1]:  # A whole folder may have been renamed.

@@ -30,11 +30,17 @@ from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
 from fileserver.cli.units import Days
-from fileserver.client import BadRequestError, Client, DeniedError, NoSuchFileError, Rule
+from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, Rule
 from fileserver.client.arguments import encode_prefix, keep_command
-from fileserver.client.history.former_names import earlier_versions, former_name, former_name_outside, last_rename
-from fileserver.client.history.log import read_log
-from fileserver.client.history.other_names import other_names
+from fileserver.client.history.former_names import (
+    earlier_versions,
+    former_name,
+    former_name_outside,
+    has_earlier_versions,
+    last_rename,
+)
+from fileserver.client.history.log import newest_events
+from fileserver.client.history.other_names import LISTED_MAX, other_names
 from fileserver.client.history.past import leave_out_command
 from fileserver.client.history.rules import list_rules
 from fileserver.client.results import ruled
@@ -149,7 +155,10 @@ def _list_rules(client: Client, as_json: bool) -> None:
         cost = f"{counted(rule.kept_versions, 'version')}, {rule.kept_bytes} bytes"
         if rule.state == "ended":
             if rule.kept_versions:
-                warn(f"the rule for {prefix} has ended, but still holds {cost} ({limits}); purge removes them")
+                warn(
+                    f"the rule for {prefix} has ended, but still holds {cost} ({limits}); purge removes them"
+                    " unless they are protected"
+                )
         elif as_json:
             print_json(**attrs.asdict(rule))
         else:
@@ -222,20 +231,22 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
     warn(f"versions and deletions purged from {shown(encoded.decode('utf-8', 'replace'), sys.stderr)}: {count}")
     if note:
         warn(note)
-    for other in others:
+    for other in others.names:
         text = shown(other.decode("utf-8", "replace"), sys.stderr)
         command = command_line("purge", text)
         if not (note and note.endswith(command)):
             warn(f"warning: a rename has left versions under {text}; to remove them, run {command}")
+    if not others.is_complete:
+        warn("the search for renames was cut short: if these files have had other names, purge those too")
 
 
 def _note_on_rename(client: Client, name: bytes) -> str | None:
     """Return a warning if a file has versions under an earlier name, which a purge doesn't reach."""
-    with suppress(NoSuchFileError, DeniedError):
-        if renamed := last_rename(versions_in(run(client.session.call(ListVersions(name))))):
+    with suppress(ClientError):
+        if renamed := last_rename(versions_in(run(client.session.call(ListVersions(name, LISTED_MAX))))):
             if (former := former_name(client.session, renamed)) is None:
                 return "warning: the file was renamed, and versions under its old name stay until you purge that name"
-            if earlier_versions(client.session, former):
+            if has_earlier_versions(client.session, former):
                 text = shown(former.decode(), sys.stderr)
                 command = command_line("purge", text)
                 return f"warning: the file was renamed from {text}, whose versions stay; to remove them, run {command}"
@@ -260,8 +271,7 @@ def _purge_version(client: Client, name: bytes, version: int) -> int:
 def _purge(client: Client, name: bytes, recursive: bool) -> int | str:
     """Choose between a file and a folder of the same name as ``rm`` does, but count deleted files too."""
     text = name.decode("utf-8", "replace")
-    was_folder = _was_folder(client, name)
-    if recursive and was_folder:
+    if recursive and _was_folder(client, name):
         return client.purge_all(with_slash(name)) or _ONLY_HISTORY
     if not name.endswith(b"/"):
         earlier = earlier_versions(client.session, name)
@@ -271,7 +281,7 @@ def _purge(client: Client, name: bytes, recursive: bool) -> int | str:
     prefix = with_slash(name)
     if recursive and not is_too_long(prefix):
         client.purge_all(prefix)  # The servers' logs may have files that the history has forgotten.
-    if was_folder:
+    if not recursive and _was_folder(client, name):
         raise BadRequestError(f"{text} is a folder: add -r to include all its files")
     raise NoSuchFileError(f"there is no such file or folder, and no kept version: {text}")
 
@@ -284,6 +294,6 @@ def _was_folder(client: Client, name: bytes) -> bool:
             query = ListAllVersions(1, prefix=prefix)
             if is_folder(client, name) or versions_in(run(client.session.call(query))):
                 return True
-            names = dict.fromkeys(change.name for change in reversed(run(read_log(client.session, prefix))))
-            return any(earlier_versions(client.session, each) for each in islice(names, _SEARCHED_NAMES_MAX))
+            names = dict.fromkeys(change.name for change in run(newest_events(client.session, prefix, LISTED_MAX)))
+            return any(has_earlier_versions(client.session, each) for each in islice(names, _SEARCHED_NAMES_MAX))
     return False

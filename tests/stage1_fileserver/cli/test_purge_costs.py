@@ -1,0 +1,77 @@
+"""``purge`` fetches a bounded amount for its hints, and works without them."""
+
+import pytest
+
+from fileserver.client import Client, NotAppliedError
+from fileserver.client.history import log, other_names
+from fileserver.client.session import run
+
+pytestmark = pytest.mark.full
+
+
+class CountingSession:
+    def __init__(self, session, calls_max=1000):
+        self._session, self._calls_left, self.items = session, calls_max, 0
+
+    async def call(self, query):
+        self._calls_left -= 1
+        if self._calls_left < 0:
+            raise NotAppliedError("timed out")
+        reply = await self._session.call(query)
+        for page in reply if isinstance(reply, list) else ():
+            self.items += len(getattr(page, "events", ())) + len(getattr(page, "versions", ()))
+        return reply
+
+
+@pytest.fixture
+def client(alone):
+    with Client([alone]) as client:
+        yield client
+
+
+def churn(client):
+    for _ in range(3):
+        with client.transaction() as changes:
+            for number in range(1000):
+                changes.write(f"a-busy/{number}", "x")
+
+
+def save(client):
+    client.write("conf/.password.tmp", "leaked")
+    client.rename("conf/.password.tmp", "conf/password")
+
+
+@pytest.mark.parametrize(("name", "found"), [(b"conf/password", [b"conf/.password.tmp"]), (b"conf", [])])
+def test_other_changes_are_not_fetched(client, name, found):
+    save(client)
+    churn(client)
+    session = CountingSession(client.session)
+    assert other_names.other_names(session, name, recursive=not found) == (found, True)
+    assert session.items < 30
+
+
+def test_a_search_among_many_kept_versions_is_bounded_and_says_so(fs, client):
+    client.keep("")
+    save(client)
+    churn(client)
+    session = CountingSession(client.session)
+    assert other_names.other_names(session, b"conf/password", recursive=False) == ([b"conf/.password.tmp"], False)
+    assert session.items < other_names.LISTED_MAX + 30
+    done = fs("purge", "conf/password")
+    assert (done.returncode, b"cut short" in done.stderr) == (0, True)
+
+
+def test_a_failed_search_raises_nothing(client):
+    save(client)
+    assert other_names.other_names(CountingSession(client.session, 2), b"conf/password", recursive=False) == ([], False)
+
+
+def test_the_newest_events_are_found_across_requests(client):
+    first = client.write("conf/a", "x")
+    churn(client)
+    churn(client)
+    last = client.write("conf/a", "y")
+    assert [each.version for each in run(log.newest_events(client.session, b"conf/", 9))] == [last, first]
+    session = CountingSession(client.session)
+    assert [each.version for each in run(log.newest_events(session, b"", 1))] == [last]
+    assert session.items < last
