@@ -234,6 +234,14 @@ class Explained:
         """The explanation, in one line."""
         return self.reason.text(*self.details)
 
+    @property
+    def shown_message(self) -> str:
+        """The explanation for people. The frozen text about a quota advises what a locked rule forbids."""
+        if self.reason is Reason.OVER_QUOTA_KEPT:
+            cause, _, _ = self.message.partition(":")
+            return f"{cause}: an admin can raise the quota, or remove versions that aren't protected"
+        return self.message
+
 
 @value
 class Invalid(Explained):

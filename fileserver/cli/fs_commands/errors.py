@@ -54,15 +54,15 @@ def how_to_reach(servers: Sequence[Address]) -> str:
 
 
 def add_advice_on_locks(error: library.ClientError, client: library.Client) -> None:
-    """Extend the error about a full quota if its advice to purge wouldn't work.
+    """Extend the error about a full quota with the commands that the folder's protection allows.
 
     The server can't say this itself, because released clients recognize the error by its text.
     """
-    from fileserver.model.problems import UNLOCK_ADVICE  # noqa: PLC0415 - few commands need it
-
     with suppress(library.ClientError):
+        advice = "`bin/fs purge` removes them, and `bin/fs keep` can shorten the rule"
         if any(rule.locked or rule.object_lock for rule in client.rules(error.name)):
-            error.args = (f"{error}. {UNLOCK_ADVICE}",)
+            advice = "Versions here are protected, and only the operator can lift that, with `bin/fs keep --unlock`"
+        error.args = (f"{error}. {advice}",)
 
 
 @contextmanager

@@ -152,7 +152,7 @@ def _exception_for(error: errors.Error, name: str, server: Address) -> ClientErr
     text = ""
     failure = AttemptError
     if isinstance(error, errors.Explained):
-        text = error.message
+        text = error.shown_message
         failure = _FAILURES.get(error.reason, AttemptError)
     if name:
         text = f"{name}: {text}"

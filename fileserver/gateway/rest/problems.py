@@ -89,7 +89,7 @@ def _problem_of(error: errors.Error) -> Problem | None:
         case errors.Gone(oldest):
             return Problem(HTTPStatus.GONE, f"the history begins with version {oldest}")
         case errors.Invalid():
-            return Problem(_STATUS_OF_REASONS.get(error.reason, HTTPStatus.BAD_REQUEST), error.message)
+            return Problem(_STATUS_OF_REASONS.get(error.reason, HTTPStatus.BAD_REQUEST), error.shown_message)
         case errors.Denied():
             return Problem(HTTPStatus.FORBIDDEN, error.message)
         case errors.Busy():

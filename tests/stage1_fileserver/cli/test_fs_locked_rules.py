@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from fileserver.client import Client
+from fileserver.client import BadRequestError, Client
 from tests.support.programs import one_line, typed
 
 
@@ -87,7 +87,20 @@ def test_every_refusal_names_the_way_out(fs, client):
 def test_a_quota_without_locks_doesnt_mention_them(fs, client):
     client.keep("other/", days=1, lock=True)
     client.users.set_quota("shop/", bytes_max=20)
-    assert "--unlock" not in one_line(fs("write", "shop/b", "more"))
+    refusal = one_line(fs("write", "shop/b", "more"))
+    assert "--unlock" not in refusal
+    assert "purge" in refusal
+
+
+def test_a_full_quota_advises_nothing_that_a_lock_forbids(fs, client):
+    client.keep("shop/", days=30, lock=True)
+    client.users.set_quota("shop/", bytes_max=20)
+    with pytest.raises(BadRequestError) as raised:
+        client.write("shop/b", "more")
+    for refusal in str(raised.value), one_line(fs("write", "shop/b", "more")):
+        assert "raise the quota" in refusal
+        assert "purge" not in refusal
+        assert "shorten" not in refusal
 
 
 def test_wrong_combinations_change_nothing(fs, client):

@@ -14,6 +14,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import (
     OVER_QUOTA,
+    OVER_QUOTA_KEPT,
 )
 from fileserver.store.formats.snapshot_chunks import QUOTAS, decode_chunk
 from fileserver.store.store import Store
@@ -168,3 +169,8 @@ def test_the_state_hash_follows_the_limits_without_going_through_them_each_time(
         return lines_of(store.state_hash)
 
     assert lines_with(300) == lines_with(3)
+
+
+def test_only_the_advice_about_kept_versions_is_reworded_for_people() -> None:
+    assert OVER_QUOTA.shown_message == OVER_QUOTA.message
+    assert "purge" not in OVER_QUOTA_KEPT.shown_message

@@ -143,4 +143,5 @@ def check_reply(model: FilesModel, command: Command, known_index: int, lines: li
 
 def _is_over_quota(outcome: Outcome, lines: list[bytes]) -> bool:
     error = outcome.error if isinstance(outcome, Aborted) else outcome
-    return any(error == it and lines == [f"CLIENT_ERROR {it.message}".encode()] for it in (OVER_QUOTA, OVER_QUOTA_KEPT))
+    refusals = OVER_QUOTA, OVER_QUOTA_KEPT
+    return any(error == it and lines == [f"CLIENT_ERROR {it.shown_message}".encode()] for it in refusals)

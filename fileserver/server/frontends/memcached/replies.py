@@ -37,7 +37,7 @@ def encode_error(error: Error) -> bytes:
     """Return the reply for an error that the command has no reply of its own for."""
     match error:
         case errors.Invalid() | errors.Denied():
-            return _KNOWN_TO_CLIENTS.get(error.reason) or client_error(error.message)
+            return _KNOWN_TO_CLIENTS.get(error.reason) or client_error(error.shown_message)
         case errors.Busy():
             text = f"BUSY {error.retry_seconds} {error.message}"
         case errors.Redirect():

@@ -339,7 +339,7 @@ def test_a_full_quota_refuses_only_the_delete_markers_of_missing_keys(server, pl
     result = plain.delete_objects(Delete={"Objects": [{"Key": "missing"}, {"Key": "there"}]})
     assert [(each["Key"], each["DeleteMarker"]) for each in result["Deleted"]] == [("there", True)]
     assert [(each["Key"], each["Code"]) for each in result["Errors"]] == [("missing", "QuotaExceeded")]
-    assert "bin/fs purge" in result["Errors"][0]["Message"]
+    assert "raise the quota, or remove versions that aren't protected" in result["Errors"][0]["Message"]
 
 
 @pytest.mark.full
