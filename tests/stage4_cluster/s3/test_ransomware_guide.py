@@ -17,7 +17,7 @@ BUCKET = {"Bucket": "backups"}
 
 
 async def destroy_everything(admin, s3):
-    names = [each.name for each in admin.list("backups/") if each.size_bytes]
+    spared, *names = [each.name for each in admin.list("backups/") if each.size_bytes]
     for name in names[0::3]:
         admin.delete(name)
     for name in names[1::3]:
@@ -46,14 +46,18 @@ async def destroy_everything(admin, s3):
         if marker["Key"].startswith("locks/"):
             s3.delete_object(**BUCKET, Key=marker["Key"], VersionId=marker["VersionId"])
     admin.write("backups/snapshots/ransom-note", "pay")
+    admin.touch(spared, expires_in_seconds=3600)
+    doom = {"ID": "doom", "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}
+    s3.put_bucket_lifecycle_configuration(**BUCKET, LifecycleConfiguration={"Rules": [doom]})
     admin.users.new_token("admin")
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(280)
 @needs("restic")
+@needs("aws")
 async def test_a_restic_repository_survives_a_stolen_admin_token(tmp_path):
-    lock, back_up, contain, download, revert, unlock = re.findall(r"```sh\n(.*?)```", GUIDE, re.DOTALL)
+    lock, back_up, contain, clean, download, revert, unlock = re.findall(r"```sh\n(.*?)```", GUIDE, re.DOTALL)
     with cluster() as servers, Client(servers.servers, auth=servers.operator) as operator:
         token = operator.users.add("admin", admin=[""])
         operator.users.remove("anyone")
@@ -62,7 +66,7 @@ async def test_a_restic_repository_survives_a_stolen_admin_token(tmp_path):
         (tmp_path / "docs" / "data").write_bytes(data)
         settings = f"{reader.restic_settings()}\n"
 
-        key = reader.run(f"export QUINTET_USER=admin QUINTET_TOKEN={token}\n{lock}").split()[-1]
+        key = reader.run(f"export QUINTET_USER=admin QUINTET_TOKEN={token}\n{lock.replace('500G', '8M')}").split()[-1]
         reader.run(settings + back_up.replace("THE-KEY", key).replace("/srv/data", "docs"))
         before = datetime.now(UTC).isoformat()
         with (
@@ -71,11 +75,17 @@ async def test_a_restic_repository_survives_a_stolen_admin_token(tmp_path):
         ):
             await destroy_everything(admin, s3)
 
-        recovery = (contain + download + revert).replace("2026-05-04 09:00", before)
-        key = reader.run(settings + recovery).split()[-1]
+        download, revert = (each.replace("2026-05-04 09:00", before) for each in (download, revert))
+        assert "doom" in reader.run(contain)
+        assert "doom" not in reader.run(f"{clean}bin/fs --user operator keep")
+        assert "will expire" in reader.run(settings + download + revert)
+        (remove,) = re.findall(r"`(bin/fs .* rm -r .*)`", GUIDE)
+        key = reader.run(f"{remove}\n{revert}").split()[-1]
         assert (tmp_path / "restored" / "docs" / "data").read_bytes() == data
         check = f"{settings}AWS_ACCESS_KEY_ID=restic AWS_SECRET_ACCESS_KEY={key} restic check --read-data"
         assert "no errors were found" in reader.run(check)
+        (tmp_path / "docs" / "new").write_bytes(noise(2, 1 << 20))
+        assert "saved" in reader.run(check.replace("check --read-data", "backup docs"))
         assert not any(each.expires_in_seconds for each in operator.list("backups/"))
 
         reader.run(unlock)
