@@ -6,6 +6,21 @@ rule_files:
 evaluation_interval: 5m
 
 tests:
+  - name: kept versions keep growing in one cluster, and only during a bulk job in another
+    interval: 5m
+    input_series:
+      - {series: 'quintet_problem{job="steady", instance="a", kind="versions_growing"}', values: 1x14}
+      - {series: 'quintet_problem{job="bulk", instance="a", kind="versions_growing"}', values: 1x6 0x7}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: QuintetServerProblem, exp_alerts: []}
+      - {eval_time: 30m, alertname: QuintetVersionsGrowing, exp_alerts: []}
+      - eval_time: 65m
+        alertname: QuintetVersionsGrowing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: steady, instance: a}
+            exp_annotations:
+              summary: Kept versions will fill the memory or disk of a within 30 days.
+
   - name: one standby stops, and a server has an old report of another
     interval: 5m
     input_series:

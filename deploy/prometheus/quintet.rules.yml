@@ -150,10 +150,18 @@ groups:
           summary: "The standby at {{ $labels.standby }} is {{ $value | humanizeDuration }} behind."
           description: "Read the log of its copy, or retire it with `quintet-fs members remove {{ $labels.standby }}`."
 
+      - alert: QuintetVersionsGrowing
+        # A bulk job raises the warning while it runs. Other alerts cover memory or a disk that fills within the hour.
+        expr: max by (job, instance) (quintet_problem{kind="versions_growing"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Kept versions will fill the memory or disk of {{ $labels.instance }} within 30 days."
+
       - alert: QuintetServerProblem
         # Every kind that has no alert of its own, so that none goes unnoticed.
         expr: >-
-          max by (job, instance, kind) (quintet_problem{kind!~"no_leader|disk_hung|read_only|memory_full|content_damaged|certificate_expiring|clock_skew|backup_old|standby_behind|upgrade_unfinished"}) > 0
+          max by (job, instance, kind) (quintet_problem{kind!~"no_leader|disk_hung|read_only|memory_full|content_damaged|certificate_expiring|clock_skew|backup_old|standby_behind|versions_growing|upgrade_unfinished"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

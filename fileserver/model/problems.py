@@ -32,6 +32,7 @@ SEVERITIES: Final = {
     "disk_full": CRITICAL,
     "memory_full": CRITICAL,
     "disk_nearly_full": WARNING,
+    "versions_growing": WARNING,
     "content_damaged": WARNING,
     "storage_damaged": WARNING,
     "peer_refused": WARNING,
@@ -151,6 +152,7 @@ def _find(status: ServerStatus) -> list[ServerProblem]:
     finders = (
         _serving,
         _room,
+        _growth,
         _content,
         _peers,
         _certificates,
@@ -225,6 +227,27 @@ def _room(status: ServerStatus, server: str) -> _Found:
         message = f"the memory of {server} is nearly full, so the cluster refuses changes"
         advice = "Delete small files or purge kept versions, or give the server more memory."
         yield "memory_full", message, _with_unlocking(advice, status)
+
+
+def _growth(status: ServerStatus, server: str) -> _Found:
+    """Name no prefix, since everybody can read the problems."""
+    memory = status.memory
+    spare_memory = None if memory.free_bytes is None else memory.free_bytes - (memory.reserve_bytes or 0)
+    resources = (
+        ("memory", sum(each.memory_bytes for each in status.growing_rules), spare_memory),
+        ("disk", sum(each.disk_bytes for each in status.growing_rules), status.disk.free_bytes),
+    )
+    short = " and ".join(name for name, needed, free in resources if free is not None and needed > max(free, 0))
+    if not short:
+        return
+    message = f"kept versions are growing at a rate that would fill the {short} of {server} within 30 days"
+    advice = "Add capacity, shorten the retention rule, or exempt busy folders with `bin/fs keep FOLDER --leave-out`."
+    if status.space.locked_rules:
+        advice = (
+            "Add capacity, or move busy files away from the retention rule. A locked rule can keep less only after "
+            "`bin/fs --user operator keep FOLDER --unlock` on a server's machine."
+        )
+    yield "versions_growing", message, f"{advice} `bin/fs health` shows the folders to admins."
 
 
 def _with_unlocking(advice: str, status: ServerStatus) -> str:

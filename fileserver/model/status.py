@@ -139,6 +139,16 @@ class StandbyStatus(_JsonObject):
         return self.behind_seconds or self.filling_seconds
 
 
+class RuleGrowth(_JsonObject):
+    """How much more a retention rule will take within 30 days, if its kept versions keep growing as they do."""
+
+    prefix: str = ""
+    busiest: str = ""
+    """The subfolder with most of the recent changes, or else the prefix."""
+    memory_bytes: int = 0
+    disk_bytes: int = 0
+
+
 class ServerStatus(_JsonObject):
     """The state of a server, and of its cluster as far as the server knows."""
 
@@ -187,6 +197,7 @@ class ServerStatus(_JsonObject):
     disk: Room = _nested(Room, "disk", {})
     memory: Room = _nested(Room, "memory", {})
     space: Overhead = _nested(Overhead, "space", {})
+    growing_rules: Sequence[RuleGrowth] = _nested(RuleGrowth, "growing_rules", [])
     content: ContentStatus = _nested(ContentStatus, "content", {})
     damaged: Sequence[str] = ()
     """The segments, snapshots and state files that the server has yet to repair."""

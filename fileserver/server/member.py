@@ -166,6 +166,7 @@ async def open_member(
     chores: Tasks = (
         partial(backend.memory.watch, store, blobs),
         partial(backend.disk.watch, directory, blobs.states.saved),
+        backend.growth.watch,
         partial(backend.date_exchange.run, _log_event),
         partial(backend.survey.run, store, directory),
         encryption.follow_files,

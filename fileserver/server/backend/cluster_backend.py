@@ -34,6 +34,7 @@ from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.server.resources.directory_survey import DirectorySurvey
 from fileserver.server.resources.disk_usage import DiskUsage
+from fileserver.server.resources.growth_watch import GrowthWatch
 from fileserver.server.resources.memory_watch import MemoryWatch
 from fileserver.server.service.accounting.answer_times import AnswerTimes
 from fileserver.server.service.backend import ClockCallback
@@ -88,6 +89,7 @@ class ClusterBackend:
         self.answer_times: Final = AnswerTimes()
         self.memory: Final = MemoryWatch()
         self.disk: Final = DiskUsage()
+        self.growth: Final = GrowthWatch(store)
         self.survey: Final = DirectorySurvey()
         self.comparison: Final = Comparison(store, blobs, node, runtime)
         self._config: Final = config
@@ -337,6 +339,7 @@ class ClusterBackend:
         )
         status = ServerStatus(
             **most.json,
+            growing_rules=[*self.growth.forecasts],
             checkpoint=self.comparison.status(),
             certificates=self._certificates(),
             duplicates=self._duplicates(),

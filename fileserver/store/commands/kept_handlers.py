@@ -341,6 +341,8 @@ def _remove_if_due(name: Name, version: int, state: State, due: Due) -> None:
             if rule is not None:
                 place = state.kept.remove_temporary_versions(place, rule, now)
             state.kept.remove_at(place, now)
+            if row.flags & KEPT:
+                state.kept.rules.note_pruned(row, state.clock_us)
 
 
 # Backups

@@ -66,6 +66,16 @@ CASES = [
     ({"open_to_anyone": True}, "open_to_anyone", "anybody may write files without signing in"),
     ({"open_to_anyone": True, "users": 0}, "open_to_anyone", "bin/fs users add admin"),
     ({"encrypted_disks": True, "servers": [{"id": 3}]}, "encrypted_disks_differ", "isn't declared by server 3"),
+    ({"growing_rules": [{"disk_bytes": 5}] * 2, "disk": {"free_bytes": 9}}, "versions_growing", "fill the disk of"),
+    (
+        {
+            "growing_rules": [{"memory_bytes": 5}],
+            "memory": {"free_bytes": 9, "reserve_bytes": 5},
+            "space": {"locked_rules": 1},
+        },
+        "versions_growing",
+        "fill the memory of",
+    ),
     ({"tls_only_buckets": ["b"], "servers": [{"id": 3, "plain_ports": ["s3"]}]}, "tls_policy_broken", "the port s3"),
     ({"clock_skew_seconds": -3600}, "clock_skew", "3,600 s behind"),
     ({"standbys": [{"address": "b:1", "behind_seconds": 301}]}, "standby_behind", "at b:1 is more than 5 minutes"),
@@ -101,6 +111,7 @@ def test_every_kind_has_a_case() -> None:
     [
         {},
         {"behind_entries": 1000},
+        {"growing_rules": [{"memory_bytes": 5, "disk_bytes": 5}], "memory": {"free_bytes": 5}},
         {"encrypted_disks": True, "servers": [{"id": 1, "encrypted_disks": True}]},
         {"tls_only_buckets": ["b"], "servers": [{"id": 1, "plain_ports": []}]},
         {"disk_wait_seconds": 2.9},

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -25,11 +25,13 @@ from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import advice_as_typed
 from fileserver.local_cluster.registry import USUAL_SERVERS, default_servers
 from fileserver.model.problems import named
-from fileserver.model.status import HIDDEN, ServerStatus
+from fileserver.model.status import HIDDEN, RuleGrowth, ServerStatus
 
 POLL_SECONDS: Final = 0.25
 ANSWER_SECONDS: Final = 2.0
 CATCH_UP_SECONDS: Final = 3.0
+_WITH_HIDDEN_NAMES: Final = frozenset({"tls_policy_broken", "versions_growing"})
+_SIGNIFICANT_SHARE: Final = 1 / 10
 
 
 @click.command()
@@ -58,8 +60,8 @@ def health(cluster: ClusterAccess, wait: float, without: tuple[int, ...], as_jso
     Use --without before you stop a server, and --wait after you start it.
     """
     verdict = _await_verdict(cluster, time.monotonic() + wait, frozenset(without))
-    if "tls_policy_broken" in verdict.problem_kinds:
-        verdict = _with_bucket_names(cluster, verdict)
+    if not _WITH_HIDDEN_NAMES.isdisjoint(verdict.problem_kinds):
+        verdict = _with_names(cluster, verdict)
     if as_json:
         print_json(ok=not verdict.obstacles, obstacles=verdict.obstacles, warnings=verdict.warnings)
     else:
@@ -71,18 +73,32 @@ def health(cluster: ClusterAccess, wait: float, without: tuple[int, ...], as_jso
         sys.exit(Exit.NOT_APPLIED)
 
 
-def _with_bucket_names(cluster: ClusterAccess, verdict: Verdict) -> Verdict:
+def _with_names(cluster: ClusterAccess, verdict: Verdict) -> Verdict:
     """Add the names that the public status hides, if the user may see them. Nothing else here needs a sign-in."""
     options = cluster.client_options()._replace(timeout_seconds=CATCH_UP_SECONDS)
     try:
         with Client(**options._asdict()) as client:
-            names = ServerStatus.parse(client.status()).tls_only_buckets
+            status = ServerStatus.parse(client.status())
     except ClientError:
         return verdict
-    if not names or HIDDEN in names:
-        return verdict
-    warning = f"the TLS-only policies of these buckets are no longer true: {', '.join(names)}"
-    return attrs.evolve(verdict, warnings=[*verdict.warnings, warning])
+    warnings = [*verdict.warnings]
+    buckets = status.tls_only_buckets
+    if "tls_policy_broken" in verdict.problem_kinds and buckets and HIDDEN not in buckets:
+        warnings.append(f"the TLS-only policies of these buckets are no longer true: {', '.join(buckets)}")
+    if "versions_growing" in verdict.problem_kinds:
+        warnings += _describe_growth(status.growing_rules)
+    return attrs.evolve(verdict, warnings=warnings)
+
+
+def _describe_growth(rules: Sequence[RuleGrowth]) -> Iterator[str]:
+    """Describe the rules that have a significant share in the growth."""
+    memory_bytes_min = _SIGNIFICANT_SHARE * max((each.memory_bytes for each in rules), default=0)
+    disk_bytes_min = _SIGNIFICANT_SHARE * max((each.disk_bytes for each in rules), default=0)
+    for rule in rules:
+        if rule.prefix != HIDDEN and (rule.memory_bytes > memory_bytes_min or rule.disk_bytes > disk_bytes_min):
+            cost = f"{rule.memory_bytes >> 20:,} MiB of memory and {rule.disk_bytes >> 20:,} MiB of disk space"
+            where = "" if rule.busiest == rule.prefix else f"; most recent changes are in {rule.busiest}"
+            yield f"at this rate, the retention rule for {rule.prefix or 'all files'} will take another {cost}{where}"
 
 
 def _await_verdict(cluster: ClusterAccess, deadline: float, without: Collection[int]) -> Verdict:

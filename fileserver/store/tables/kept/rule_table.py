@@ -26,6 +26,7 @@ from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, KeepRule, Rul
 from fileserver.model.keeping.lifecycle import LifecycleIndex, LifecycleRule, key_of
 from fileserver.model.rule_set import SKIPPED, RuleSet
 from fileserver.model.s3.buckets import bucket_of
+from fileserver.store.tables.kept.row import Row
 
 NAMES_WITH_GAPS_MAX: Final = 1000
 GAPS_MAX: Final = 8
@@ -94,6 +95,8 @@ class RuleTable:
     """The buckets that have a default retention."""
     revision: int = attrs.field(default=0, init=False)
     """Counts the changes of rules, and of rows, that can make something due at once. It isn't replicated."""
+    aged_out: dict[Name, tuple[int, int]] = attrs.field(factory=dict, init=False)
+    """How many versions and bytes this server has removed because of each rule's age. It isn't replicated."""
     _last_lifecycle: LifecycleIndex = attrs.field(factory=LifecycleIndex, init=False)
     """A cache. Searches and their removals go through one bucket after the other."""
     _gaps: OrderedDict[Name, tuple[_Span, ...]] = attrs.field(factory=OrderedDict, init=False)
@@ -185,6 +188,13 @@ class RuleTable:
                 return rule
         return None
 
+    def note_pruned(self, row: Row, clock_us: int) -> None:
+        """Count a removed version in `aged_out`, if it had reached the age of its rule."""
+        rule = self.limiting(row.name, row.until)
+        if rule is not None and 0 < rule.age_us <= clock_us - row.until_clock_us:
+            versions, charged_bytes = self.aged_out.get(rule.prefix, (0, 0))
+            self.aged_out[rule.prefix] = versions + 1, charged_bytes + row.charged_bytes
+
     def lifecycle_of(self, name: Name) -> Sequence[LifecycleRule]:
         """Return the lifecycle rules of a file's bucket whose prefix matches the file."""
         rules = self.lifecycles.get(bucket_of(name), ())
@@ -219,6 +229,7 @@ class RuleTable:
     def remove(self, rule: KeepRule) -> None:
         """Remove a rule that has no others within it, or is within another one."""
         del self.by_prefix[rule.prefix]
+        self.aged_out.pop(rule.prefix, None)
         self.revision += 1
         self._prefixes.remove(rule.prefix)
         place = bisect_right(self._roots, rule.prefix) - 1
