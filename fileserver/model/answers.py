@@ -13,6 +13,7 @@ import attrs
 
 from fileserver.model.blobs import Location
 from fileserver.model.contents import Content
+from fileserver.model.copy_records import CopyRecord
 from fileserver.model.events import Amendment, Event
 from fileserver.model.file_locks import Claim
 from fileserver.model.files import DATE_US_MAX, File, Name
@@ -156,6 +157,13 @@ class Link:
 
 
 @value
+class CopyRecords:
+    """What a cluster has recorded as the target of copies."""
+
+    records: Sequence[CopyRecord]
+
+
+@value
 class Quotas:
     """Quotas, with how much of them is used."""
 
@@ -201,6 +209,7 @@ Answer: TypeAlias = (
     | Link
     | BucketSettings
     | Quotas
+    | CopyRecords
     | Status
     | Watching
     | WatchProgress

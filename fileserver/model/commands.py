@@ -784,6 +784,43 @@ class RetireStandby:
     address: bytes
 
 
+@command(150, "track changes", since=9, needs_memory=False, needs_disk=False)
+class TrackChanges:
+    """Begin to record who changes the files with the prefix ``name`` (:mod:`fileserver.model.copy_records`)."""
+
+    name: Name
+
+
+@command(151, "accept changes", since=9, needs_memory=False, needs_disk=False)
+class AcceptChanges:
+    """Declare the foreign changes up to a tick harmless or discarded, and a cluster the source of the prefix ``name``.
+
+    The record of that prefix replaces those of longer ones. The result is 1 if anything was on record, and otherwise 0.
+    """
+
+    name: Name
+    source_id: bytes
+    tick: int
+
+
+@command(152, "copy step", since=9, needs_memory=False, needs_disk=False)
+class CopyStep:
+    """Mark a transaction as that of the copy of the prefix ``name``. The last five fields are its `CopyProgress`.
+
+    Unless it is forced, abort it if the record has foreign changes, another source, or fewer ``transactions``.
+    """
+
+    name: Name
+    source_id: bytes
+    is_forced: bool
+    transactions: int
+    version: int
+    tick: int
+    newest_name: Name
+    newest_version: int
+    newest_modified_us: int
+
+
 @command(18, "checkpoint", needs_disk=False)
 class Checkpoint:
     """Have all servers hash their files as they are at this point of the log."""
@@ -990,6 +1027,7 @@ TransactionCommand: TypeAlias = (
     | CheckIdentity
     | CheckLease
     | CheckUnlocked
+    | CopyStep
     | SetAttributes
     | Copy
     | Rename
@@ -1046,6 +1084,8 @@ Command: TypeAlias = (
     | KeepReceipt
     | NoteStandby
     | RetireStandby
+    | TrackChanges
+    | AcceptChanges
     | Checkpoint
     | ReportDigest
     | ForgetContent

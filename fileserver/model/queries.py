@@ -190,6 +190,14 @@ class GetRights:
 
 
 @value
+class ListCopyRecords:
+    """Ask for the `CopyRecords` that cover any file with a prefix. A client that can't read all of it gets none."""
+
+    with_changes: bool
+    prefix: Name = b""
+
+
+@value
 class ListQuotas:
     """Ask for the `Quotas` of the files that the client may read."""
 
@@ -356,6 +364,7 @@ SimpleQuery: TypeAlias = (
     | MayWrite
     | Share
     | ListQuotas
+    | ListCopyRecords
     | GetRights
     | GetStatus
 )

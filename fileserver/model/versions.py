@@ -172,3 +172,5 @@ LOCK_FIELD_SINCE: Final = 9
 """Being a lock is a field of one version, which nothing inherits (:mod:`fileserver.model.lock_marks`)."""
 REVERTS_CHARGED_ONCE_SINCE: Final = 9
 """Quotas count content once if a revert has brought it back (:mod:`fileserver.store.tables.kept.restored`)."""
+COPY_RECORDS_SINCE: Final = 9
+"""The target of a copy or a restore records the changes by other clients (:mod:`fileserver.model.copy_records`)."""

@@ -34,6 +34,7 @@ from fileserver.model.files import MICROSECONDS, File, Name, flags_of, remaining
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.queries import Dump, ListAllVersions, ListFiles, ListRules, ListVersions, Log, StreamQuery
 from fileserver.model.s3.buckets import BucketSettings
+from fileserver.model.schema import to_json
 from fileserver.model.users import TOKEN, User
 from fileserver.protocol.details import encode_attributes, encode_attributes_of, encode_entry, encode_version
 from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY
@@ -188,6 +189,8 @@ def encode_answer(answer: answers.Answer) -> bytes | Sequence[Piece]:  # noqa: C
             return _sized(b"LINK", [url.encode()])
         case BucketSettings():
             return _sized(b"BUCKET", [answer.encoded])
+        case answers.CopyRecords(records):
+            return _sized(b"COPIES", [to_json(record) + b"\n" for record in records])
         case answers.Quotas(quotas):
             items = [(it.bytes_max, it.files_max, it.shown_bytes, it.used_files, it.prefix) for it in quotas]
             return _sized(b"QUOTAS", [b"%d %d %d %d %b\n" % item for item in items])

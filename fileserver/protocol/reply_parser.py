@@ -34,6 +34,7 @@ from fileserver.model import answers
 from fileserver.model.answers import DONE, Contents, EventPage, Excerpt, FilePage
 from fileserver.model.blobs import BlobId, Location
 from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.copy_records import CopyRecord
 from fileserver.model.errors import Error
 from fileserver.model.events import Amendment, Event
 from fileserver.model.file_locks import Claim, parse_spans
@@ -43,7 +44,7 @@ from fileserver.model.metadata_table import Origin
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, BucketSettings
-from fileserver.model.schema import UnknownField
+from fileserver.model.schema import UnknownField, from_json
 from fileserver.model.users import BACKUP_LEVELS, LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
 from fileserver.protocol.details import parse_attributes, parse_entry, parse_version
@@ -450,6 +451,10 @@ def _locks(_size: bytes, content: bytes) -> answers.Locks:
     return answers.Locks([Claim(lease, parse_spans(spans), is_wanted == b"1") for lease, is_wanted, spans in matches])
 
 
+def _copy_records(_size: bytes, content: bytes) -> answers.CopyRecords:
+    return answers.CopyRecords([from_json(CopyRecord, line) for line in content.splitlines()])
+
+
 def _quotas(_size: bytes, content: bytes) -> answers.Quotas:
     matches = _QUOTA.rows(content)
     return answers.Quotas([Quota(prefix, *map(int, numbers)) for *numbers, prefix in matches])
@@ -535,6 +540,7 @@ _FORMS: Final = {
     b"LINK": _Form(b"LINK <size>", lambda _size, url: answers.Link(url.decode())),
     b"BUCKET": _Form(b"BUCKET <size>", lambda _size, encoded: BucketSettings.parse(encoded)),
     b"LOCKS": _Form(b"LOCKS <size>", _locks),
+    b"COPIES": _Form(b"COPIES <size>", _copy_records),
     b"QUOTAS": _Form(b"QUOTAS <size>", _quotas),
     b"UPLOADS": _Form(b"UPLOADS <size>", _uploads),
     b"PARTS": _Form(b"PARTS <size>", _parts),

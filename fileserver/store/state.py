@@ -24,6 +24,7 @@ from fileserver.store.tables.amendments import Amendments
 from fileserver.store.tables.bucket_table import BucketTable
 from fileserver.store.tables.checkpoint import CheckpointState
 from fileserver.store.tables.clients import ClientTable
+from fileserver.store.tables.copy_table import CopyTable
 from fileserver.store.tables.date_table import DateTable
 from fileserver.store.tables.files.file_map import FileMap
 from fileserver.store.tables.files.file_table import FileTable
@@ -92,6 +93,7 @@ class State:
     last_backup_us: int = attrs.field(default=0, init=False)
     """The date at which the last backup was completed; 0 if there was none since the start or the restore."""
     standbys: tuple[StandbyRecord, ...] = attrs.field(default=(), init=False, repr=False)
+    copies: CopyTable = attrs.field(factory=CopyTable, init=False, repr=False)
     unfinished_import: Import | None = attrs.field(default=None, init=False)
     """Set while the store loads a backup. It makes no other changes then."""
     cluster_version: int = attrs.field(default=1, init=False)

@@ -439,6 +439,8 @@ class Store(State):
             text += f" {self.last_backup_us}"
         for standby in self.standbys:
             text += f" {fingerprint_of(standby):x}"
+        if self.copies.by_prefix:
+            text += f" {len(self.copies.by_prefix)} {self.copies.last_tick} {self.copies.names_bytes}"
         if self.buckets.by_prefix:
             text += f" {self.buckets.digest:x}"
         if self.locks.leases:

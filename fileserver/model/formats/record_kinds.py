@@ -11,6 +11,7 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 from fileserver.model.admissions import Admissions
+from fileserver.model.copy_records import CopyRecord
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Gap, KeepRule
 from fileserver.model.keeping.lifecycle import LifecycleRule
@@ -69,6 +70,7 @@ KINDS: Final[dict[str, type]] = {
     "rule-gaps": RuleGaps,
     "file-gaps": FileGaps,
     "standby": StandbyRecord,
+    "copy": CopyRecord,
 }
 _WORDS: Final = {kind: word.encode() for word, kind in KINDS.items()}
 

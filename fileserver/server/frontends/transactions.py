@@ -16,6 +16,7 @@ from fileserver.model.commands import (
     Cas,
     CheckUnlocked,
     Command,
+    CopyStep,
     Patch,
     Proposal,
     PutPart,
@@ -66,7 +67,7 @@ class Transaction:
         self._staging: Staging | None = None
         self._announced: list[Error | None] = []  # The outcome of the request whose content is arriving, if any.
         self._error: Error | None = None  # What `commit` returns instead of the proposal.
-        self._attributes = self._content_bytes = self._metadata_bytes = self._held_bytes = self._lock_checks = 0
+        self._attributes = self._content_bytes = self._metadata_bytes = self._held_bytes = self._guards = 0
 
     @property
     def size_bytes(self) -> int:
@@ -116,11 +117,11 @@ class Transaction:
             return self._refuse(_NOT_ALLOWED)
         if request.once is not None:
             return self._refuse("once belongs in front of commit, not in front of a change in a transaction")
-        # Checks of locks have a limit of their own, so that adding them never splits a transaction.
-        if type(command) is CheckUnlocked:
-            self._lock_checks += 1
-        other_commands = len(self._commands) + 1 - self._lock_checks
-        if max(self._lock_checks, other_commands) > TRANSACTION_COMMANDS_MAX:
+        # Checks of locks and copy steps have a limit of their own, so that adding them never splits a transaction.
+        if type(command) in (CheckUnlocked, CopyStep):
+            self._guards += 1
+        other_commands = len(self._commands) + 1 - self._guards
+        if max(self._guards, other_commands) > TRANSACTION_COMMANDS_MAX:
             return self._refuse(f"a transaction has at most {TRANSACTION_COMMANDS_MAX} requests")
         metadata_bytes = metadata_bytes_in(command)
         attributes = getattr(command, "attributes", ())

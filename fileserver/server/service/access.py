@@ -271,6 +271,8 @@ class AccessControl:
                 command = asked[0]
                 if isinstance(command, commands.Purge | commands.DeleteVersion):
                     self._record("versions removed", recipient, author, name=command.name)
+                elif isinstance(command, commands.AcceptChanges) and result:
+                    self._record("standby changes accepted", recipient, author, name=command.name)
                 elif isinstance(command, commands.NoteBackup):
                     self._record("backup completed", recipient, author)
 

@@ -21,6 +21,7 @@ from fileserver.model.settings import USERS_BYTES_MAX
 from fileserver.model.users import ANYONE, grants_backups, is_deceptive
 from fileserver.model.versions import (
     BACKUP_USERS_SINCE,
+    COPY_RECORDS_SINCE,
     DECEPTIVE_NAMES_REFUSED_SINCE,
     NAMED_FIELDS_SINCE,
     PROTECTED_RATE_LIMITS_SINCE,
@@ -29,6 +30,7 @@ from fileserver.model.versions import (
     SECRET_DATES_SINCE,
 )
 from fileserver.store.commands.changes import Changes, Role
+from fileserver.store.commands.copy_handlers import note_restore
 from fileserver.store.commands.file_handlers import parameters, require_version
 from fileserver.store.formats import checkpoints
 from fileserver.store.meter import Work
@@ -239,6 +241,8 @@ def end_import(command: commands.EndImport, state: State) -> Work[int]:
     state.load_rules(settings.rule_set)
     state.dated_clock_us = state.clock_us
     state.unfinished_import = None
+    if state.cluster_version >= COPY_RECORDS_SINCE:
+        note_restore(state)
     state.on_rules_changed()
     return 0
 

@@ -23,7 +23,7 @@ from itertools import islice
 from typing import ClassVar, Final
 
 from fileserver.model.blobs import LONGEST_HOLE
-from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, ZEROS_MAX
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, ZEROS_MAX, CopyStep
 from fileserver.model.contents import (
     PIECE_BYTES,
     Content,
@@ -128,6 +128,8 @@ class Changes:
         """Set by a handler if its command hasn't done what its audit event says, such as bypassing a retention."""
         self.new_protections: dict[Name, Protection] = {}
         """For the versions that the transaction writes."""
+        self.copy_step: CopyStep | None = None
+        """Set if the transaction comes from ``copy``."""
         self.meter = state.meter
         self.effects: list[Effect] = []
         self.upload_change: UploadChange | None = None
@@ -142,7 +144,7 @@ class Changes:
 
     def commit(self) -> Work[None]:
         """Record all effects, or raise `Refused` and change nothing."""
-        commit = Commit(self._state, self.rights, self.client, self._kept_changes)
+        commit = Commit(self._state, self.rights, self.client, self._kept_changes, self.copy_step)
         return commit.record(self.effects, self.upload_change)
 
     # Files

@@ -10,8 +10,10 @@ from typing import TypeAlias
 
 import attrs
 
+from fileserver.model.commands import CopyStep
 from fileserver.model.events import Amendment
 from fileserver.model.files import File, Name
+from fileserver.model.lock_marks import is_lock
 from fileserver.model.users import Rights
 from fileserver.store.commands.effects import APPEND, DELETE, Effect, unused_in
 from fileserver.store.commands.kept_changes import KeptChanges
@@ -33,6 +35,7 @@ class Commit:
     _rights: Rights
     _client: bytes
     _kept_changes: type[KeptChanges] = KeptChanges
+    _copy_step: CopyStep | None = None
 
     def record(self, effects: Sequence[Effect], upload: UploadChange | None) -> Work[None]:
         """Record all effects, or raise `Refused` and change nothing."""
@@ -98,6 +101,8 @@ class Commit:
         table = state.table
         if effects[-1].version > state.version + 1:
             history.transactions.add(state.version + 1, effects[-1].version)
+        if state.copies.by_prefix:
+            self._add_to_copy_records(effects)
         moved: _Moved = {}
         amended = []
         for effect in effects:
@@ -120,6 +125,14 @@ class Commit:
         for name in amended:
             if file := table.get(name):  # The same transaction may have replaced or deleted it.
                 state.amendments.add(Amendment(state.version, file.version, file.deadline_us, name))
+
+    def _add_to_copy_records(self, effects: Sequence[Effect]) -> None:
+        state = self._state
+        counted = [effect for effect in effects if _is_change_of_data(effect)]
+        source_id = None if self._copy_step is None else self._copy_step.source_id
+        state.copies.note_changes([effect.name for effect in counted], state.date_us, state.table.files, source_id)
+        if source_id is not None:
+            state.copies.note_replaced([effect.name for effect in counted if effect.kind is not None], source_id)
 
     def _add_to_history(self, effect: Effect, moved: _Moved) -> None:
         name = effect.name
@@ -154,6 +167,15 @@ class Commit:
             lineage = self._state.history.detach(name, file)
             moved[name, file.version] = lineage
         return lineage
+
+
+def _is_change_of_data(effect: Effect) -> bool:
+    """Return whether a client has changed anything but a lock."""
+    old = effect.old
+    new = effect.new
+    if effect.is_by_lifecycle or old == new:
+        return False
+    return (new is not None and not is_lock(new)) or (old is not None and not is_lock(old))
 
 
 def _own_bytes(edit: Effect, start: int, end: int) -> int:

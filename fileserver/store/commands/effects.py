@@ -47,6 +47,7 @@ class Effect:
     is_revert: bool = False
     restores: int = 0
     """The version of the same name whose content a revert or a copy brings back."""
+    is_by_lifecycle: bool = False
 
     @property
     def freed_bytes(self) -> int:

@@ -57,6 +57,7 @@ from fileserver.model.versions import (
     STRANGERS_FORGOTTEN_SINCE,
 )
 from fileserver.store.commands.changes import Changes
+from fileserver.store.commands.copy_handlers import finish_step
 from fileserver.store.commands.handlers import handle
 from fileserver.store.commands.lock_handlers import note_transaction
 from fileserver.store.commands.protection_handlers import check_new_protections, set_new_protections
@@ -257,6 +258,8 @@ def _run_transaction(state: State, commands: Sequence[Command], changes: Changes
         return Aborted(refused.error, len(commands) - 1)
     if changes.new_protections:
         yield from set_new_protections(state, changes)
+    if changes.copy_step is not None:
+        finish_step(changes.copy_step, state)
     if commands and type(commands[0]) is CheckLease:
         note_transaction(state, commands[0].lease, commands)
     return state.version

@@ -11,6 +11,7 @@ from fileserver.model.errors import WrongVersion
 from fileserver.model.files import File
 from fileserver.store.commands import (
     admin_handlers,
+    copy_handlers,
     file_handlers,
     kept_handlers,
     memcached_handlers,
@@ -147,6 +148,12 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
             standby_handlers.note_standby(command, changes)
         case commands.RetireStandby():
             standby_handlers.retire_standby(command, changes)
+        case commands.TrackChanges():
+            copy_handlers.track_changes(command, changes)
+        case commands.AcceptChanges():
+            return copy_handlers.accept_changes(command, changes)
+        case commands.CopyStep():
+            copy_handlers.begin_step(command, changes)
         case commands.Checkpoint():
             return admin_handlers.checkpoint(command, changes.state_as(Role.OPERATOR))
         case commands.ReportDigest():

@@ -312,6 +312,7 @@ def remove_due(command: commands.RemoveDue, changes: Changes) -> None:
     elif file is not None and file.version == command.version:
         if due.has_expired(name, file):
             changes.delete(name)
+            changes.effects[-1].is_by_lifecycle = True
     else:
         _remove_if_due(name, command.version, state, due)
 

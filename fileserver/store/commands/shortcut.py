@@ -26,7 +26,7 @@ _UNPACKED_AT_ONCE: Final = 200
 """This many scattered files take about 20 ms, and their pages stay open between the steps of a run."""
 
 
-def write_all(state: State, writes: Writes) -> Work[range | None]:
+def write_all(state: State, writes: Writes) -> Work[range | None]:  # noqa: C901 - a hot path, so no calls
     """Execute a run of writes and return their versions. If any might be refused, change nothing and return None."""
     names = writes.names
     authors = writes.authors
@@ -69,6 +69,8 @@ def write_all(state: State, writes: Writes) -> Work[range | None]:
     deadlines = tuple(map(deadline_after, writes.exptimes, repeat(clock_us))) if writes.exptimes else ()
     if state.kept.rules.by_prefix:
         yield from state.meter.for_each(_with_rules(state, writes, authors, deadlines), state.kept.record)
+    if state.copies.by_prefix:
+        state.copies.note_changes(names, state.date_us, state.table.files)
     replaced = state.table.put_all(names, last_version, deadlines, writes.contents, writes.attributes, state.date_us)
     state.version += len(names)
     state.history.add_writes((names, writes.contents, writes.sizes, clock_us, deadlines, authors), *replaced)

@@ -22,6 +22,7 @@ import cbor2
 
 from fileserver.model.admissions import Admissions
 from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.copy_records import CopyRecord
 from fileserver.model.files import File, Name, PackedOrigin
 from fileserver.model.formats.record_kinds import parse_record, record_lines, records_of
 from fileserver.model.metadata_table import Origin
@@ -67,9 +68,9 @@ def admissions_chunk(admissions: Admissions) -> bytes:
     return chunk
 
 
-def standby_chunks(standbys: Sequence[StandbyRecord]) -> Iterator[bytes]:
-    """Encode the standbys. Released cluster versions have none."""
-    return _record_chunks(standbys)
+def standby_chunks(records: Sequence[StandbyRecord | CopyRecord]) -> Iterator[bytes]:
+    """Encode the records of copies from and to this cluster."""
+    return _record_chunks(records)
 
 
 def rule_chunks(totals: KeptTotals, rule_set: RuleSet) -> Iterator[bytes]:

@@ -26,6 +26,7 @@ import cbor2
 from fileserver.model.admissions import Admissions
 from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
+from fileserver.model.copy_records import CopyRecord
 from fileserver.model.files import Attributes, File, as_file, with_flags
 from fileserver.model.formats.record_kinds import rule_set_among
 from fileserver.model.formats.released.origins import unfold_origin
@@ -102,6 +103,7 @@ class StoreSnapshot:
         self._admissions = state.admissions
         self._last_backup_us = state.last_backup_us
         self._standbys = state.standbys
+        self._copies = state.copies.overlapping()
         self._lock_chunks = lock_chunks(state.locks)
         self._quotas = [*state.table.quotas.by_prefix.values()]  # Only what they use changes in place.
         self._view = state.table.view_of_unpacked()
@@ -167,7 +169,7 @@ class StoreSnapshot:
             yield self._encoding.admissions_chunk(self._admissions)
         if self._last_backup_us:
             yield cbor2.dumps((chunks.BACKUP, self._last_backup_us))
-        yield from record_chunks.standby_chunks(self._standbys)
+        yield from record_chunks.standby_chunks([*self._standbys, *self._copies])
         yield from self._lock_chunks
         current_versions = yield from self._table_chunks()
         if self._pages is not None:
@@ -371,6 +373,8 @@ class StoreRestore:
                     state.admissions = record
                 case StandbyRecord():
                     state.standbys += (record,)
+                case CopyRecord():
+                    state.copies.put(record)
         state.load_rules(rule_set_among(records))
 
     def _read_last_credential(self, fields: list[Any]) -> None:

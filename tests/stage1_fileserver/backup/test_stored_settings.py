@@ -17,6 +17,7 @@ from fileserver.client import Client
 from fileserver.client.session import run as run_call
 from fileserver.model.admissions import Admissions
 from fileserver.model.commands import BeginImport, Checkpoint, EndImport
+from fileserver.model.copy_records import CopyRecord, ForeignChange
 from fileserver.model.formats.record_kinds import (
     KINDS,
     BucketLifecycle,
@@ -63,7 +64,13 @@ IN_BACKUPS = [
     RuleGaps(b"s/", GAPS),
     FileGaps(b"s/a", GAPS),
 ]
-ALL = [*IN_BACKUPS, RestoredBucket(b"s/", 9), filled(Admissions()), filled(StandbyRecord(b"s/", b"host:1", b"id"))]
+ALL = [
+    *IN_BACKUPS,
+    RestoredBucket(b"s/", 9),
+    filled(Admissions()),
+    filled(StandbyRecord(b"s/", b"host:1", b"id")),
+    filled(CopyRecord(b"s/", changes=(filled(ForeignChange(b"s/a", 1)),))),
+]
 
 
 def store_with(records):
@@ -78,6 +85,8 @@ def store_with(records):
             store.admissions = record
         elif isinstance(record, StandbyRecord):
             store.standbys = (record,)
+        elif isinstance(record, CopyRecord):
+            store.copies.put(record)
     store.load_rules(rule_set_among(records))
     return store
 
@@ -89,7 +98,7 @@ def test_the_examples_cover_every_kind():
 def test_a_snapshot_has_every_field():
     store = restored(store_with(ALL).snapshot())
     found = [*store.users.by_name.values(), *store.quotas, *records_of(store.rule_set()), store.admissions]
-    found += store.standbys
+    found += [*store.standbys, *store.copies.overlapping()]
     assert sorted(found, key=repr) == sorted(ALL, key=repr)
 
 

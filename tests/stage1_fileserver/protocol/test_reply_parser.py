@@ -17,6 +17,7 @@ from fileserver.model.answers import Contents, DumpHead, EventPage, FilePage
 from fileserver.model.blobs import BlobId, Location
 from fileserver.model.commands import Aborted, Delete, Proposal
 from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.copy_records import CopyRecord, ForeignChange
 from fileserver.model.errors import Reason
 from fileserver.model.events import Amendment, Event, EventKind
 from fileserver.model.files import (
@@ -128,6 +129,7 @@ def rows(items: Sequence[Item]) -> list[Any]:
 
 
 @given(st.lists(ANSWERS, max_size=4), CUTS)
+@example([answers.CopyRecords([CopyRecord(b"d/", changes=(ForeignChange(b"d/a", 5),))])], [])
 @example([answers.Users([User(b"anna", 0, HIDDEN_TOKEN, ((b"backup", b""),))], {b"anna": b"0f"})], [])
 @example([answers.Key(3, b"new", (answers.Key(1, b"a,b:c"), answers.Key(2, b"old")))], [])
 @example([answers.Metadata(File(7, 0, 3, b""), 0)], [])

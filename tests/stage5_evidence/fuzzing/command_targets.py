@@ -11,6 +11,7 @@ from typing import Final
 from fileserver.model import contents
 from fileserver.model.commands import (
     AbortUpload,
+    AcceptChanges,
     AddToCounter,
     BeginUpload,
     CasKeepingExpiry,
@@ -27,6 +28,7 @@ from fileserver.model.commands import (
     Copy,
     CopyPart,
     CopyStaging,
+    CopyStep,
     CopyVersion,
     DeleteAll,
     DeleteGovernedVersion,
@@ -81,6 +83,7 @@ from fileserver.model.commands import (
     SetUser,
     StageBlob,
     TouchVersion,
+    TrackChanges,
     Truncate,
     Unlock,
     Unseal,
@@ -182,6 +185,10 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (
         *(propose(NoteStandby(prefix, b"host:1", b"id", 0, 1, 1)) for prefix in (b"", b"d/")),
         propose(RetireStandby(b"d/", b"host:1")),
+    ),
+    (
+        *map(propose, (TrackChanges(b"d/"), Write(b"d/a", b"1"), AcceptChanges(b"d/", b"id", 2**60))),
+        together(propose(CopyStep(b"d/", b"id", False, 0, 1, 0, b"d/a", 1, 1)), write(b"d/a")),
     ),
     (write(b"n", b"1", flags=5), *map(propose, (Increment(b"n", b"+1"), Fetch(b"n", 9, add_flags=8), Flush(1)))),
     (once(b"job", 1, propose(AddToCounter(b"n", -5, 9))), propose(AddToCounter(b"n", -(2**63)))),

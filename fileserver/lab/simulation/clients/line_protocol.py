@@ -23,6 +23,7 @@ from fileserver.model.commands import (
     CheckUnlocked,
     CompleteUpload,
     Copy,
+    CopyStep,
     CopyVersion,
     Delete,
     DeleteAll,
@@ -169,7 +170,7 @@ def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one 
         case CompleteUpload():
             fields = once, what.name, what.upload, what.revision, len(bytes_in(what)), bytes_in(what)
             return b"%bupload-complete %b %b %d %d\r\n%b" % fields
-        case Revert() | CopyVersion() | MarkDeleted() | CheckLease():
+        case Revert() | CopyVersion() | MarkDeleted() | CheckLease() | CopyStep():
             raise AssertionError(f"only the keeping client and mounts send {what}, and they need no encoder")
         case Read():
             assert not isinstance(what.version, At), "only the keeping client asks for instants"

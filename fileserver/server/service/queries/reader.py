@@ -32,7 +32,7 @@ from fileserver.model.keeping.kept import At
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.s3.buckets import BucketSettings, is_bucket
 from fileserver.model.status import public_part
-from fileserver.model.users import ANONYMOUS, GET, LEVELS, Author, Rights, User
+from fileserver.model.users import ANONYMOUS, GET, LEVELS, Author, Rights, User, is_within
 from fileserver.protocol.details import format_date
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.accounting.activity import Activity
@@ -124,6 +124,8 @@ class Reader:
                 return self._share(caller, query)
             case queries.GetRights():
                 return self._get_rights(caller)
+            case queries.ListCopyRecords():
+                return self._list_copy_records(caller, query)
             case queries.ListQuotas():
                 return self._list_quotas(caller)
             case queries.GetStatus():
@@ -397,6 +399,16 @@ class Reader:
                 "needs_key": user is not None and not user.key and not rights.cover(user.permissions),
             }
         )
+
+    def _list_copy_records(self, caller: Caller, query: queries.ListCopyRecords) -> answers.CopyRecords | Error:
+        if self._store.unfinished_import is not None:
+            return IMPORTING
+        records = []
+        if is_within(query.prefix, self._access.rights(caller).read):
+            for record in self._store.copies.overlapping(query.prefix):
+                changes = record.changes if query.with_changes else ()
+                records.append(record._replace(changes=changes, user=b"").limited_to(query.prefix))
+        return answers.CopyRecords(records)
 
     def _list_quotas(self, caller: Caller) -> answers.Quotas | Error:
         if self._store.unfinished_import is not None:

@@ -167,6 +167,8 @@ FILE_CHANGES = {
     b"delete-all": b"delete-all conf/",
     b"set-key": b"set-key root 0\r\n\r\n",
     b"replace-secret": b"replace-secret root 1 5 16\r\n0123456789abcdef\r\n",
+    b"track-changes": b"track-changes conf/",
+    b"copy-step": b"copy-step id 1 0 0 0 - 0 0 conf/",
     b"check-unchanged": b"check-unchanged other 9 1",
     b"check-some": b"check-some other",
     b"check-none": b"check-none others",
@@ -232,6 +234,8 @@ def test_not_even_admins_can_do_what_the_gateway_does(root: Client, command: byt
 def test_the_requests_below_are_all_there_are() -> None:
     others = b"check", b"more", b"trailer", b"stop", b"members", b"quotas", b"put-object"
     others += (*FOR_MOUNTS, b"find", b"check-lease", b"locks")  # test_file_locks.py has the last three.
+    others += (b"copy-records",)  # See test_standby.py.
+    others += (b"accept-changes",)  # See test_copy_records.py.
     others += (b"join",)  # It needs a token: see test_joining.py.
     others += (b"resume-lease",)  # See test_lock_table.py.
     others += (b"unlock-versions",)  # Not even admins may: see test_locked_retention.py.
