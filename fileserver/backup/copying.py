@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
 from fileserver.backup.dumps import Interrupted
 from fileserver.backup.progress import Progress
 from fileserver.backup.standby.comparing import Pair, is_due
-from fileserver.backup.standby.divergence import Review
+from fileserver.backup.standby.guard import Guard
 from fileserver.backup.standby.reading import OUTDATED, Inventory
+from fileserver.backup.standby.record_guard import RecordGuard
+from fileserver.backup.standby.released.guard import StampGuard
 from fileserver.backup.standby.sending import Sender
+from fileserver.client import BadRequestError, VersionError
+from fileserver.client.selection.choosing import may_read_all
 from fileserver.client.selection.kinds import kind_of
 from fileserver.model.files import File, Name
 
@@ -55,29 +60,47 @@ class Pass:
 
     def __init__(self, pair: Pair, progress: Progress, confirm: Callable[[Sequence[Name]], None] | None = None) -> None:
         """With ``--delete``, ``confirm`` gets the files that others have changed, and can veto by raising."""
-        self.sender: Final = Sender(pair, progress.add)
+        self.sender: Final = Sender(StampGuard(pair), progress.add)
         self._pair = pair
         self._progress = progress
         self._confirm = confirm
 
-    async def compare(self) -> None:
-        """Tell the `sender` what differs. Nothing is changed yet. Raises ClientError and WrongSource."""
+    async def compare(self, *, is_dry_run: bool = False) -> None:
+        """Tell the `sender` what differs. No file is changed yet. Raises ClientError and WrongSource."""
         pair = self._pair
         await pair.refresh()
+        if not is_dry_run:
+            self.sender.guard = await self._prepared_guard()
         self.originals, self._copies = await pair.compare("--delete" if pair.deletes else None)
-        review = Review(pair, self.originals, self._copies)
         if pair.deletes:
             await pair.target.require_all("--delete with QUINTET_TO_USER")
-            if self._confirm is not None and (changed := await review.irreplaceable()):
-                self._confirm(changed)
-            review.accept()
-        else:
-            review.carry_over()
-        self.sender.sends_everything = pair.deletes and not self.originals.lost
+        if not is_dry_run:
+            await self._settle_foreign_changes()
+        self.sender.sends_everything = not self.originals.lost and await may_read_all(pair.source.session, pair.prefix)
         wanted = pair.differences(self.originals.files, self._copies.files, needs_date=not pair.deletes)
         self.sender.begin(wanted, self.originals.files)
         for name in self.originals.lost:
             self.sender.wanted.pop(name, None)
+
+    async def _prepared_guard(self) -> Guard:
+        guard = self.sender.guard
+        if isinstance(guard, StampGuard) and await self._pair.target.keeps_records():
+            recording = RecordGuard(self._pair, first_contact=guard, is_forced=self._confirm is None)
+            # A single pass also works if the user may write only a part of the prefix, or no further record fits.
+            with suppress(BadRequestError):
+                await recording.prepare()
+                return recording
+        await guard.prepare()
+        return guard
+
+    async def _settle_foreign_changes(self) -> None:
+        guard = self.sender.guard
+        if not self._pair.deletes:
+            self.sender.guard = await guard.carry_over(self.originals, self._copies)
+            return
+        if self._confirm is not None and (changed := await guard.irreplaceable(self.originals, self._copies)):
+            self._confirm(changed)
+        await guard.accept(self.originals, self._copies)
 
     def planned(self) -> dict[Name, File]:
         """Return the originals that `send` would copy, and `ABSENT` for the files that it would delete."""
@@ -103,6 +126,8 @@ class Pass:
                 if self._confirm is not None:  # The cause may be a new change, which needs consent too.
                     await self.compare()
                     copies = self._copies.files
+        with suppress(VersionError):  # A new foreign change stays on record.
+            await sender.finish()
 
     async def send(self) -> list[Name]:
         """Remove the differences. With ``--delete``, compare until none are left, or return the files that change."""
@@ -126,5 +151,5 @@ class Pass:
                 break
             is_confirmation = not unequal
         if self._copies.stamps or self.sender.deleted:
-            await self.sender.record_checkpoint()
+            await self.sender.guard.checkpoint(self.sender.commit)
         return unequal

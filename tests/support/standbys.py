@@ -3,6 +3,7 @@
 import time
 from contextlib import closing, contextmanager
 from hashlib import sha256
+from unittest.mock import patch
 
 from fileserver.backup.standby.comparing import Pair
 from fileserver.backup.standby.following import Standby
@@ -10,8 +11,12 @@ from fileserver.client.session import run
 
 
 @contextmanager
-def following(source, target, prefix="", *, deletes=True, warn=print):
-    with closing(Standby(Pair(source.session, target.session, prefix.encode(), deletes=deletes), warn)) as standby:
+def following(source, target, prefix="", *, deletes=True, warn=print, grace_seconds=0):
+    pair = Pair(source.session, target.session, prefix.encode(), deletes=deletes)
+    with (
+        patch("fileserver.backup.standby.following.GRACE_SECONDS", grace_seconds),
+        closing(Standby(pair, warn)) as standby,
+    ):
         yield standby
 
 

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from fileserver.backup.batches import naming
 from fileserver.backup.standby.reading import Inventory, Side
-from fileserver.backup.standby.stamps import Ledger
 from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.session import Session, expect
 from fileserver.model.answers import EventPage
+from fileserver.model.copy_records import CopyRecord
 from fileserver.model.files import FLAGS_ATTRIBUTE, MICROSECONDS, MTIME_ATTRIBUTE, File, Name, flags_of
 from fileserver.model.lock_marks import is_lock, without_mark
 from fileserver.model.metadata import parse_mtime
@@ -23,7 +23,7 @@ EXPIRED: Final = File(version=0, deadline_us=1, size=0, content=b"")
 EARLY_US_MAX: Final = 1_500_000
 LATE_US_MAX: Final = 2_500_000
 """How long after its original a copy may seem to expire. Times to live are rounded up at each step."""
-_TARGET: Final = "--to (see QUINTET_TO_USER and QUINTET_TO_TOKEN)"
+TARGET: Final = "--to (see QUINTET_TO_USER and QUINTET_TO_TOKEN)"
 
 
 class WrongSource(Exception):
@@ -84,15 +84,8 @@ class Pair:
         self.deletes: Final = deletes
         self.checked_version = 0
         """The target's files up to this version have passed `refuse_swap`, or were sent from here."""
-        self.ledger = Ledger()
         self.has_followed = False
-        """Whether this process has made the target a standby, even if no stamp shows that."""
-
-    def forget_target(self) -> None:
-        """Discard what this process has learned about the target's files."""
-        self.checked_version = 0
-        self.ledger = Ledger()
-        self.has_followed = False
+        """Whether this process has made the target a standby."""
 
     @property
     def clock_offset(self) -> float:
@@ -103,7 +96,7 @@ class Pair:
         """Get the status of both clusters. Raises WrongSource."""
         await self.source.refresh()
         self.require_same_source()
-        with naming(_TARGET):
+        with naming(TARGET):
             await self.target.refresh()
         if self.source.status.cluster_id and self.source.status.cluster_id == self.target.status.cluster_id:
             raise WrongSource("--to names the cluster to copy from: use --servers to name that")
@@ -119,7 +112,7 @@ class Pair:
 
     async def inventories(self, who: str | None) -> tuple[Inventory, Inventory]:
         """Return the originals and the copies. If ``who`` names an option, the whole source has to be readable."""
-        with naming(_TARGET):
+        with naming(TARGET):
             copies = await self.target.inventory(self.prefix)
         originals = await self.source.inventory(self.prefix)
         if who:
@@ -135,12 +128,24 @@ class Pair:
         checked_version = self.checked_version if source_id else 0
         extra = {}
         for name, copy in copies.files.items():
-            stamp = copies.stamps.get(name)
-            is_from_source = bool(source_id) and stamp is not None and stamp.source_id == source_id
+            copied_from, _, _ = copies.stamps.get(name, "").partition(":")
+            is_from_source = bool(source_id) and copied_from == source_id
             if name not in originals.files and copy.version > checked_version and not is_from_source:
                 extra[name] = copy
         await self.refuse_swap(extra)
         return originals, copies
+
+    async def describe(self, names: Collection[Name]) -> tuple[Inventory, Inventory]:
+        """Return some originals and copies as they are now. Raises GoneError and NoSuchFileError if they change."""
+        copies = await self.target.describe(await self.target.look_up(names))
+        found = await self.source.look_up(names)
+        originals = await self.source.describe({name: file for name, file in found.items() if name in copies.files})
+        self.require_same_source()
+        return originals._replace(files=found | originals.files), copies
+
+    def reverse_among(self, source_records: Iterable[CopyRecord]) -> list[CopyRecord]:
+        """Return those of the source's records that belong to copies from the target."""
+        return [record for record in source_records if record.source_id == self.target.label]
 
     def differences(
         self, originals: Mapping[Name, File], copies: Mapping[Name, File], *, needs_date: bool = False
@@ -184,5 +189,6 @@ class Pair:
             raise WrongSource(
                 f"--delete would remove {len(foreign):,} files that never came from the source, which has only "
                 f"{count:,} and may be empty or new, so nothing is changed: check whether --servers and --to are "
-                "exchanged, or remove those files with bin/fs rm -r if they aren't needed"
+                f"exchanged, or remove those files, such as {min(foreign).decode()}, with bin/fs rm -r if they aren't "
+                "needed"
             )

@@ -15,8 +15,7 @@ There are two ways to recover:
 Either way, the report keeps its last position and grows older until `Standby._follow` has caught up. Only a replaced
 or rolled-back target clears it. A replaced *source* is fatal, because the target may hold the only copy of the files.
 
-Another client's change in the target is never undone. Each comparison is reviewed for `divergence`, and
-`Standby._guard` reviews all later changes before each commit.
+Another client's change in the target makes sending fail. `Standby._retry` then has the guard review it.
 """
 
 from __future__ import annotations
@@ -28,15 +27,18 @@ from typing import Final, NamedTuple, assert_never
 
 from fileserver.backup.standby import journals
 from fileserver.backup.standby.comparing import ABSENT, Pair
-from fileserver.backup.standby.divergence import Review
-from fileserver.backup.standby.drift import DriftFinder
+from fileserver.backup.standby.divergence import ChangedByOthers
+from fileserver.backup.standby.guard import TargetRolledBack
 from fileserver.backup.standby.reading import OUTDATED
+from fileserver.backup.standby.record_guard import RecordGuard
+from fileserver.backup.standby.released.guard import StampGuard
 from fileserver.backup.standby.rollbacks import RollbackDetector
 from fileserver.backup.standby.rules import RuleCopier
 from fileserver.backup.standby.sending import Sender
 from fileserver.backup.standby.watching import LONG_AGO, ClusterWatch, Gap, Position
 from fileserver.client import Change, ClientError, DeniedError
 from fileserver.model.files import File, Name
+from fileserver.model.versions import COPY_RECORDS_SINCE
 
 _CONFIRM_SECONDS: Final = 0.2
 """How often the source confirms that its watch is up to date."""
@@ -46,6 +48,8 @@ _CHECK_SECONDS: Final = 1.0
 """The interval between checks of the clusters' statuses and rules, and the pause after a failure."""
 _HURRY_SECONDS: Final = 0.6
 """Beyond this lag, versions that are already replaced are skipped even if a retention rule would keep them."""
+GRACE_SECONDS: Final = 5.0
+"""How long a running copy waits for another client to undo its change. Even ``restic snapshots`` creates a file."""
 _JOINED_FILES_MAX: Final = 500
 _JOINED_BYTES_MAX: Final = 8 << 20
 _EXACT_ATTEMPTS: Final = 10
@@ -87,7 +91,7 @@ class Standby:
         self.state = State.STARTING
         self.problem: str | None = None
         """Why the last step failed, or why the report doesn't advance."""
-        self.sender: Final = Sender(pair, before_commit=self._guard)
+        self.sender: Final = Sender(StampGuard(pair))
         self._pair: Final = pair
         self._driver: Final = pair.source.session.driver
         self._warn_once: Final = cache(warn)
@@ -96,13 +100,14 @@ class Standby:
         self._outdated_attempts = 0
         self._gaps_in_a_row = 0
         self._target_replacements = 0
+        self._foreign_since: dict[Name, float] = {}
         self._reset_watches()
 
     def _reset_watches(self) -> None:
         """Create the state that is valid only until the next gap."""
         self._source = ClusterWatch(self._pair.source, _CONFIRM_SECONDS)
         self._rollbacks = RollbackDetector(self._pair.source, self._source)
-        self._drift = DriftFinder(self._pair, self.sender, _CONFIRM_SECONDS / 2)
+        self._drift = self.sender.guard.watch(_CONFIRM_SECONDS / 2)
         self._next_check_at = LONG_AGO
 
     def report(self) -> Report | None:
@@ -129,6 +134,13 @@ class Standby:
                     await self._retry()
                 case _:
                     assert_never(self.state)
+        except ChangedByOthers as error:
+            if not self._may_wait_for(error.names):
+                raise
+            await self._driver.sleep(_CONFIRM_SECONDS)
+        except TargetRolledBack:
+            self.state = State.COMPARING
+            self._forget_position()
         except Gap:
             self.state = State.COMPARING
             self._gaps_in_a_row += 1
@@ -145,6 +157,13 @@ class Standby:
             await self._driver.sleep(_CHECK_SECONDS)
         else:
             self.problem = self._why_stalled()
+            self._foreign_since = {}
+
+    def _may_wait_for(self, names: Sequence[Name]) -> bool:
+        """Return whether all these foreign changes are recent enough to be temporary."""
+        now = self._driver.now()
+        self._foreign_since = {name: self._foreign_since.get(name, now) for name in names}
+        return self._pair.has_followed and now < min(self._foreign_since.values()) + GRACE_SECONDS
 
     def _is_fatal(self, error: ClientError) -> bool:
         """Return whether an error suggests a mistake in the command, rather than an outage to wait out."""
@@ -170,8 +189,13 @@ class Standby:
         began_at = self._driver.lease_time()
         await self._refresh()
         await pair.source.require_all("--follow")
-        if pair.has_followed:
-            await self._drift.review_amendments()
+        guard = self.sender.guard
+        if isinstance(guard, StampGuard) and await pair.target.keeps_records():
+            guard = self.sender.guard = RecordGuard(pair, first_contact=guard)
+        elif isinstance(guard, RecordGuard) and not await pair.target.keeps_records():
+            self.sender.guard = StampGuard(pair)
+            raise TargetRolledBack
+        await guard.prepare()
         self.close()
 
         # The watches start before the files are read, so every change shows up in the comparison, in a watch, or in
@@ -181,11 +205,8 @@ class Standby:
         await self._drift.start()
         self.state = State.COMPARING  # This leaves `STARTING`: from here on, an outage is waited out.
         originals, copies = await pair.compare("--follow")
-        if copies.version < pair.ledger.accepted:  # The target was rolled back, and is reusing accepted versions.
-            self._forget_target()
-        review = Review(pair, originals, copies)
-        await review.refuse_divergence()
-        review.accept()
+        await guard.refuse_divergence(originals, copies)
+        await guard.accept(originals, copies)
         pair.has_followed = True
 
         # Skip the changes that the comparison includes. Replaying them would take the target back in time.
@@ -207,13 +228,24 @@ class Standby:
             await self._rules.copy(looks_again=True)
             self._next_check_at = self._driver.now() + _CHECK_SECONDS
         await self._await_changes()
+        guard = self.sender.guard
+        tick = await guard.source_tick()
+        if tick != guard.covered_tick:
+            await self._receive_up_to_now()
         await self._rollbacks.check(self.sender.latest)
         self._take_joinable_transactions()
+        if not self._source.feed.transactions:
+            guard.covered_tick = tick
         await self._send()
         if self._drift.repairs and self._has_caught_up():
             await self._send_repairs()
-        if self._has_caught_up():
-            await self.sender.record_checkpoint()
+        if not self._has_caught_up():
+            return
+        await guard.checkpoint(self.sender.commit)
+        # Accepted files equal the source's present state, so the next transaction mustn't take them back in time.
+        self.state = State.RETRYING
+        if not await guard.review(self._source.position.confirmed_at):
+            self.state = State.FOLLOWING
             self._advance_report()
             await self._drift.find(self._source.position.version)
 
@@ -224,15 +256,22 @@ class Standby:
         a file that has since been deleted. The present state of the source avoids both.
         """
         source = self._source
-        began_at = self._driver.lease_time()
-        while source.position.confirmed_at < began_at:
-            if not await source.watcher.receive(self._driver.now() + _CHECK_SECONDS):
-                await self._refresh()  # A silent watch gives no reason, whereas this raises one.
+        await self._refresh()
+        await self.sender.guard.review(self._driver.lease_time())
+        await self._receive_up_to_now()
         while source.feed.transactions:
             source.note(source.feed.take_transaction(), self.sender.wanted)
         await self._refresh()
         await self._rollbacks.check(self.sender.latest)
         await self._send()
+
+    async def _receive_up_to_now(self) -> None:
+        source = self._source
+        source.watcher.confirm_soon()
+        began_at = self._driver.lease_time()
+        while source.position.confirmed_at < began_at:
+            if not await source.watcher.receive(self._driver.now() + _CHECK_SECONDS):
+                await self._refresh()  # A silent watch gives no reason, whereas this raises one.
 
     async def _refresh(self) -> None:
         """Get the status of both clusters. Raises Gap if the target was replaced, and WrongSource if the source was."""
@@ -240,20 +279,17 @@ class Standby:
         replacements = self._pair.target.session.servers.replacements
         if replacements != self._target_replacements:
             self._target_replacements = replacements
-            self._forget_target()
+            self._forget_position()
+            self._pair.has_followed = False
+            self.sender.guard = StampGuard(self._pair)
             raise Gap
+        is_upgraded = self._pair.target.status.cluster_version >= COPY_RECORDS_SINCE
+        if is_upgraded and isinstance(self.sender.guard, StampGuard) and self.state is State.FOLLOWING:
+            raise Gap  # The comparison starts the record.
 
-    def _forget_target(self) -> None:
+    def _forget_position(self) -> None:
         self._reached = None
-        self._pair.forget_target()
-
-    async def _guard(self, unchecked: Sequence[Name]) -> None:
-        """Raise WrongSource if others have changed the target.
-
-        This runs between planning a transaction and committing it. A change that comes too late to be noticed here
-        also came after the planning, so it fails the transaction's version checks.
-        """
-        await self._drift.guard(unchecked)
+        self._pair.checked_version = 0
 
     # Choosing the next transaction
 
@@ -310,6 +346,7 @@ class Standby:
             transactions = await sender.send(copies, takes_latest=takes_latest)
             if transactions > 1 and was_following:
                 self._warn_once(_IN_PARTS)
+        await sender.finish()
         while sender.skipped:
             name, kind = sender.skipped.popitem()
             self._warn_once(f"{name.decode()}: left alone, because it is {kind.noun}")

@@ -6,18 +6,17 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from fileserver.backup.standby.comparing import Pair
-from fileserver.backup.standby.stamps import STAMP_BYTES_MAX, CopyCheckpoint, CopySeal, Stamp, scope_of
+from fileserver.backup.standby.released.stamps import STAMP_BYTES_MAX, Stamp
 from fileserver.client.arguments import patch_command, truncate_command
 from fileserver.client.session import expect
 from fileserver.model import commands, files
 from fileserver.model.answers import Excerpt
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX, Cas, Check, Command, Touch
 from fileserver.model.contents import bytes_of
-from fileserver.model.digests import BLOCK_BYTES, DIGEST_BYTES, TINY_BYTES_MAX, digest_of
+from fileserver.model.digests import BLOCK_BYTES, DIGEST_BYTES
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, MICROSECONDS, File, Name, attributes_bytes
 from fileserver.model.lock_marks import is_lock, without_mark
 from fileserver.model.queries import ReadRange
-from fileserver.model.values import replace
 
 _PATCHES_MAX: Final = 512
 """Patches wait in memory for their transaction. Beyond this, files are streamed whole."""
@@ -35,12 +34,25 @@ class FilePlan(NamedTuple):
     size_bytes: int = 0
     is_streamed: bool = False
     """Whether the last command's content has yet to be read."""
-    seal: CopySeal | None = None
-    """Describes the file that the commands write, if any."""
     replaced: File | None = None
     """The copy that the commands overwrite or delete."""
-    original_version: int = 0
-    """For the stamp, if there is no `original`."""
+    digests: bytes = b""
+    """The original's digests, if the planning needed them."""
+    stamp: Stamp | None = None
+    """For a target without a record."""
+
+
+class SentTransaction(NamedTuple):
+    """What the target's watch will report about one of the sender's transactions."""
+
+    version: int
+    """The target's version afterwards."""
+    written: set[Name]
+    """The files that got a new version, or were deleted."""
+    touched: set[Name]
+    """The files whose expiry was set."""
+    may_expire_late: bool = False
+    """A time to live counts from the commit, so it has to be corrected after a slow transfer."""
 
 
 class Base(NamedTuple):
@@ -89,38 +101,19 @@ class WritePlanner:
         """Return the commands that create or replace a copy."""
         version = copy.version if copy else 0
         is_large = original.size > BLOCK_BYTES
-        digests = await self._digests(name, original)
-        attributes = self._attributes(original)
-        seal = CopySeal.of(name, digests, attributes, original.deadline_us)
+        digests = b""
         may_patch = is_large and not is_lock(original)  # Only a whole write creates a lock.
         base = self._bases.find(name, original, copy) if may_patch else None
         if base is not None:
+            digests = await self._source.digests(name, original)
             step = await self._patched(name, original, digests, version, base)
             if step is not None:
                 self._spare_patches -= step.size_bytes // BLOCK_BYTES
                 self._spare_commands -= len(step.commands) - 1
-                return step._replace(seal=seal, replaced=copy)
+                return step._replace(replaced=copy, digests=digests)
         content = b"" if is_large else original.content
-        write = Cas(name, content, version, attributes=attributes)
-        return FilePlan(name, original, [write], original.size, is_streamed=is_large, seal=seal, replaced=copy)
-
-    async def plan_expiry(self, name: Name, original: File, copy: File) -> FilePlan:
-        """Return the commands that correct the expiry of an otherwise equal copy."""
-        step = touch_step(name, copy, original.exptime(self._source.now_us()))
-        is_renewal = original.deadline_us > 0 and copy.deadline_us > 0
-        if is_renewal or not has_space_for_stamp(copy.attributes):
-            return step
-        check, touch = step.commands
-        seal = CopySeal.of(name, await self._digests(name, original), copy.attributes, original.deadline_us)
-        plan: list[Command] = [check, commands.SetAttributes(name), touch]
-        return FilePlan(name, None, plan, seal=seal, original_version=original.version)
-
-    async def _digests(self, name: Name, original: File) -> bytes:
-        """Return what an inventory will list as the copy's content."""
-        if original.size > BLOCK_BYTES:
-            return await self._source.digests(name, original)
-        content = bytes_of(original.content)
-        return content if original.size <= TINY_BYTES_MAX else digest_of(content)
+        write = Cas(name, content, version, attributes=attributes_for_copy(original, self._source.cluster_id))
+        return FilePlan(name, original, [write], original.size, is_streamed=is_large, replaced=copy, digests=digests)
 
     async def _patched(self, name: Name, original: File, digests: bytes, version: int, base: Base) -> FilePlan | None:
         """Plan to patch a file of the target. Return None if a full write is better, or the only way."""
@@ -128,7 +121,7 @@ class WritePlanner:
             return None
         fetched = await self._target.fetch({base.name: base.file})
         old = fetched.get(base.name, base.file)
-        attributes = dict(self._attributes(original))
+        attributes = dict(attributes_for_copy(original, self._source.cluster_id))
         removals = {key: "" for key, _ in old.attributes}
         changes = tuple(sorted((removals | attributes).items()))
         is_settable = all(text for _, text in original.attributes) and files.FLAGS_ATTRIBUTE not in dict(changes)
@@ -152,20 +145,21 @@ class WritePlanner:
         plan += [commands.SetAttributes(name, changes), Touch(name, 0)]
         return FilePlan(name, original, plan, len(offsets) * BLOCK_BYTES)
 
-    def _attributes(self, original: File) -> files.Attributes:
-        """Return a copy's attributes, with the date and the source as far as they fit. Only a restore can set dates."""
-        date = {}
-        if original.modified_us:
-            seconds, microseconds = divmod(original.modified_us, MICROSECONDS)
-            date[files.MTIME_ATTRIBUTE] = f"{seconds}.{microseconds:06}"
-        source = {files.SOURCE_ATTRIBUTE: self._source.cluster_id}  # `add_stamp` completes it.
-        # Data from before cluster version 9 may have a lock's mark, and a write with a TTL would turn it into a lock.
-        own = original.attributes if is_lock(original) else without_mark(original.attributes)
-        for added in (date | source, date):
-            attributes = tuple(sorted((added | dict(own)).items()))
-            if attributes_bytes(attributes) <= ATTRIBUTES_BYTES_MAX:
-                return attributes
-        return own
+
+def attributes_for_copy(original: File, source_id: str) -> files.Attributes:
+    """Return a copy's attributes, with the date and the source as far as they fit. Only a restore can set dates."""
+    date = {}
+    if original.modified_us:
+        seconds, microseconds = divmod(original.modified_us, MICROSECONDS)
+        date[files.MTIME_ATTRIBUTE] = f"{seconds}.{microseconds:06}"
+    source = {files.SOURCE_ATTRIBUTE: source_id}
+    # Data from before cluster version 9 may have a lock's mark, and a write with a TTL would turn it into a lock.
+    own = original.attributes if is_lock(original) else without_mark(original.attributes)
+    for added in (date | source, date):
+        attributes = tuple(sorted((added | dict(own)).items()))
+        if attributes_bytes(attributes) <= ATTRIBUTES_BYTES_MAX:
+            return attributes
+    return own
 
 
 def has_space_for_stamp(attributes: files.Attributes) -> bool:
@@ -174,30 +168,9 @@ def has_space_for_stamp(attributes: files.Attributes) -> bool:
     return attributes_bytes(others) + STAMP_BYTES_MAX <= ATTRIBUTES_BYTES_MAX
 
 
-def add_stamp(step: FilePlan, pair: Pair, checkpoint: CopyCheckpoint) -> None:
-    """Stamp the file that a step writes. The checkpoint is known only once the steps are grouped into transactions."""
-    original_version = step.original.version if step.original else step.original_version
-    stamp = Stamp(pair.source.cluster_id, scope_of(pair.prefix), checkpoint, original_version, step.seal)
-    for position, command in enumerate(step.commands):
-        if isinstance(command, Cas | commands.SetAttributes) and has_space_for_stamp(command.attributes):
-            attributes = dict(command.attributes) | {files.SOURCE_ATTRIBUTE: stamp.encode()}
-            step.commands[position] = replace(command, attributes=tuple(sorted(attributes.items())))
-
-
 def touch_step(name: Name, copy: File, seconds: int) -> FilePlan:
     """Return the commands that change only a copy's time to live."""
     return FilePlan(name, None, [Check(name, copy.version), Touch(name, seconds)])
-
-
-def tag_checks(steps: Sequence[FilePlan]) -> list[Command]:
-    """Return conditions on the tags of the replaced copies, as far as they fit. A version check can't see new tags."""
-    checks: list[Command] = [
-        commands.CheckTags(step.name, step.replaced.version, files.tags_checksum(step.replaced.attributes))
-        for step in steps
-        if step.replaced is not None
-    ]
-    spare_commands = TRANSACTION_COMMANDS_MAX - sum(len(step.commands) for step in steps)
-    return checks[:spare_commands]
 
 
 def transactions_of(steps: Sequence[FilePlan], bytes_max: int) -> Iterator[list[FilePlan]]:
@@ -206,7 +179,7 @@ def transactions_of(steps: Sequence[FilePlan], bytes_max: int) -> Iterator[list[
     command_count = attribute_count = size_bytes = 0
     for step in steps:
         step_attributes = sum(len(getattr(command, "attributes", ())) for command in step.commands)
-        if step.seal is not None:
+        if step.stamp is not None:
             step_attributes = max(step_attributes, 1)  # The stamp is added later.
         fits = (
             command_count + len(step.commands) <= TRANSACTION_COMMANDS_MAX

@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from fileserver.backup.standby.stamps import Stamp
 from fileserver.client import ClientError, DeniedError, GoneError, NoSuchFileError, NotAppliedError, VersionError
-from fileserver.client.history.cluster_version import require_upgraded
+from fileserver.client.history.cluster_version import cluster_version_of, require_upgraded
 from fileserver.client.selection.choosing import may_read_all
 from fileserver.client.session import Download, Session, expect, files_in, status_in
-from fileserver.model.answers import DumpHead, Excerpt, FilePage, LostFile
+from fileserver.model.answers import CopyRecords, DumpHead, Excerpt, FilePage, LostFile
 from fileserver.model.contents import bytes_of
+from fileserver.model.copy_records import CopyRecord
 from fileserver.model.digests import BLOCK_BYTES, digest_of
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, MICROSECONDS, File, Name
-from fileserver.model.queries import Dump, GetStatus, ListFiles, ReadRange
+from fileserver.model.queries import Dump, GetStatus, ListCopyRecords, ListFiles, ReadRange
 from fileserver.model.status import ServerStatus
+from fileserver.model.versions import COPY_RECORDS_SINCE
 from fileserver.protocol.reply_parser import End
 
 OUTDATED: Final = (GoneError, NoSuchFileError, VersionError)
@@ -30,8 +31,13 @@ class Inventory(NamedTuple):
     files: dict[Name, File]
     lost: list[Name]
     """The files that no server can read. They have no digests."""
-    stamps: dict[Name, Stamp]
-    """The stamps of the files that were copied from another cluster."""
+    stamps: dict[Name, str]
+    """For the files that were copied here: the id of their source. Earlier releases added a colon and more."""
+
+    def without(self, prefixes: tuple[Name, ...]) -> Inventory:
+        """Return the inventory without the files that have one of these prefixes."""
+        files = {name: file for name, file in self.files.items() if not name.startswith(prefixes)}
+        return self._replace(files=files, stamps={name: it for name, it in self.stamps.items() if name in files})
 
 
 class Side:
@@ -50,6 +56,11 @@ class Side:
         """The cluster's id; empty for a standalone server."""
         return self.status.cluster_id or ""
 
+    @property
+    def label(self) -> bytes:
+        """What the other cluster's records call this one."""
+        return self.cluster_id.encode() or b"-"
+
     def now_us(self) -> int:
         """Return the time on this process's clock."""
         return int(self.session.driver.lease_time() * MICROSECONDS)
@@ -62,11 +73,20 @@ class Side:
         await require_upgraded(self.session)
         self.max_file_bytes = self.status.max_file_bytes or self.max_file_bytes
 
-    async def has_filled(self, other: Side) -> bool:
-        """Return whether the status lists the other cluster as a standby that has received all of the prefix."""
-        await self.refresh()  # At the last refresh, the server may still have been replaying its log.
-        filled = [it for it in self.status.standbys if it.cluster_id == other.cluster_id and it.version is not None]
-        return any(self.prefix.startswith(it.prefix.encode()) for it in filled)
+    async def keeps_records(self) -> bool:
+        """Return whether the cluster version is high enough for the records of copies."""
+        if self.status.cluster_version >= COPY_RECORDS_SINCE:
+            return True
+        if self.status.supported_version < COPY_RECORDS_SINCE:
+            return False
+        version = await cluster_version_of(self.session, COPY_RECORDS_SINCE, ListFiles(self.prefix, limit=1))
+        return version >= COPY_RECORDS_SINCE
+
+    async def records(self, *, with_changes: bool = True) -> Sequence[CopyRecord]:
+        """Return the records that cover any of the files."""
+        if not await self.keeps_records():
+            return ()
+        return expect(CopyRecords, await self.session.call(ListCopyRecords(with_changes, self.prefix))).records
 
     async def require_all(self, who: str) -> None:
         """Raise DeniedError if listings and watches leave out files."""
@@ -93,7 +113,7 @@ class Side:
                         description = b"".join([block async for block in _blocks_in(download)])
                     size, stamp, digests = description.split(b" ", 2)
                     if stamp:
-                        found.stamps[name] = Stamp.parse(stamp.decode())
+                        found.stamps[name] = stamp.decode()
                     found.files[name] = _dated(file._replace(size=int(size), content=digests), now_us)
         lost = await self.look_up(found.lost)
         found.files.update(lost)
@@ -132,6 +152,11 @@ class Side:
     async def look_up(self, names: Iterable[Name], length: int = 0) -> dict[Name, File]:
         """Return those of these files that exist, with their first bytes and without their flags."""
         return await self._read([ReadRange(name, 0, length, with_details=True) for name in names])
+
+    async def look_up_version(self, name: Name, version: int) -> File | None:
+        """Return a version without its content; None if it can't be read."""
+        found = await self._read([ReadRange(name, 0, 0, version, with_details=True)])
+        return found.get(name)
 
     async def fetch(self, files: Mapping[Name, File]) -> dict[Name, File]:
         """Return those of these versions that can be read, with their flags, and with the content of small ones."""

@@ -1,4 +1,4 @@
-"""Notices that the source was rolled back while its watch was disconnected.
+"""Notices that the source was rolled back.
 
 A restored VM keeps its cluster's id and reuses version numbers, so the watch may resume as if nothing had happened. A
 rollback loses the newest changes, so it suffices to check that those which were sent last are still there.
@@ -8,9 +8,38 @@ from __future__ import annotations
 
 from typing import Final
 
-from fileserver.backup.standby.reading import Side
+from fileserver.backup.standby.reading import OUTDATED, Inventory, Side
 from fileserver.backup.standby.watching import ClusterWatch, Gap
+from fileserver.client import BadRequestError
+from fileserver.client.session import expect
+from fileserver.model.answers import EventPage
+from fileserver.model.copy_records import CopyProgress
 from fileserver.model.files import File, Name
+from fileserver.model.queries import Log
+
+
+async def find_rollback(source: Side, originals: Inventory, progress: CopyProgress) -> str | None:
+    """Describe the evidence, if any, that the source has lost something that the target has received."""
+    if max(progress.version, progress.newest_version) > originals.version:
+        return "the standby is ahead of the source, which may have been rolled back"
+    if progress.newest_version and await _has_lost_newest(source, originals, progress):
+        return f"the source has lost a version of {progress.newest_name.decode()}, and may have been rolled back"
+    return None
+
+
+async def _has_lost_newest(source: Side, originals: Inventory, progress: CopyProgress) -> bool:
+    name = progress.newest_name
+    version = progress.newest_version
+    file = originals.files.get(name)
+    if file is None or file.version > version:
+        file = await source.look_up_version(name, version)
+    if file is not None:
+        return (file.version, file.modified_us) != (version, progress.newest_modified_us)
+    try:
+        pages = await source.session.call(Log(version, version, source.prefix))
+    except (*OUTDATED, BadRequestError):
+        return False  # The history is too short to tell.
+    return all(event.name != name for page in expect(list, pages) for event in expect(EventPage, page).events)
 
 
 class LatestChanges:

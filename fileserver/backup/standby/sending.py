@@ -6,34 +6,30 @@ same versions can be sent again, and a lock that has just been taken in the targ
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from os.path import commonprefix
-from typing import Final, NamedTuple
+from typing import Final
 
 from fileserver.backup.dumps import Interrupted
-from fileserver.backup.standby.comparing import ABSENT, EXPIRED, Pair, expires_alike, is_due, looks_alike, spared_kind
+from fileserver.backup.standby.comparing import ABSENT, EXPIRED, expires_alike, is_due, looks_alike, spared_kind
+from fileserver.backup.standby.guard import Guard
 from fileserver.backup.standby.journals import stale_journals
 from fileserver.backup.standby.planning import (
     Bases,
     FilePlan,
+    SentTransaction,
     WritePlanner,
-    add_stamp,
-    has_space_for_stamp,
-    tag_checks,
     touch_step,
     transactions_of,
 )
-from fileserver.backup.standby.reading import OUTDATED
 from fileserver.backup.standby.rollbacks import LatestChanges
-from fileserver.backup.standby.stamps import CopyCheckpoint, CopySeal
 from fileserver.client import BadRequestError, GoneError, NotAppliedError, OutcomeUnknownError
 from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.session import expect
 from fileserver.model import commands
 from fileserver.model.answers import Quotas
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX, Cas, Command, Proposal, Touch
-from fileserver.model.contents import bytes_of, size_of
+from fileserver.model.contents import size_of
 from fileserver.model.digests import BLOCK_BYTES, TINY_BYTES_MAX
 from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT
 from fileserver.model.files import MICROSECONDS, File, Name, flags_of
@@ -41,33 +37,13 @@ from fileserver.model.queries import ListQuotas
 from fileserver.model.values import replace
 
 CHUNK_FILES: Final = TRANSACTION_COMMANDS_MAX
-_CARRIERS_MAX: Final = 100
-"""How many files to consider for a stamp that only records a checkpoint."""
-
-
-class SentTransaction(NamedTuple):
-    """What the target's watch will report about one of the sender's transactions."""
-
-    version: int
-    """The target's version afterwards."""
-    written: set[Name]
-    """The files that got a new version, or were deleted."""
-    touched: set[Name]
-    """The files whose expiry was set, until the watch has reported that."""
-    may_expire_late: bool = False
-    """A time to live counts from the commit, so it has to be corrected after a slow transfer."""
 
 
 class Sender:
     """Changes the files of the target."""
 
-    def __init__(
-        self,
-        pair: Pair,
-        on_sent: Callable[[int], None] = lambda _size: None,
-        before_commit: Callable[[list[Name]], Awaitable[None]] | None = None,
-    ) -> None:
-        """``before_commit`` can veto a transaction by raising. It gets the names that no inventory covers."""
+    def __init__(self, guard: Guard, on_sent: Callable[[int], None] = lambda _size: None) -> None:
+        self.guard = guard
         self.copied = self.deleted = 0
         self.wanted: dict[Name, File] = {}
         """The versions that the target still needs. Only tiny ones have to be complete: others are read."""
@@ -79,18 +55,16 @@ class Sender:
         """How many originals have expired or were deleted before they were sent."""
         self.read_ahead_at: float | None = None
         """The lease time at which a later version was last substituted for a wanted one, if ever."""
-        self.last_commit = SentTransaction(0, set(), set())
         self.latest = LatestChanges()
         self.sends_everything = True
-        """False if some originals never become `wanted`, so that no stamp may call the target complete."""
+        """False if some originals never become `wanted`, so that the target is never complete."""
         self._newest_version = 0
         self._is_split = False
         self._inventory: Mapping[Name, File] | None = None
         """The copies from which the commands are being planned, unless they are looked up."""
-        self._before_commit = before_commit
-        self._pair = pair
-        self._source = pair.source
-        self._target = pair.target
+        self._pair = guard.pair
+        self._source = guard.pair.source
+        self._target = guard.pair.target
         self._on_sent = on_sent
 
     def begin(self, wanted: dict[Name, File], originals: Mapping[Name, File]) -> None:
@@ -98,17 +72,11 @@ class Sender:
         self.wanted = wanted
         self.blocked.clear()
         self.latest = LatestChanges()
-        self.last_commit = SentTransaction(0, set(), set())
         self._newest_version = max((file.version for file in originals.values()), default=0)
-        if not wanted:
-            self._pair.ledger.complete = self._complete_once_sent()
 
-    def _complete_once_sent(self) -> int:
+    def _complete_once_sent(self) -> int | None:
         """Return the source's version up to which the target has every file, once nothing is `wanted`."""
-        complete = self._pair.ledger.complete
-        if self.sends_everything and not self.blocked:
-            return max(complete, self._newest_version)
-        return complete
+        return self._newest_version if self.sends_everything and not self.blocked else None
 
     async def send(self, copies: Mapping[Name, File] | None, *, takes_latest: bool) -> int:
         """Send the `wanted` versions, and return the number of transactions. ``copies`` may be a recent inventory.
@@ -137,28 +105,13 @@ class Sender:
                     raise
                 transactions = await self._send_freeing_space_first(leftovers, takes_latest=takes_latest)
         self.wanted.clear()
-        self._pair.ledger.complete = self._complete_once_sent()  # Equal files need no transaction.
         return transactions
 
-    async def record_checkpoint(self) -> None:
-        """Renew the stamp of one file, if the next run would otherwise mistake accepted files for new work."""
-        ledger = self._pair.ledger
-        if not ledger.recorded < ledger.needed <= ledger.accepted:
-            return
-        self._inventory = None
-        listed = await self._source.listed(self._pair.prefix, _CARRIERS_MAX)
-        copies = await self._target.look_up(listed)
-        for name in sorted(copies, key=lambda name: (copies[name].deadline_us > 0, copies[name].size)):
-            copy = copies[name]
-            if kind_of(name, copy) or copy.version > ledger.accepted or not has_space_for_stamp(copy.attributes):
-                continue
-            with suppress(*OUTDATED):
-                found = await self._target.inventory(name, copy.version)
-                seal = CopySeal.of(name, bytes_of(found.files[name].content), copy.attributes, copy.deadline_us)
-                renewal: list[Command] = [commands.Check(name, copy.version), commands.SetAttributes(name)]
-                await self._commit([FilePlan(name, None, renewal, seal=seal)])
-                break
-        ledger.recorded = ledger.accepted  # Without a suitable file, the next copy will record it.
+    async def finish(self) -> None:
+        """Tell the guard that nothing is `wanted` any more. Equal files have needed no transaction."""
+        complete = self._complete_once_sent()
+        if complete is not None:
+            await self.guard.completed(complete, self.commit)
 
     async def _send_freeing_space_first(self, leftovers: Mapping[Name, File], *, takes_latest: bool) -> int:
         """Send the remaining files in the order that needs the least quota: deletions, shrinking files, the rest."""
@@ -166,7 +119,7 @@ class Sender:
         remaining = {name: copy for name, copy in leftovers.items() if name in self.wanted}
         deletions = list(transactions_of([*self._deletions(remaining)], self._target.max_file_bytes))
         for transaction in deletions:
-            await self._commit(transaction)
+            await self.commit(transaction)
         written = [name for name, file in self.wanted.items() if file.version]
         originals = await self._source.look_up(written)
         copies = await self._target.look_up(written)
@@ -201,7 +154,7 @@ class Sender:
             groups = list(transactions_of(steps, self._target.max_file_bytes))
             self._is_split |= len(groups) > 1
             for transaction in groups:
-                await self._commit(transaction, is_last=is_last_chunk and transaction is groups[-1])
+                await self.commit(transaction, is_last=is_last_chunk and transaction is groups[-1])
                 transactions += 1
             for name in names:
                 self.wanted.pop(name, None)
@@ -271,9 +224,11 @@ class Sender:
                 self.vanished += 1
             elif name in twins and await self._is_same(name, original, name, twins[name]):
                 if not expires_alike(original, twins[name], now_us):
-                    steps.append(await writes.plan_expiry(name, original, twins[name]))
+                    step = touch_step(name, twins[name], original.exptime(self._source.now_us()))
+                    steps.append(await self.guard.adapt(step, original, twins[name]))
             else:
-                steps.append(await writes.plan(name, original, copy))
+                step = await writes.plan(name, original, copy)
+                steps.append(await self.guard.adapt(step, original, copy))
         return steps
 
     def _deletions(self, leftovers: Mapping[Name, File]) -> Iterator[FilePlan]:
@@ -289,10 +244,8 @@ class Sender:
         if self._pair.deletes:
             return []
         journals = await stale_journals(self._pair, (name for name, file in self.wanted.items() if file == ABSENT))
-        return [
-            FilePlan(name, None, [Cas(name, b"", journal.version)], seal=CopySeal.of(name, b"", (), deadline_us=0))
-            for name, journal in journals.items()
-        ]
+        steps = [FilePlan(name, None, [Cas(name, b"", journal.version)]) for name, journal in journals.items()]
+        return [await self.guard.adapt(step, None, None) for step in steps]
 
     async def _is_same(self, name: Name, original: File, copy_name: Name, copy: File) -> bool:
         """Return whether two versions that were fetched and look alike have the same content and flags."""
@@ -302,12 +255,10 @@ class Sender:
             return original.content == copy.content
         return await self._source.digests(name, original) == await self._target.digests(copy_name, copy)
 
-    async def _commit(self, steps: Sequence[FilePlan], *, is_last: bool = False) -> None:
+    async def commit(self, steps: Sequence[FilePlan], *, is_last: bool = False) -> None:
         """Send one transaction, and remove its files from `wanted`."""
-        if self._before_commit is not None:
-            unchecked = [step.name for step in steps if self._inventory is None or step.original is None]
-            await self._before_commit(unchecked)
-        checkpoint = self._stamp(steps, is_last=is_last)
+        complete = self._complete_once_sent() if is_last else None
+        conditions = await self.guard.conditions(steps, complete, are_compared=self._inventory is not None)
         self._pair.require_same_source()
         began_us = self._source.now_us()
         touched = set()
@@ -317,24 +268,21 @@ class Sender:
                 step.commands[-1] = replace(last, exptime=step.original.exptime(began_us))
             if isinstance(last, Touch):
                 touched.add(step.name)
-        plain = tuple(command for step in steps if not step.is_streamed for command in step.commands)
-        if self._before_commit is not None:
-            plain = (*tag_checks(steps), *plain)
+        plain = (*conditions, *(command for step in steps if not step.is_streamed for command in step.commands))
         try:
             if streamed := [step for step in steps if step.is_streamed]:
                 version = await self._stream(plain, streamed)
             else:
-                version = await self._propose(plain)
+                version = expect(int, await self._target.session.call(Proposal(plain, is_transaction=True)))
         except BadRequestError as error:
-            if not error.name:
+            if steps and not error.name:
                 error.args = (f"{await self._refused_in(steps, error)}: {error}",)
             raise
-        self._note_recorded(steps, checkpoint)
         changed = [step.original for step in steps if step.original]
         is_slow = self._source.now_us() > began_us + MICROSECONDS
         may_expire_late = is_slow and any(original.deadline_us for original in changed)
-        written = {step.name for step in steps if step.original or step.seal}
-        self.last_commit = SentTransaction(version, written, touched, may_expire_late)
+        written = {step.name for step in steps if step.original or step.stamp}
+        self.guard.committed(steps, SentTransaction(version, written, touched, may_expire_late))
         for step in steps:
             self.wanted.pop(step.name, None)
             if step.original:
@@ -346,35 +294,6 @@ class Sender:
                 self.deleted += 1
             self._on_sent(original.size)
 
-    def _stamp(self, steps: Sequence[FilePlan], *, is_last: bool) -> CopyCheckpoint:
-        """Stamp the files of a transaction with the checkpoint that holds once it is committed, and return that."""
-        ledger = self._pair.ledger
-        complete = self._complete_once_sent() if is_last else ledger.complete
-        checkpoint = CopyCheckpoint(ledger.accepted, complete)
-        for step in steps:
-            if step.seal is not None:
-                add_stamp(step, self._pair, checkpoint)
-        return checkpoint
-
-    def _note_recorded(self, steps: Sequence[FilePlan], checkpoint: CopyCheckpoint) -> None:
-        """Track a lasting file that carries the checkpoint, in order to notice when it is deleted."""
-        ledger = self._pair.ledger
-        ledger.complete = checkpoint.complete
-        for step in steps:
-            if step.seal is not None and not step.seal.expiry:
-                ledger.carrier = step.name
-                ledger.recorded = checkpoint.accepted
-            elif step.name == ledger.carrier:
-                ledger.recorded = 0
-
-    async def _propose(self, plain: tuple[Command, ...]) -> int:
-        proposal = Proposal(plain, is_transaction=True)
-        is_by_prefix = any(isinstance(command, commands.RenameAll | commands.DeleteAll) for command in plain)
-        if is_by_prefix and self._before_commit is not None:
-            # Without `CheckUnchanged`, a silent retry would also hit files written during the outage.
-            return expect(int, await self._target.session.call_without_retry(proposal))
-        return expect(int, await self._target.session.call(proposal))
-
     async def _stream(self, plain: Sequence[Command], streamed: Sequence[FilePlan]) -> int:
         with await self._target.session.upload([*plain, *streamed[0].commands], None) as upload:
             try:
@@ -383,8 +302,7 @@ class Sender:
                         await upload.add(step.commands[0])
                     async for block in self._source.blocks(step.name, step.original or ABSENT):
                         await upload.send(block)
-                if self._before_commit is not None:  # An upload can take long, and no condition sees a new expiry.
-                    await self._before_commit([])
+                await self.guard.confirm_upload()
                 self._pair.require_same_source()
                 return expect(int, await upload.commit())
             except (NotAppliedError, OutcomeUnknownError) as error:
@@ -435,7 +353,7 @@ class Sender:
             plan.append(_check_unchanged(new, present))
         plan.append(commands.RenameAll(old, new) if written else commands.DeleteAll(old))
         steps = [FilePlan(name, self.wanted[name], []) for name in (*written, *leftovers)]
-        await self._commit([steps[0]._replace(commands=plan), *steps[1:]])
+        await self.commit([steps[0]._replace(commands=plan), *steps[1:]], is_last=True)
         return True
 
 

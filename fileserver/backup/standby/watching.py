@@ -43,12 +43,13 @@ class ClusterWatch:
     all changes since then, the feed delivers a ``reset`` in their place, and `note` raises `Gap`.
     """
 
-    def __init__(self, side: Side, confirm_seconds: float) -> None:
+    def __init__(self, side: Side, confirm_seconds: float, *, with_amendments: bool = True) -> None:
         self.watcher: Final = Watcher(
             side.session, side.prefix, None, confirm_seconds=confirm_seconds, with_content=False
         )
         self.feed: Final = self.watcher.feed
-        self.feed.amendments = deque()  # Also ask for the changes that take no version.
+        if with_amendments:
+            self.feed.amendments = deque()  # Also ask for the changes that take no version.
         self.created_at: Final = side.session.driver.lease_time()
         self._side: Final = side
 

@@ -145,22 +145,6 @@ class Session:
             else:
                 await self._pause_or_give_up(failure, call.retries)
 
-    async def call_without_retry(self, proposal: Proposal) -> Reply:
-        """Like `call`, for a change that may no longer be appropriate after an outage. Raises ClientError."""
-        proposal.author = self._author
-        call = Call(proposal)
-        call.needs_identity = False
-        call.retries = OnlyAttempt(
-            self.driver, self.servers.addresses, self.timeout_seconds, self._patience, call.is_long
-        )
-        while True:
-            await self.attempt((call,), call.retries)
-            if call.error is None:
-                return call.reply
-            failure = self._failure_to_retry(call.error, call)
-            call.error = None
-            await self._pause_or_give_up(failure, call.retries)
-
     async def call_idempotent(self, commands: Sequence[Command]) -> Reply:
         """Make many changes in order, without waiting for each reply. Raises ClientError for the first that fails.
 

@@ -64,8 +64,17 @@ SUBTLE_WORK = {
 ALL_WORK = WORK | SUBTLE_WORK
 
 
+@pytest.fixture(scope="module", autouse=True, params=["record", pytest.param("stamps", marks=pytest.mark.slow)])
+def evidence(request):
+    """Run every test at the newest cluster version, and at version 8, whose targets keep no record."""
+    with pytest.MonkeyPatch.context() as patch:
+        if request.param == "stamps":
+            patch.delenv("QUINTET_UNRELEASED")
+        yield request.param
+
+
 @pytest.fixture(scope="module")
-def clusters():
+def clusters(evidence):
     with cluster() as main, cluster() as standby:
         yield main, standby
 
@@ -188,17 +197,19 @@ def test_a_touch_during_an_upload(source, target, top, monkeypatch):
 
 @pytest.mark.parametrize("name", ["old/work", "new/1"])
 def test_work_while_a_change_of_a_whole_folder_is_in_transit(source, target, top, name, monkeypatch):
-    call = target.session.call_without_retry
+    call = target.session.call
 
-    def work_first(request):
-        target.write(top + name, "work")
-        return call(request)
+    def work_first(request, *arguments):
+        if isinstance(request, Proposal):
+            monkeypatch.undo()
+            target.write(top + name, "work")
+        return call(request, *arguments)
 
     run(source.session.call_idempotent([Write(f"{top}old/{n}".encode(), b"1") for n in range(510)]))
     with following(source, target, top) as standby:
         cover_now(standby)
         source.rename_all(top + "old/", top + "new/")
-        monkeypatch.setattr(target.session, "call_without_retry", work_first)
+        monkeypatch.setattr(target.session, "call", work_first)
         with pytest.raises(Diverged, match=name):
             cover_now(standby)
     assert target.read(top + name).content == b"work"
@@ -397,9 +408,14 @@ def test_equal_files_from_a_different_cluster(source, target, top):
 
 def test_expiry_and_locks_are_not_work(source, target, top):
     source.write(top + "session", "1", expires_in_seconds=1000)
-    follow(source, target, top)
+    pair = Pair(source.session, target.session, top.encode(), deletes=True)
+    run((once := Pass(pair, Silent())).compare())
+    original = once.sender.wanted[f"{top}session".encode()]
+    with pytest.MonkeyPatch.context() as patch:  # The copy arrives with one second to live.
+        patch.setattr(pair.source, "now_us", lambda: original.deadline_us - 1)
+        run(once.sender.send(None, takes_latest=True))
+    assert once.sender.copied == 4
     source.touch(top + "session", 0)
-    target.touch(top + "session", 1)
     while target.exists(top + "session"):
         time.sleep(0.1)
     with target.lock(top + "lock"):
@@ -618,7 +634,7 @@ def test_outages_neither_hide_a_renewal_nor_look_like_one(monkeypatch):
         time.sleep(7)  # Its clock stands still, so its deadlines move by more than a comparison tolerates.
         site.restart()
 
-    monkeypatch.setattr("fileserver.backup.standby.renewals._CHANGE_US_MIN", 4_000_000)
+    monkeypatch.setattr("fileserver.backup.standby.released.renewals._CHANGE_US_MIN", 4_000_000)
     with cluster() as main, cluster() as spare, Client(main.servers) as source, Client(spare.servers) as target:
         source.write("a", "session", expires_in_seconds=1000)
         follow(source, target, "")
@@ -680,3 +696,94 @@ def test_a_standby_that_is_rolled_back_under_a_running_copy(source, top, has_wor
         else:
             cover_now(standby)
             assert files_of(target, top) == files_of(source, top)
+
+
+@pytest.fixture
+def recorded(evidence):
+    if evidence != "record":
+        pytest.skip("cluster version 8 doesn't promise this")
+
+
+def write_many(client, top):
+    run(client.session.call_idempotent([Write(f"{top}{'long' * 220}{n}".encode(), b"1") for n in range(300)]))
+
+
+@pytest.mark.usefixtures("recorded")
+class TestWithRecord:
+    def test_a_temporary_file_only_pauses_the_copy(self, source, target, top):
+        with following(source, target, top, grace_seconds=60) as standby:
+            cover_now(standby)
+            target.write(top + "locks/1", "restic")
+            source.write(top + "a", "2")
+            for _ in range(4):
+                run(standby.step())
+            assert target.read(top + "a").content == b"1"
+            target.delete(top + "locks/1")
+            cover_now(standby)
+        assert files_of(target, top) == files_of(source, top)
+
+    def test_changes_that_were_undone_while_the_copy_was_stopped(self, source, target, top):
+        follow(source, target, top)
+        for content in ("work", "1"):
+            target.write(top + "a", content)
+        target.write(top + "new", "work")
+        target.delete(top + "new")
+        source.write(top + "new", "later")
+        follow(source, target, top)
+        assert files_of(target, top) == files_of(source, top)
+
+    def test_an_equal_file_is_not_taken_back_in_time(self, source, target, top):
+        with following(source, target, top) as standby:
+            cover_now(standby)
+            source.write(top + "a", "2")
+            write_many(source, top + "x"), write_many(source, top + "y")
+            source.write(top + "a", "3")
+            version = target.write(top + "a", "3")
+            cover_now(standby)
+        later = [each.version for each in target.versions(top + "a") if each.version >= version]
+        assert {target.read(top + "a", version=each).content for each in later} == {b"3"}
+
+    @pytest.mark.parametrize("seconds", [1, 1020])
+    def test_any_new_ttl_is_work(self, source, target, top, seconds):
+        source.touch(top + "a", 1000)
+        follow(source, target, top)
+        target.touch(top + "a", seconds)
+        while seconds == 1 and target.exists(top + "a"):
+            time.sleep(0.1)
+        assert_refused_until_discarded(source, target, top)
+
+    def test_one_tag_among_more_changes_than_the_record_can_name(self, source, target, top):
+        follow(source, target, top)
+        write_many(target, top + "tmp/")
+        target.delete_all(top + "tmp/")
+        follow(source, target, top)
+        write_many(target, top + "tmp/")
+        ALL_WORK["tag"](target, top)
+        target.delete_all(top + "tmp/")
+        assert_refused_until_discarded(source, target, top)
+
+    @pytest.mark.parametrize("last_work", ["overwrite", "delete", "tag"])
+    def test_switching_back_and_forth_after_long_failovers(self, source, target, top, last_work):
+        follow(source, target, top)
+        for active, passive in [(target, source), (source, target), (target, source)]:
+            active.write(top + "a", os.urandom(8))
+            write_many(active, top + "tmp/")
+            active.delete_all(top + "tmp/")
+            with following(active, passive, top) as standby:
+                cover_now(standby)
+                ALL_WORK[last_work](active, top)
+                cover_now(standby)
+            assert files_of(target, top) == files_of(source, top)
+
+    def test_a_deletion_that_was_not_copied_back_is_still_work(self, source, target, top):
+        follow(source, target, top)
+        target.delete(top + "a")
+        follow(target, source, top, deletes=False)
+        assert_refused_until_discarded(source, target, top)
+
+    @pytest.mark.parametrize(("first", "second"), [("", "a"), ("a", "")])
+    def test_another_prefix_does_not_hide_work(self, source, target, top, first, second):
+        follow(source, target, top + first)
+        ALL_WORK["tag"](target, top)
+        with pytest.raises(Diverged, match=top + "a"):
+            follow(source, target, top + second)

@@ -15,11 +15,21 @@ from fileserver.backup.standby.comparing import Pair, WrongSource
 from fileserver.client import BadRequestError, Client, NoSuchFileError
 from fileserver.client.session import run
 from fileserver.client.watches.feed import Feed
-from fileserver.model.commands import ANY_VERSION, Proposal, SetObjectLock, SetQuota, SetRule, SetTags, Touch, Write
+from fileserver.model.commands import (
+    ANY_VERSION,
+    Proposal,
+    SetObjectLock,
+    SetQuota,
+    SetRule,
+    SetTags,
+    Touch,
+    TrackChanges,
+    Write,
+)
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.events import Amendment, Event, EventKind
 from fileserver.model.files import flags_of, with_flags
-from fileserver.model.queries import Dump
+from fileserver.model.queries import Dump, ListCopyRecords
 from fileserver.store.tables.amendments import AMENDMENTS_MAX
 from tests.support.programs import invoke, one_line
 from tests.support.relay import Relay
@@ -488,3 +498,28 @@ def test_the_standby_only_ever_shows_instants_of_the_source_in_their_order(serve
             del instants[: instants.index(shown)]
         catch_up(standby, source)
         assert files_of(target, top) == instants[-1]
+
+
+def test_the_record_names_only_files_that_the_user_may_read():
+    with server_without_raft() as server, Client(server.servers, auth=server.operator) as operator:
+        run(operator.session.call(Proposal((TrackChanges(b""),))))
+        operator.write("own/a", "1"), operator.write("secret", "1")
+        operator.users.add("root", admin=[""])
+        token = operator.users.add("anna", read=["own/"])
+        operator.users.remove("anyone")
+        with Client(server.servers, auth=("anna", token)) as anna:
+            assert not run(anna.session.call(ListCopyRecords(True, b""))).records
+            (record,) = run(anna.session.call(ListCopyRecords(True, b"own/"))).records
+    assert [change.name for change in record.changes] == [b"own/a"]
+
+
+@pytest.mark.full
+def test_a_full_transaction_arrives_as_one(source, target, top):
+    with following(source, target, top) as standby:
+        cover_now(standby)
+        watch = target.watch(top, with_content=False)
+        with source.transaction() as changes:
+            for number in range(1000):
+                changes.write(f"{top}{number}", "1")
+        catch_up(standby, source)
+    assert len(watch.wait_for_transaction(30)) == 1000

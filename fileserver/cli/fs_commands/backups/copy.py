@@ -165,7 +165,7 @@ async def _copy_once(pair: Pair, bar: Bar, *, is_dry_run: bool, as_json: bool) -
     once = Pass(pair, bar, partial(_confirm_discarding, bar) if asks else None)
     changing = list[Name]()
     with bar.shown():
-        await once.compare()
+        await once.compare(is_dry_run=is_dry_run)
         rules = []
         if pair.deletes:
             rules = await RuleCopier(pair, warn).copy(is_dry_run=is_dry_run)

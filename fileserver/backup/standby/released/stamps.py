@@ -13,7 +13,16 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from fileserver.model.files import CHECKSUM_PREFIX, FLAGS_ATTRIBUTE, SOURCE_ATTRIBUTE, TAGS_ATTRIBUTE, Attributes, Name
+from fileserver.backup.standby.reading import Inventory
+from fileserver.model.files import (
+    CHECKSUM_PREFIX,
+    FLAGS_ATTRIBUTE,
+    SOURCE_ATTRIBUTE,
+    TAGS_ATTRIBUTE,
+    Attributes,
+    File,
+    Name,
+)
 
 STAMP_BYTES_MAX: Final = 160
 """The space that a stamp may need among a file's attributes, including its key."""
@@ -92,6 +101,28 @@ class Ledger:
     recorded: int = 0
     """The accepted version in the stamp of the `carrier`."""
     carrier: Name | None = None
+
+    def reset(self, accepted: int = 0, complete: int = 0, recorded: int = 0) -> None:
+        """Start over."""
+        self.accepted = accepted
+        self.complete = complete
+        self.recorded = recorded
+        self.needed = 0
+        self.carrier = None
+
+
+class StampedInventory(NamedTuple):
+    """An `Inventory` with decoded stamps."""
+
+    version: int
+    files: dict[Name, File]
+    stamps: dict[Name, Stamp]
+
+    @classmethod
+    def of(cls, inventory: Inventory) -> StampedInventory:
+        """Decode the stamps."""
+        stamps = {name: Stamp.parse(text) for name, text in inventory.stamps.items()}
+        return cls(inventory.version, inventory.files, stamps)
 
 
 def scope_of(prefix: Name) -> str:

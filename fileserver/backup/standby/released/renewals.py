@@ -12,8 +12,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from fileserver.backup.standby.comparing import LATE_US_MAX
-from fileserver.backup.standby.past import HistoryReader
-from fileserver.backup.standby.reading import Inventory
+from fileserver.backup.standby.released.past import HistoryReader
+from fileserver.backup.standby.released.stamps import StampedInventory
 from fileserver.model.files import MICROSECONDS, Name
 
 _CHANGE_US_MIN: Final = 60 * MICROSECONDS
@@ -22,8 +22,8 @@ _CHANGE_US_MIN: Final = 60 * MICROSECONDS
 
 async def foreign_renewals(
     names: Iterable[Name],
-    originals: Inventory,
-    copies: Inventory,
+    originals: StampedInventory,
+    copies: StampedInventory,
     source_past: HistoryReader,
     target_past: HistoryReader,
 ) -> set[Name]:
@@ -46,13 +46,13 @@ async def foreign_renewals(
     return foreign
 
 
-async def _renewals(names: Iterable[Name], inventory: Inventory, past: HistoryReader) -> dict[Name, bool]:
+async def _renewals(names: Iterable[Name], inventory: StampedInventory, past: HistoryReader) -> dict[Name, bool]:
     """Return whether each file's deadline has changed since it was written, if the history knows that."""
     written = await past.initial_deadlines({name: inventory.files[name] for name in names})
     return {name: abs(it - inventory.files[name].deadline_us) > LATE_US_MAX for name, it in written.items()}
 
 
-def _has_other_deadline(name: Name, originals: Inventory, copies: Inventory) -> bool:
+def _has_other_deadline(name: Name, originals: StampedInventory, copies: StampedInventory) -> bool:
     original = originals.files.get(name)
     stamp = copies.stamps.get(name)
     if original is None or stamp is None or stamp.original_version != original.version:

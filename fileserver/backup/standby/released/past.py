@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Final
 
 from fileserver.backup.standby.reading import OUTDATED, Side
-from fileserver.backup.standby.stamps import Stamp
+from fileserver.backup.standby.released.stamps import Stamp
 from fileserver.client import BadRequestError, NotAppliedError
 from fileserver.client.session import expect
 from fileserver.client.watches.watch import Watcher
@@ -136,7 +136,7 @@ class HistoryReader:
             with suppress(*_UNKNOWN):
                 found = await self._side.inventory(name, file.version)
                 if name in found.stamps:
-                    return found.files[name], found.stamps[name]
+                    return found.files[name], Stamp.parse(found.stamps[name])
             self._misses += 1
             if self._misses > _MISSES_MAX:
                 break

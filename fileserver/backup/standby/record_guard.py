@@ -1,0 +1,214 @@
+"""Protects other clients' changes by means of the target's record (:mod:`fileserver.model.copy_records`).
+
+The store refuses the copy's transactions while the record has any foreign change. The guard then examines the files,
+and accepts the changes only up to the tick that it had read *before* that. Later ones stay on record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from fileserver.backup.batches import naming
+from fileserver.backup.standby.comparing import TARGET, Pair
+from fileserver.backup.standby.divergence import Differences, Diverged
+from fileserver.backup.standby.drift import DriftFinder
+from fileserver.backup.standby.guard import CommitSteps, Guard, TargetRolledBack
+from fileserver.backup.standby.planning import FilePlan, SentTransaction
+from fileserver.backup.standby.reading import Inventory
+from fileserver.backup.standby.rollbacks import find_rollback
+from fileserver.backup.standby.watching import LONG_AGO, Gap
+from fileserver.client.selection.kinds import kind_of
+from fileserver.model.commands import AcceptChanges, Command, CopyStep, Proposal, TrackChanges
+from fileserver.model.copy_records import NO_PROGRESS, CopyProgress, CopyRecord, innermost
+from fileserver.model.files import File, Name
+
+
+class RecordGuard(Guard):
+    """The guard for a target at cluster version 9 or later."""
+
+    def __init__(self, pair: Pair, first_contact: Guard, *, is_forced: bool = False) -> None:
+        """``first_contact`` judges the files that precede the record. A forced copy overwrites foreign changes."""
+        super().__init__(pair)
+        self._first_contact: Final = first_contact
+        self._is_forced: Final = is_forced
+        self._driver: Final = pair.source.session.driver
+        self._drift: DriftFinder | None = None
+        self._own = CopyRecord(pair.prefix)
+        self._records: list[CopyRecord] = []
+        """The target's records that have a baseline, for the prefix and for longer ones."""
+        self._source_records: Sequence[CopyRecord] = ()
+        self._transactions = 0
+        self._progress = NO_PROGRESS
+        """What the target's record says, or will say after the next transaction."""
+        self._pending = NO_PROGRESS
+        """The progress in the latest transaction."""
+        self._compared = NO_PROGRESS
+        """Names the newest original of the comparison, which is never sent if its copy is equal."""
+        self._sent_at = self._verified_at = LONG_AGO
+
+    # Comparing
+
+    async def prepare(self) -> None:
+        """Read the records of both clusters. Start the target's first, so that it sees what the inventory misses."""
+        pair = self.pair
+        with naming(TARGET):
+            await self._read_target()
+            if not self._own.has_baseline:
+                await pair.target.session.call(Proposal((TrackChanges(pair.prefix),)))
+                await self._read_target()
+        if not self._own.has_baseline:
+            await self._first_contact.prepare()
+        self._source_records = await pair.source.records()
+        self.covered_tick = _last_tick(self._source_records)
+        self._progress = self._own.progress
+
+    async def _read_target(self) -> None:
+        prefix = self.pair.prefix
+        records = {record.prefix: record for record in await self.pair.target.records()}
+        self._own = records.get(prefix, CopyRecord(prefix))
+        self._records = [each for each in records.values() if each.has_baseline and each.prefix.startswith(prefix)]
+        is_rolled_back = self._own.transactions < self._transactions
+        self._transactions = self._own.transactions
+        if is_rolled_back and self._drift is not None:
+            raise TargetRolledBack
+
+    async def refuse_divergence(self, originals: Inventory, copies: Inventory) -> None:
+        """Raise Diverged if following the source could destroy the work of others."""
+        if error := await self._find_wrong_source(originals, copies):
+            raise error
+        differences = self._differences(originals, copies)
+        for record in self._records:
+            differences.refuse_foreign(record)
+        if not self._own.has_baseline:
+            await self._first_contact.refuse_divergence(self._unrecorded(originals), self._unrecorded(copies))
+
+    async def irreplaceable(self, originals: Inventory, copies: Inventory) -> list[Name]:
+        """Return the differing files whose state in the target may exist nowhere else."""
+        differences = self._differences(originals, copies)
+        if await self._find_wrong_source(originals, copies):
+            return differences.names
+        names = {name for record in self._records for name in differences.foreign(record)}
+        if not self._own.has_baseline:
+            names.update(await self._first_contact.irreplaceable(self._unrecorded(originals), self._unrecorded(copies)))
+        # After an overflow, all differences are listed. The user sees the first ones, so begin with those that matter.
+        unreceived = {*differences.unreceived()}
+        return sorted(names, key=lambda name: (name not in unreceived, name))
+
+    def _differences(self, originals: Inventory, copies: Inventory) -> Differences:
+        return Differences(self.pair, originals, copies, self.pair.reverse_among(self._source_records))
+
+    def _unrecorded(self, inventory: Inventory) -> Inventory:
+        return inventory.without(tuple(record.prefix for record in self._records))
+
+    async def _find_wrong_source(self, originals: Inventory, copies: Inventory) -> Diverged | None:
+        """Return the error if the copies came from another cluster, or from a state that the source has lost."""
+        source = self.pair.source
+        for record in self._records:
+            reverse = innermost(self.pair.reverse_among(self._source_records), record.prefix)
+            if reverse is not None and record.tick <= reverse.progress.tick:
+                continue  # Everything has been copied back.
+            if record.admits(source.label):
+                if finding := await find_rollback(source, originals, record.progress):
+                    return Diverged(finding)
+                continue
+            for name, copy in copies.files.items():
+                if name.startswith(record.prefix) and not kind_of(name, copy):
+                    return Diverged(f"{name.decode()} in the standby was copied from a different cluster", name)
+        return None
+
+    async def accept(self, originals: Inventory, _copies: Inventory) -> None:
+        """Declare the changes that the comparison has seen harmless, or discarded."""
+        source = self.pair.source
+        own = self._own
+        is_same_source = own.source_id == source.label
+        if not is_same_source or own.has_foreign_changes or self._records != [own]:
+            await self._accept_changes()
+        if not is_same_source or await find_rollback(source, originals, own.progress):
+            self._progress = NO_PROGRESS
+        self._compared = _with_newest(NO_PROGRESS, originals.files.items())
+
+    async def _accept_changes(self) -> None:
+        pair = self.pair
+        pair.require_same_source()
+        await pair.target.session.call(Proposal((AcceptChanges(pair.prefix, pair.source.label, self._own.tick),)))
+
+    async def carry_over(self, originals: Inventory, copies: Inventory) -> Guard:
+        """Give the record its baseline if that discards nothing."""
+        if not self._own.has_baseline:
+            try:
+                await self.refuse_divergence(originals, copies)
+            except Diverged:
+                return await self._first_contact.carry_over(originals, copies)
+            await self.accept(originals, copies)
+        return self
+
+    # Sending
+
+    async def conditions(self, steps: Sequence[FilePlan], complete: int | None, **_details: bool) -> list[Command]:
+        """Return the step that checks and advances the record."""
+        if self._drift is not None:
+            await self._drift.poll()  # A server disconnects a watcher that doesn't read during a long transfer.
+        progress = _with_newest(self._progress, ((step.name, step.original) for step in steps if step.original))
+        self._pending = progress if complete is None else self._completing(progress, complete)
+        self._sent_at = self._driver.lease_time()
+        return [CopyStep(self.pair.prefix, self.pair.source.label, self._is_forced, self._transactions, *self._pending)]
+
+    def _completing(self, progress: CopyProgress, version: int) -> CopyProgress:
+        newest = max(progress, self._compared, key=lambda each: each.newest_version)
+        return newest._replace(version=max(progress.version, version), tick=self.covered_tick)
+
+    def committed(self, _steps: Sequence[FilePlan], sent: SentTransaction) -> None:
+        """Note that the transaction has succeeded."""
+        self._progress = self._pending
+        self._own = self._own._replace(progress=self._pending)
+        self._transactions += 1
+        self._verified_at = self._sent_at
+        if self._drift is not None:
+            self._drift.note_commit(sent)
+
+    async def completed(self, version: int, commit: CommitSteps) -> None:
+        """Record the progress, unless the last transaction has done that."""
+        self._progress = self._completing(self._progress, version)
+        if self._progress != self._own.progress:
+            await commit([])
+
+    # Following
+
+    def watch(self, confirm_seconds: float) -> DriftFinder:
+        """Return a new finder."""
+        self._drift = DriftFinder(self.pair, confirm_seconds)
+        return self._drift
+
+    async def review(self, since: float) -> bool:
+        """Accept the foreign changes if they are harmless. Raises ChangedByOthers, and Gap to ask for a comparison."""
+        if self._verified_at > since:
+            return False
+        await self._read_target()
+        record = self._own
+        if record.overflow_tick or record.source_id != self.pair.source.label:
+            raise Gap
+        if not record.changes:
+            return False
+        self._source_records = await self.pair.source.records()
+        originals, copies = await self.pair.describe([change.name for change in record.changes])
+        self._differences(originals, copies).refuse_foreign(record)
+        await self._accept_changes()
+        return True
+
+    async def source_tick(self) -> int:
+        """Return the tick of the source's latest change; 0 if the source has never been a target."""
+        if not self._source_records:
+            return 0
+        return _last_tick(await self.pair.source.records(with_changes=False))
+
+
+def _last_tick(records: Iterable[CopyRecord]) -> int:
+    return max((record.tick for record in records), default=0)
+
+
+def _with_newest(progress: CopyProgress, originals: Iterable[tuple[Name, File]]) -> CopyProgress:
+    for name, file in originals:
+        if file.version > progress.newest_version and file.modified_us and not kind_of(name, file):
+            progress = CopyProgress(progress.version, progress.tick, name, file.version, file.modified_us)
+    return progress
