@@ -24,6 +24,7 @@ SHOW_EVERY_FILE = {
     "cli/fs_commands/files/usage.py:_add_up",
     "gateway/rest/routes/lists.py:_Page",
     "gateway/rest/routes/overviews.py:folder_sizes",
+    "backup/missing_settings.py:_buckets",
 }
 """Functions that only show what exists, locks included."""
 DO_AS_TOLD = {

@@ -20,7 +20,7 @@ from fileserver.cli.fs_commands.job_logins import is_safe_source
 from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.access.users import User
 from fileserver.client.options import setting, variable_for
-from fileserver.client.session import run
+from fileserver.client.session import Session, run
 from fileserver.config import Address
 from fileserver.host.durable_file import write_durably
 from fileserver.local_cluster import login_file
@@ -81,6 +81,11 @@ class JobAccess:
         user, token = auth if isinstance(auth, tuple) and self._users else (None, None)
         login = Login(named, user=user, token=token, cluster_id=status.cluster_id)
         self.login = login.with_members(status.addresses.values())
+
+    @property
+    def session(self) -> Session:
+        """The connection of the user who installs the job."""
+        return self._client.session
 
     def _check_permission(self) -> None:
         need = self._need

@@ -13,7 +13,7 @@ import click
 
 from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.backups.standby import CAUGHT_UP, RETRYING
-from fileserver.cli.fs_commands.backups.target import target_access
+from fileserver.cli.fs_commands.backups.target import target_access, warn_of_missing_settings
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.job_access import JobAccess, Need
 from fileserver.cli.service_option import PATIENCE_SECONDS, explained
@@ -74,6 +74,7 @@ def install_copy(cluster: ClusterAccess, targets: tuple[Address, ...], tls: TlsF
         target.require_writer()
         unit = f"{job.name}.service"
         _refuse_second_standby(unit, standby_login, target.login)
+        warn_of_missing_settings(source.session, target.session, name)
         _install(job, [source, target])
         print(f"{_wait_until_caught_up(unit)}\n{unit} keeps the standby up to date, and starts at boot")
         source.retire_replaced_copy(targets)

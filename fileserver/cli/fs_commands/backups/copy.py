@@ -18,7 +18,7 @@ from fileserver.backup.standby.rules import RuleCopier
 from fileserver.cli.common import AddressList, PathOption, fail, warn
 from fileserver.cli.fs_commands.backups import standby
 from fileserver.cli.fs_commands.backups.reporting import Bar, counted, fail_if_lost, path_in_backup, told_how_far
-from fileserver.cli.fs_commands.backups.target import staying_connected, target_access
+from fileserver.cli.fs_commands.backups.target import staying_connected, target_access, warn_of_missing_settings
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.json_output import JSON, print_json
@@ -141,6 +141,7 @@ def _check(pair: Pair, *, as_json: bool) -> None:
             print_json(difference=difference, path=path_in_backup(name))
         else:
             print(one_line(f"{difference} {path_in_backup(name)}", sys.stdout))
+    warn_of_missing_settings(pair.source.session, pair.target.session, pair.prefix)
     if differences:
         fail(f"the clusters differ in {counted(len(differences), 'file')}", Exit.FAILED)
     if not as_json:

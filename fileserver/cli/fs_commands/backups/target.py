@@ -7,11 +7,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from fileserver.cli.common import fail
+from fileserver.backup.missing_settings import missing_settings
+from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.connection import ClusterAccess
-from fileserver.client import Client
+from fileserver.client import Client, ClientError
 from fileserver.client.options import setting
-from fileserver.client.session import run
+from fileserver.client.session import Session, run
 from fileserver.config import Address
 from raftnode.network.tls.files import TlsFiles
 
@@ -55,3 +56,13 @@ def staying_connected(cluster: ClusterAccess, client: Client, prefix: bytes) -> 
             yield
     finally:
         finished.set()
+
+
+def warn_of_missing_settings(source: Session, target: Session, prefix: bytes) -> None:
+    """Say what a failover would lack. That is only advice, so it never fails the command."""
+    try:
+        lines = run(missing_settings(source, target, prefix))
+    except ClientError as error:
+        lines = [f"warning: the clusters' settings couldn't be compared: {error}"]
+    for line in lines:
+        warn(line)
