@@ -30,6 +30,7 @@ from fileserver.lab.simulation.programs.tunnel import TunnelledDriver
 from fileserver.model.answers import Contents, Details, Done, FilePage, Metadata
 from fileserver.model.commands import Proposal
 from fileserver.model.contents import bytes_of
+from fileserver.model.errors import Invalid
 from fileserver.model.files import MICROSECONDS
 from fileserver.model.queries import Info, ListFiles, Read, ReadRange, Stat
 from fileserver.protocol.details import encode_entry
@@ -93,7 +94,8 @@ class RequestingProgram(Program):
         except VersionError as error:
             return replies.Reply(b"ERR_VERSION %d" % error.version)
         except BadRequestError as error:
-            return replies.Reply(f"ERR_CMD_ERR {error}".encode())
+            text = error.error.message if isinstance(error.error, Invalid) else str(error)  # The client may reword it.
+            return replies.Reply(f"ERR_CMD_ERR {text}".encode())
 
 
 def _as_line(result: Reply, *, with_details: bool) -> replies.Reply:
