@@ -31,8 +31,8 @@ class ReleasedKeptChanges(KeptChanges):
             change.tombstone_attributes = tombstones.after_deletion(old, self._state.clock_us)
 
     def _describe_revert(self, change: FileChange, effect: Effect) -> None:
-        if self._state.cluster_version >= REVERTS_CHARGED_ONCE_SINCE:
-            super()._describe_revert(change, effect)
+        """Record nothing, so that reverted content is charged again."""
+        assert self._state.cluster_version < REVERTS_CHARGED_ONCE_SINCE, "later versions don't use this class"
 
     def _describe_move(self, change: FileChange, effect: Effect, source: SharedFile) -> None:
         if self._state.cluster_version >= KEPT_RENAMES_SINCE:
