@@ -301,6 +301,8 @@ NO_UPLOAD: Final = Invalid(Reason.NO_UPLOAD)
 LEASE_LOST: Final = Invalid(Reason.LEASE_LOST)
 LOCKED: Final = Invalid(Reason.LOCKED)
 STAGING_LOST: Final = NotApplied(Reason.STAGING_LOST)
+SHORTAGES: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE, Reason.DISK_FULL)
+"""The reasons for which a cluster refuses to grow, but still accepts deletes."""
 OVERLOADED: Final = Busy(Reason.OVERLOADED)
 IMPORTING: Final = Busy(Reason.IMPORTING, retry_seconds=5)
 

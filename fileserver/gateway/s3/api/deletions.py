@@ -1,7 +1,7 @@
 """DeleteObject and DeleteObjects. A bucket that loses its last file gets a marker, so that it stays.
 
 Under a rule, the store adds a *delete marker* for each deleted file by itself, and `MarkDeleted` adds one for a missing
-file. Deleting by version id removes a version for good.
+file, unless the cluster has no space for it. Deleting by version id removes a version for good.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ from fileserver.model.commands import (
     DeleteVersion,
     MarkDeleted,
 )
-from fileserver.model.errors import Reason
+from fileserver.model.errors import SHORTAGES, Reason
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File
 from fileserver.model.keeping.kept import NULL_ID, Protection, RetentionMode, RuleState
 
@@ -160,8 +160,7 @@ async def _delete_current(call: S3Call, deletion: _Deletion) -> None:
             raise deletion.error
         try:
             if not isinstance(command, Check):
-                last_version = await _commit(call, [command])
-                await _note_markers(call, [deletion], [command], last_version)
+                await _execute(call, [deletion], [command])
         except VersionError:
             continue
         except NoSuchFileError:
@@ -324,9 +323,20 @@ async def _delete_together(call: S3Call, deletions: Sequence[_Deletion]) -> None
             if isinstance(commands[-1], Delete):
                 files[name] = None  # The request may name it again.
         with suppress(NoSuchFileError, VersionError):
-            last_version = await _commit(call, commands)
-            await _note_markers(call, deletions, commands, last_version)
+            await _execute(call, deletions, commands)
             return
+
+
+async def _execute(call: S3Call, deletions: Sequence[_Deletion], commands: Sequence[_Step]) -> None:
+    """Commit the commands and note their delete markers. On a full cluster, a missing key stays missing without one."""
+    try:
+        last_version = await _commit(call, commands)
+    except NotAppliedError as error:
+        if error.reason not in SHORTAGES or not any(isinstance(each, MarkDeleted) for each in commands):
+            raise
+        commands = [Check(each.name, 0) if isinstance(each, MarkDeleted) else each for each in commands]
+        last_version = await _commit(call, commands)
+    await _note_markers(call, deletions, commands, last_version)
 
 
 async def _commit(call: S3Call, commands: Sequence[_Step]) -> int:
