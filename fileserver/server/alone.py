@@ -187,6 +187,10 @@ class AloneBackend:
         """Call back once the store's clock has reached the deadline of a file."""
         self._clock_waiters.add(deadline_us, callback)
 
+    def has_room_for_clients(self) -> bool:
+        """See Backend. This server has no disk."""
+        return True
+
     def refusal(self) -> Error | None:
         """Return why changes are refused while memory is short."""
         return self.memory.refusal

@@ -142,7 +142,6 @@ async def open_member(
     transport.set_cluster_id(await run_in_thread(identity.proven_cluster_id, storage, node))
     # A server that has lost its disk may know only the members of long ago.
     transport.is_quorum = lambda ids: not node.raft.may_have_forgotten and node.raft.configuration.is_quorum(ids)
-    node.count_changes_with(store.count_changes)
     options = _blob_options(config)
     blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
     blobs = BlobStore(blob_directory, store, node, options, runtime, _log_event)

@@ -220,6 +220,11 @@ class DiskSpace:
         return leader is not None and Shortage.REFUSES_GROWTH in self._flags_of.get(leader, Shortage(0))
 
     @property
+    def capacity_bytes(self) -> int:
+        """The size of this server's disk at its start."""
+        return self._storage.reserve.disk_bytes
+
+    @property
     def is_full(self) -> bool:
         """Whether this server's disk has only its reserve left."""
         return self._storage.disk_full
@@ -237,7 +242,7 @@ class DiskSpace:
 
     def release_for_attachments(self, size_bytes: int) -> bool:
         """Free some of the reserve for attachments that the next snapshot needs; False if none is left. This blocks."""
-        return self._storage.reserve.release_for_snapshot(size_bytes)
+        return self._storage.reserve.release_for_attachment(size_bytes)
 
     @property
     def is_stuck(self) -> bool:

@@ -41,6 +41,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from operator import sub
 from pathlib import Path
+from typing import NamedTuple
 
 import attrs
 
@@ -92,6 +93,20 @@ SLICE_US = 2_000
 """How long the state is read or loaded before other tasks get a turn."""
 WRITE_BYTES = 1 << 20
 """About how much is written at once."""
+UNMEASURED_LOG_BYTES_MAX = RESERVE_BYTES // 16
+"""After this much log, the reserve is sized again. Until then, its margin for changes in flight covers the growth."""
+EMPTY_SNAPSHOT_BYTES = 1024
+
+
+class StateMeasures(NamedTuple):
+    """What the application knows about the space that its snapshots need."""
+
+    totals: Sequence[int] = ()
+    """A snapshot grows by no more bytes than the log or one of these does, whichever is more."""
+    growth_bytes: int = 0
+    """How much it can still grow by the changes that a full disk accepts."""
+    attachments: int = 0
+    """How many files may have to be created for it."""
 
 
 @attrs.define(eq=False)
@@ -119,8 +134,9 @@ class SnapshotKeeper:
     attachments: Attachments | None = attrs.field(default=None, init=False)
     _count_changes: Callable[[], int] = attrs.field(default=lambda: 0, init=False)
     _covered_changes: int = attrs.field(default=0, init=False)
-    _measure_state: Callable[[], Sequence[int]] = attrs.field(default=tuple, init=False)
-    _measure_growth: Callable[[], int] = attrs.field(default=lambda: 0, init=False)
+    _measure_state: Callable[[], StateMeasures] = attrs.field(default=StateMeasures, init=False)
+    _has_changed_much: Callable[[], bool] = attrs.field(default=lambda: True, init=False)
+    _measured_at_bytes: int = attrs.field(default=0, init=False)
     _covered_measures: Sequence[int] = attrs.field(default=(), init=False)
     _snapshot_bytes: int = attrs.field(default=0, init=False)
     _unfreed_log_bytes: int = attrs.field(default=0, init=False)
@@ -164,28 +180,36 @@ class SnapshotKeeper:
         self._due_log_bytes = max(self._log_bytes_max, wanted_bytes)
         self._lead_bytes_max = max(self._memory_bytes_max, snapshot_bytes // LEAD_FRACTION)
 
-    def _size_reserve(self) -> None:
-        """Tell the reserve how large the next snapshot can be.
+    def _size_reserve(self) -> int:
+        """Tell the reserve how large a snapshot of the current state can be, and return that size.
 
         The files that a snapshot replaces have to become the reserve for the one after it. Where the state has grown by
-        more than the log, they are too small for that, so this growth counts twice. So does future growth.
+        more than the log, they are too small for that, so this growth counts twice.
         """
+        measures = self._measure_state()
+        self._measured_at_bytes = self._applied_bytes
         logged_bytes = self._applied_bytes - self._covered_bytes
-        grown_bytes = max(map(sub, self._measure_state(), self._covered_measures), default=0)
+        grown_bytes = max(map(sub, measures.totals, self._covered_measures), default=0)
         unlogged_bytes = max(grown_bytes - logged_bytes, 0) + self.count_uncovered_changes() * CHANGE_BYTES
-        doubled_bytes = 2 * (unlogged_bytes + self._measure_growth())
-        self._storage.reserve.holds_second = not self._snapshot_bytes
-        self._storage.reserve.expect_snapshot(self._snapshot_bytes + logged_bytes + doubled_bytes)
+        margin_bytes = 2 * unlogged_bytes
+        estimated_bytes = EMPTY_SNAPSHOT_BYTES + self._snapshot_bytes + logged_bytes + margin_bytes
+        reserve = self._storage.reserve
+        reserve.holds_second = not self._snapshot_bytes
+        reserve.margin_bytes = margin_bytes
+        reserve.growth_bytes = measures.growth_bytes
+        reserve.inodes.wanted = measures.attachments
+        reserve.expect_snapshot(estimated_bytes)
+        return estimated_bytes
 
-    def measure_state_with(self, measure_state: Callable[[], Sequence[int]], measure_growth: Callable[[], int]) -> None:
-        """Size the reserve by the application's measures too, in bytes. Call this before applying the log.
+    def measure_state_with(self, measure: Callable[[], StateMeasures], has_changed_much: Callable[[], bool]) -> None:
+        """Size the reserve by the application's measures too. Call this before applying the log.
 
-        A snapshot grows by no more than the log or one of these does, whichever is more. ``measure_growth`` returns
-        how much it can still grow by the changes that a full disk accepts.
+        ``has_changed_much`` is called after each batch, and returns whether the last measures are outdated.
         """
-        self._measure_state = measure_state
-        self._measure_growth = measure_growth
-        self._covered_measures = measure_state()
+        self._measure_state = measure
+        self._has_changed_much = has_changed_much
+        self._covered_measures = measure().totals
+        self._size_reserve()
 
     @property
     def _early_log_bytes(self) -> int:
@@ -236,7 +260,8 @@ class SnapshotKeeper:
     def check(self, applied_bytes: int) -> None:
         """Make a snapshot if it is due, and limit the log's memory. Call this after applying entries."""
         self._applied_bytes += applied_bytes
-        self._size_reserve()
+        if self._has_changed_much() or self._applied_bytes - self._measured_at_bytes >= UNMEASURED_LOG_BYTES_MAX:
+            self._size_reserve()
         log = self._raft.log
         if log.memory_bytes > self._memory_bytes_max:
             kept_bytes = self._memory_bytes_max - self._memory_bytes_max // MEMORY_DROPPED_FRACTION
@@ -347,6 +372,7 @@ class SnapshotKeeper:
         if not self._is_making:
             with self._making():
                 await self._drop_covered()
+            self._size_reserve()  # Even a small delete may end the shortage.
             self.check(0)
 
     async def _until_caught_up(self, index: int) -> None:
@@ -387,7 +413,8 @@ class SnapshotKeeper:
         """Make a snapshot, and then shorten the log. Raises DiskFull, DiskFailed."""
         covered_bytes = self._applied_bytes
         changes = self._count_changes()
-        measures = self._measure_state()
+        measures = self._measure_state().totals
+        estimate = {"estimated_bytes": self._size_reserve(), "log_bytes": covered_bytes - self._covered_bytes}
         attachment_bytes = 0 if self.attachments is None else self.attachments.created_bytes
         self._storage.snapshots.needed = frozenset(
             (snapshot.last_included_index, snapshot.last_included_term)
@@ -411,7 +438,7 @@ class SnapshotKeeper:
         await self._runtime.run_blocking(self._storage.reserve.trim)
         if previous_index < meta.index:  # Otherwise the new snapshot has replaced a damaged one.
             await self._runtime.run_blocking(self._storage.compact, min(previous_index + 1, first_index_kept))
-        self._say("snapshot made", index=meta.index, bytes=meta.size_bytes)
+        self._say("snapshot made", index=meta.index, bytes=meta.size_bytes, **estimate)
 
     def _first_index_kept(self, latest_index: int, previous_index: int) -> int:
         """Return from which index on followers still get entries instead of the snapshot."""
@@ -512,7 +539,7 @@ class SnapshotKeeper:
         self._step(SnapshotInstalled(meta.index, meta.term, meta.size_bytes, self._replica.members))
         self._covered_bytes = self._applied_bytes
         self._covered_changes = self._count_changes()
-        self._covered_measures = self._measure_state()
+        self._covered_measures = self._measure_state().totals
         self._size_reserve()
         self._restored()
         self._say("snapshot installed", index=meta.index, bytes=meta.size_bytes)

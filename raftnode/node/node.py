@@ -17,7 +17,7 @@ What is sent never relies on a state that isn't on disk yet (:mod:`statemachine.
 from __future__ import annotations
 
 import random
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import Final, NamedTuple, Protocol
 
@@ -31,7 +31,7 @@ from raftnode.disk_tasks.repairer import Repairer
 from raftnode.disk_tasks.saved_clock import keep_clock, latest_time_us
 from raftnode.disk_tasks.saver import DiskSpeed, Saver
 from raftnode.disk_tasks.scrubber import Scrubber
-from raftnode.disk_tasks.snapshot_keeper import SnapshotKeeper, load_at_start
+from raftnode.disk_tasks.snapshot_keeper import SnapshotKeeper, StateMeasures, load_at_start
 from raftnode.network import codec
 from raftnode.network.date_report import DateReport
 from raftnode.network.inbox import Inbox, LinkChange
@@ -264,9 +264,9 @@ class Node:
         """Make snapshots after many changes too, since a short entry can contain thousands."""
         self._snapshots.count_changes_with(count_changes)
 
-    def measure_state_with(self, measure_state: Callable[[], Sequence[int]], measure_growth: Callable[[], int]) -> None:
+    def measure_state_with(self, measure: Callable[[], StateMeasures], has_changed_much: Callable[[], bool]) -> None:
         """Hold disk space for a state that grows faster than the log, as it does with copies and compressed entries."""
-        self._snapshots.measure_state_with(measure_state, measure_growth)
+        self._snapshots.measure_state_with(measure, has_changed_much)
 
     def count_uncovered_changes(self) -> int:
         """Count the changes since the last snapshot."""

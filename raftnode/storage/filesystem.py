@@ -79,6 +79,9 @@ class FileSystem(Protocol):
         If this fails, any part may have been done.
         """
 
+    def capacity_bytes(self, directory: Path) -> int:
+        """Return the size of the file system that has a directory."""
+
     def take_space(self, handle: int, size_bytes: int) -> None:
         """Extend a file to ``size_bytes`` with any content that occupies disk space. This doesn't flush.
 
@@ -207,6 +210,11 @@ class OsFileSystem:
                 if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL):
                     raise
         os.ftruncate(handle, size_bytes)
+
+    def capacity_bytes(self, directory: Path) -> int:
+        """See FileSystem."""
+        status = os.statvfs(directory)
+        return status.f_blocks * status.f_frsize
 
     def take_space(self, handle: int, size_bytes: int) -> None:
         """See FileSystem."""

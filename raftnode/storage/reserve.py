@@ -6,6 +6,7 @@ It consists of these files::
     reserve-second                  takes the place of ``reserve`` after the first snapshot, which replaces none
     reserve-log-1, reserve-log-2    become the next segments of the log
     reserve-inode                   stands in for ``reserve`` until there is an old snapshot to reuse
+    reserve-inode-1, ...            give way to the attachments that the next snapshot needs
     reserve-small                   gives way to a small file that the application replaces
 
 The disk is *full* while the reserve can't be topped up. Snapshots and segments are then written into these files, and
@@ -30,6 +31,7 @@ from typing import Final
 
 from raftnode.storage.errors import FULL_ERRORS, TEMPORARY_ERRORS
 from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
+from raftnode.storage.reserved_inodes import ReservedInodes
 
 RESERVE_BYTES: Final = 1 << 20
 """The least that is held for the log. The other minimums and maximums derive from it."""
@@ -85,6 +87,16 @@ def small_file_lent(filesystem: FileSystem, directory: Path) -> Iterator[None]:
                 _grow(filesystem, handle, _small_bytes())
 
 
+@contextlib.contextmanager
+def _as_far_as_possible() -> Iterator[None]:
+    """End a ``with`` block quietly if space or other resources run out."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in FULL_ERRORS | TEMPORARY_ERRORS:
+            raise
+
+
 def _small_bytes() -> int:
     return RESERVE_BYTES // 32
 
@@ -110,6 +122,12 @@ class Reserve:
         self._directory = directory
         self._sizes = dict.fromkeys(NAMES, 0)
         self._snapshot_bytes = 0
+        self.disk_bytes: Final = filesystem.capacity_bytes(directory)
+        self.inodes: Final = ReservedInodes(filesystem, directory)
+        self.growth_bytes = 0
+        """How much the state can grow on a full disk. This is held twice, since each snapshot replaces another."""
+        self.margin_bytes = 0
+        """The part of the expected snapshot that is a generous guess."""
         self.holds_second = False
         """Whether to hold the space for two snapshots, because there is no old one to reuse.
 
@@ -133,7 +151,9 @@ class Reserve:
 
     def _compute_wanted(self) -> dict[str, int]:
         segment_bytes = RESERVE_BYTES // 2
-        scaled_bytes = max(self.log_segment_bytes // 8, self._snapshot_bytes // 16)
+        # Deletes mustn't enlarge the segments, which would then take the snapshot's space on a full disk.
+        final_snapshot_bytes = self._snapshot_bytes - self.margin_bytes + self.growth_bytes
+        scaled_bytes = max(self.log_segment_bytes // 8, final_snapshot_bytes // 16)
         while segment_bytes < min(scaled_bytes, 16 * RESERVE_BYTES):
             segment_bytes *= 2
         # Changes in flight still reach the state after the disk is found full.
@@ -144,7 +164,7 @@ class Reserve:
             SMALL_NAME: _small_bytes(),
             _INODE_NAME: min(RESERVE_BYTES, 1),
             **dict.fromkeys(_SEGMENT_NAMES, segment_bytes),
-            RESERVE_NAME: self._snapshot_bytes + in_flight_bytes + refill_bytes,
+            RESERVE_NAME: self._snapshot_bytes + 2 * self.growth_bytes + in_flight_bytes + refill_bytes,
             _SECOND_NAME: self._snapshot_bytes if self.holds_second else 0,
         }
 
@@ -163,10 +183,10 @@ class Reserve:
     @property
     def is_whole(self) -> bool:
         """Whether it needs no topping up."""
-        for name, wanted_bytes in self._wanted.items():  # noqa: SIM110 - each batch asks, and a generator is slower
+        for name, wanted_bytes in self._wanted.items():
             if self._sizes[name] < wanted_bytes:
                 return False
-        return True
+        return self.inodes.held >= self.inodes.wanted
 
     def log_bytes(self, *, from_snapshot: bool) -> int:
         """Return how much is held for the log, with or without the space for the snapshot."""
@@ -179,11 +199,10 @@ class Reserve:
         with self._lock, _lending:
             self._wanted = self._compute_wanted()
             for name in NAMES:
-                try:
+                with _as_far_as_possible():
                     self._top_up(name)
-                except OSError as error:
-                    if error.errno not in FULL_ERRORS | TEMPORARY_ERRORS:
-                        raise
+            with _as_far_as_possible():
+                self.inodes.top_up()
             return self.is_whole
 
     def _top_up(self, name: str) -> None:
@@ -297,6 +316,12 @@ class Reserve:
         kept = {RESERVE_NAME: 0, **self._kept_for_log()}
         return any(self._release(name, size_bytes, kept_bytes=kept_bytes) for name, kept_bytes in kept.items())
 
+    def release_for_attachment(self, size_bytes: int) -> bool:
+        """Free an inode and this much space, since the error doesn't say which is missing. False if neither is left."""
+        with self._lock:
+            has_freed_inode = self.inodes.release()
+            return self.release_for_snapshot(size_bytes) or has_freed_inode
+
     def favour_snapshot(self, size_bytes: int) -> None:
         """Move space from the segments to a snapshot of this size, before the log uses it up."""
         with self._lock:
@@ -314,6 +339,8 @@ class Reserve:
         """Free what is no longer needed, now that a snapshot has shown the size of the state."""
         for name in NAMES:
             self._release(name, self._sizes[name], kept_bytes=self._target_bytes(name))
+        with self._lock:
+            self.inodes.trim()
         if not self.holds_second:
             with self._lock, contextlib.suppress(OSError):
                 self._filesystem.unlink(self._directory / _SECOND_NAME)

@@ -25,6 +25,7 @@ import enum
 import errno
 import os
 import random
+import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -405,6 +406,10 @@ class SimulatedDisk:
     def allocate(self, handle: int, size_bytes: int) -> None:
         """See FileSystem."""
         write_all(self, handle, [bytes(size_bytes)], 0, flush=False)
+
+    def capacity_bytes(self, directory: Path) -> int:
+        """See FileSystem."""
+        return sys.maxsize if self.space_bytes is None else self.space_bytes
 
     def take_space(self, handle: int, size_bytes: int) -> None:
         """See FileSystem. The space survives a power cut, since a real journal commits it within seconds."""

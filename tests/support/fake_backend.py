@@ -11,6 +11,7 @@ from fileserver.model.blobs import Extent
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.server.backend.snapshot_sizes import NEW_CLIENTS_BYTES
 from fileserver.server.frontends.client_loop import NewConversation
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.service.access import AccessControl, AuditLog
@@ -95,6 +96,9 @@ class ManualBackend:
 
     def refusal(self) -> Error | None:
         return self.refused
+
+    def has_room_for_clients(self) -> bool:
+        return self.store.clients.size_bytes < NEW_CLIENTS_BYTES
 
     def upgrade_needed(self, proposal: Proposal) -> Error | None:
         version = self.store.cluster_version

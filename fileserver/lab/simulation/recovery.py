@@ -31,6 +31,7 @@ from fileserver.store.store import Store
 from fileserver.store.tables.history.history import EDITED_SHARE
 from fileserver.store.tables.history.slots import CHANGE_BYTES
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
+from raftnode.storage import reserved_inodes
 from raftnode.storage.errors import EntriesGone, LogCorrupt
 from statemachine.roles.candidacy import FOUNDING_PATIENCE
 from statemachine.state.election_timer import LENGTHENED_MAX
@@ -273,9 +274,10 @@ class _Recovery:
         log_bytes_max += SEGMENTS_MAX * max(options.segment_bytes or 0, SEGMENT_BYTES)
         if server.blob_files.has_been_full:  # That may have delayed the newest snapshot for any length of time.
             log_bytes_max += _bytes_between_snapshots(server)
+        other_files = len(names) - len(snapshots) - sum(name.startswith(reserved_inodes.PREFIX) for name in names)
         if (
             len(snapshots) > SNAPSHOTS_MAX
-            or len(names) - len(snapshots) > SPARE_FILES_MAX + log_bytes_max // (options.segment_bytes or SEGMENT_BYTES)
+            or other_files > SPARE_FILES_MAX + log_bytes_max // (options.segment_bytes or SEGMENT_BYTES)
             or log_bytes > log_bytes_max
         ):
             return f"server {server.server_id} keeps files that it doesn't need: {sizes}"

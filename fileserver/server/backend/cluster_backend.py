@@ -36,6 +36,7 @@ from fileserver.server.resources.directory_survey import DirectorySurvey
 from fileserver.server.resources.disk_usage import DiskUsage
 from fileserver.server.resources.growth_watch import GrowthWatch
 from fileserver.server.resources.memory_watch import MemoryWatch
+from fileserver.server.resources.sealing import sealing_begins_bytes
 from fileserver.server.service.accounting.answer_times import AnswerTimes
 from fileserver.server.service.backend import ClockCallback
 from fileserver.server.service.batches import Barrier, ChangeBatch, QueryBatch
@@ -111,8 +112,9 @@ class ClusterBackend:
         self._queries: Final = PendingQueries(node, store, self._clock, self.answer_times)
         self._next_check_bytes = 0
         self._clock_waiters: Final = ClockWaiters()
-        sizes = SnapshotSizes(store, blobs)
-        node.measure_state_with(sizes.measure, sizes.growth_from_deletes)
+        self._sizes: Final = SnapshotSizes(store, blobs, node, sealing_begins_bytes(node, blobs.options.memory_bytes))
+        node.count_changes_with(store.count_changes)
+        node.measure_state_with(self._sizes.measure, self._sizes.has_changed_much)
 
     # For the owner
 
@@ -277,6 +279,10 @@ class ClusterBackend:
             return Busy(Reason.OVERLOADED)
         memory_full = NotApplied(Reason.MEMORY_FULL_ELSEWHERE) if node.disk_space.refuses_growth else None
         return self._redirect() or self._clock.unavailable or self.memory.refusal or memory_full
+
+    def has_room_for_clients(self) -> bool:
+        """See Backend."""
+        return self._sizes.has_room_for_clients()
 
     def _refusal_on_full_disks(self) -> Error:
         """Return `DISK_FULL` only if deletes can be executed, since the service lets those pass."""

@@ -1,6 +1,7 @@
 """Estimates how a store's snapshots grow, for the reserve (:mod:`raftnode.storage.reserve`).
 
-The estimates are made after each batch, so they use only totals that the tables already have.
+The reserve has to cover whatever a full disk still accepts. At worst, a retention rule is added for all files, every
+file is deleted, and new clients use up their allowance. The estimates use only totals that the tables already have.
 """
 
 from __future__ import annotations
@@ -9,35 +10,110 @@ from typing import Final
 
 import attrs
 
+from fileserver.model.contents import SHARED_BYTES_MIN
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.store.store import Store
+from raftnode.disk_tasks.snapshot_keeper import StateMeasures
+from raftnode.node.node import Node
 
 ROW_BYTES: Final = 100
 """What a kept version or a tombstone takes beside its name and content. The row of a current version takes half."""
+DELETION_BYTES: Final = 3 * ROW_BYTES
+"""Two rows and a change in the history, with the name of their author."""
+NEW_CLIENTS_BYTES: Final = 128 << 10
+"""On full disks, the table of clients may double, and then grow by this much."""
+_RATIONED_CLIENTS_BYTES: Final = 96 << 10
+"""For the few clients that are admitted after that (:mod:`fileserver.server.service.new_clients`)."""
+_SEALED_BY_APPENDS: Final = 4
+_SEALED_IN_FLIGHT_MAX: Final = 768
+"""How many blobs the sealing job can create before the leader hears of a full disk."""
+_UNMEASURED_BYTES_MAX: Final = 64 << 10
+_UNMEASURED_CHANGE_BYTES: Final = 128
+_DISK_FRACTION: Final = 32
+_TINY_DISK_BYTES: Final = 12 << 20
+"""A smaller disk would have no space left for files if it held some for a rule that doesn't exist."""
 
 
-@attrs.frozen
+def growth_from_deletes(store: Store, disk_bytes: int) -> int:
+    """Return how much a snapshot grows if every file leaves a kept version, a tombstone and a change in the history.
+
+    Short content is then saved twice: in the kept version, and in the history. Most files never get a rule, so a small
+    disk gives only a fraction of its size to the second copies of those that have no row yet.
+    """
+    if disk_bytes < _TINY_DISK_BYTES and not store.kept.rules.by_prefix:
+        return 0
+    table = store.table
+    packed = table.files.packed
+    files = len(table.files)
+    short_bytes = min(table.resident_bytes, files * SHARED_BYTES_MIN)
+    current_rows = store.kept.rows - store.kept.versions - store.kept.tombstones
+    affordable_bytes = current_rows * SHARED_BYTES_MIN + disk_bytes // _DISK_FRACTION
+    repeated_bytes = min(short_bytes, affordable_bytes, store.history.limit_bytes)
+    growth_bytes = files * DELETION_BYTES + 2 * table.metadata_bytes + repeated_bytes
+    if packed.files:  # Pages are compressed, whereas rows aren't.
+        packable_bytes = table.metadata_bytes + short_bytes
+        growth_bytes += max(packable_bytes * packed.files // files - packed.memory_bytes, 0)
+    return growth_bytes
+
+
+@attrs.define(eq=False)
 class SnapshotSizes:
     """The estimates for one server."""
 
     _store: Store
     _blobs: BlobStore
+    _node: Node
+    _sealing_begins_bytes: int
+    _clients_bytes_max: int = attrs.field(default=NEW_CLIENTS_BYTES, init=False)
+    """Rises only while there is free space, so that restarting a full server grants no new allowance."""
+    _measured_at_bytes: int = attrs.field(default=0, init=False)
 
-    def measure(self) -> tuple[int, int]:
-        """Return two totals that grow with a snapshot: for the files, and for the history, which shares much content.
+    def has_room_for_clients(self) -> bool:
+        """Return whether the reserve covers further clients and idempotency keys."""
+        return self._store.clients.size_bytes < self._clients_bytes_max
 
-        Names aren't shared. A new one is saved with its file, in the history, and in each of its rows.
+    def has_changed_much(self) -> bool:
+        """Return whether the store is worth measuring again. Every batch asks, so this only adds up a few counters."""
+        store = self._store
+        table = store.table
+        rough_bytes = store.version * _UNMEASURED_CHANGE_BYTES + store.history.slots_bytes + store.clients.size_bytes
+        rough_bytes += table.content_bytes + table.changed_metadata_bytes + self._blobs.writer.sealed_bytes
+        rough_bytes += store.stagings.added_bytes + store.multipart.loose_bytes
+        if -_UNMEASURED_BYTES_MAX < rough_bytes - self._measured_at_bytes < _UNMEASURED_BYTES_MAX:
+            return False
+        self._measured_at_bytes = rough_bytes
+        return True
+
+    def measure(self) -> StateMeasures:
+        """Measure the store, and renew the allowance for clients unless disks are full."""
+        node = self._node
+        clients_bytes = self._store.clients.size_bytes
+        if node.has_caught_up_once and not (node.disk_space.is_full or node.refuses_changes):
+            self._clients_bytes_max = 2 * clients_bytes + NEW_CLIENTS_BYTES
+        allowance_bytes = max(self._clients_bytes_max - clients_bytes, 0) + _RATIONED_CLIENTS_BYTES
+        growth_bytes = growth_from_deletes(self._store, node.disk_space.capacity_bytes) + allowance_bytes
+        return StateMeasures(self._totals(), growth_bytes, self._count_blobs())
+
+    def _totals(self) -> tuple[int, ...]:
+        """Return totals that grow with a snapshot: for the files, and for the history, which shares much content.
+
+        Names and attributes aren't shared. Each is saved with its file, in the history, and in the file's rows.
         """
         store = self._store
         kept = store.kept
-        metadata_bytes = 2 * store.table.added_name_bytes + kept.name_bytes + ROW_BYTES * kept.rows
+        history = store.history
+        rows_bytes = kept.name_bytes + ROW_BYTES * kept.rows
+        metadata_bytes = 2 * store.table.changed_metadata_bytes + rows_bytes + store.clients.size_bytes
         content_bytes = store.table.resident_bytes + kept.resident_bytes + self._blobs.writer.sealed_bytes
-        return metadata_bytes + content_bytes, metadata_bytes + store.history.small_bytes
+        contents = (content_bytes, history.small_bytes, history.replaced.size_bytes)
+        upload_bytes = store.stagings.count_loose_bytes() + store.multipart.loose_bytes
+        return tuple(metadata_bytes + upload_bytes + size_bytes for size_bytes in contents)
 
-    def growth_from_deletes(self) -> int:
-        """Return how much a snapshot grows if all files with rows expire: each leaves a version and a tombstone."""
-        kept = self._store.kept
-        current_rows = kept.rows - kept.versions - kept.tombstones
-        if not current_rows:
-            return 0
-        return current_rows * (kept.name_bytes // kept.rows + 2 * ROW_BYTES)
+    def _count_blobs(self) -> int:
+        """Count the blobs that may have to be written before a snapshot can replace the log that has their content."""
+        store = self._store
+        count = self._blobs.writer.sealed_count + _SEALED_BY_APPENDS
+        if store.sealable_bytes > self._sealing_begins_bytes // 2:
+            sealable = len(store.table.sealable.sizes) + len(store.kept.sealable.sizes)
+            count += min(sealable, _SEALED_IN_FLIGHT_MAX)
+        return count

@@ -55,7 +55,7 @@ class BlobStore:
         self._store: Final = store
         self._table: Final = store.sealer.table
         self._node: Final = node
-        self._options: Final = options
+        self.options: Final = options
         self._runtime: Final = runtime
         self._say: Final = say
         directory.upgrade(store.cluster_version)
@@ -104,7 +104,7 @@ class BlobStore:
         """Return the tasks to run until cancelled. They raise DiskFailed."""
         workers = [self.reader.run] * READERS + [self.fetcher.run] * FETCHERS
         spares = [partial(self.fetcher.run, is_spare=True)] * SPARE_FETCHERS
-        retry = partial(self.fetcher.retry, self._options.repair_pause_us)
+        retry = partial(self.fetcher.retry, self.options.repair_pause_us)
         return self.writer.run, self.scrubber.run, self._sweeper.run, self.distributor.run, retry, *workers, *spares
 
     def turn(self) -> None:
@@ -130,7 +130,7 @@ class BlobStore:
 
     def _cache_limit_bytes(self) -> int:
         resident_bytes = self._store.table.resident_bytes + self._store.kept.resident_bytes
-        return self._options.memory_bytes - resident_bytes - self.states.size_bytes[BlobState.UNSAVED]
+        return self.options.memory_bytes - resident_bytes - self.states.size_bytes[BlobState.UNSAVED]
 
     def _sealed(self, blob: Blob) -> None:
         if blob.id in self.states.saved and not self._node.disk_space.is_full:

@@ -42,7 +42,7 @@ RETRY_US: Final = 250_000
 _WRITTEN_AT_ONCE: Final = 64
 """Each file takes a flush, and the log may be waiting for the end of the batch."""
 _RELEASES_MAX: Final = 3
-"""Others may take what the reserve frees. If that keeps happening, or the disk lacks inodes, more wouldn't help."""
+"""A blob may need inodes for two folders too. If others keep taking what the reserve frees, more wouldn't help."""
 _FILE_OVERHEAD_BYTES: Final = 16 << 10
 """For a blob's footer and a new folder."""
 _REMOVED_AT_ONCE: Final = 256
@@ -95,6 +95,11 @@ class BlobWriter:
         self._unused = BlobHeap(self._table.unknown_among(self._states.saved))
         self._work = Condition(self._runtime)
         self._progress = Condition(self._runtime)
+
+    @property
+    def sealed_count(self) -> int:
+        """The number of blobs in `sealed_bytes`."""
+        return len(self._sealed)
 
     def apply(self, event: Trigger, blob_id: BlobId) -> bool:
         """Change a blob's state, and do what follows from that. Return False if the event changes nothing."""

@@ -148,4 +148,4 @@ def _part_of(name: str, owners: _BlobOwners) -> str:
         return "log"
     if name.startswith("snapshot-"):
         return "snapshots"
-    return "reserve" if name in reserve.NAMES else "other"
+    return "reserve" if name.startswith(reserve.RESERVE_NAME) else "other"

@@ -240,15 +240,20 @@ class SealingJob:
         return [*extents.values()]
 
 
+def sealing_begins_bytes(node: Node, memory_bytes: int) -> int:
+    """Return how much loose content is left alone."""
+    # Each snapshot rewrites what is loose, which should be little beside the log that the snapshot replaces.
+    return min(node.options.snapshot_log_bytes // 4, memory_bytes // 16)
+
+
 def sealing_job_for(store: Store, node: Node, blobs: BlobStore, runtime: Runtime, memory_bytes: int) -> SealingJob:
     """Return the job of a server in a cluster, whose content may take ``memory_bytes``."""
 
     def may_propose() -> bool:
         return node.is_up_to_date_leader and not node.refuses_changes
 
-    # Each snapshot rewrites what is loose, which should be little beside the log that the snapshot replaces.
     log_bytes = node.options.snapshot_log_bytes
-    limits = min(log_bytes // 4, memory_bytes // 16), memory_bytes // 8
+    limits = sealing_begins_bytes(node, memory_bytes), memory_bytes // 8
     execute = partial(execute_batch, node, runtime)
     return SealingJob(
         store,

@@ -78,6 +78,9 @@ class Backend(Protocol):
     def refusal(self) -> Error | None:
         """Return why no change can be accepted now, if so: for example overload, or a full disk."""
 
+    def has_room_for_clients(self) -> bool:
+        """Return whether full disks have space reserved for further clients and idempotency keys."""
+
     def upgrade_needed(self, proposal: Proposal, /) -> Error | None:
         """Return an error if a proposal needs a higher cluster version than the one in use."""
 

@@ -13,15 +13,18 @@ from fileserver.host.logs.request_log import RequestLog
 from fileserver.model.admin import AdminRequest, Compare, Invite, Join, Stop
 from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
 from fileserver.model.commands import (
+    ANY_VERSION,
     BY_PREFIX_FILES_MAX,
     DECLARATIONS,
     AddToCounter,
     Append,
+    CheckLease,
     CheckPrefix,
     Command,
     CompleteUpload,
     Copy,
     CopyPart,
+    Delete,
     DeleteAll,
     Extend,
     KeyedId,
@@ -49,7 +52,7 @@ from fileserver.model.commands import (
     name_in,
 )
 from fileserver.model.contents import PIECE_BYTES, pieces_of, size_of
-from fileserver.model.errors import OVERLOADED, Busy, Error, NotApplied, Reason
+from fileserver.model.errors import OVERLOADED, SHORTAGES, Busy, Error, NotApplied, Reason
 from fileserver.model.files import SHORT_NAME_BYTES_MAX
 from fileserver.model.queries import GetStatus, Query, SignIn
 from fileserver.model.users import ANONYMOUS, OPERATOR
@@ -62,7 +65,7 @@ from fileserver.server.service.batches import Barrier, ChangeBatch, QueryBatch
 from fileserver.server.service.caller import Caller
 from fileserver.server.service.counters import LOADING, awaits_loading
 from fileserver.server.service.metadata import metadata_bytes_in
-from fileserver.server.service.new_clients import NewClients
+from fileserver.server.service.new_clients import FULL_DISK_BURST, FULL_DISK_PER_SECOND, NewClients
 from fileserver.server.service.queries.links import LinkSigner
 from fileserver.server.service.queries.reader import Admit, Reader
 from fileserver.server.service.queries.streams import Streams
@@ -82,7 +85,6 @@ from fileserver.store.commands.shortcut import client_key
 
 _T = TypeVar("_T")
 _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
-_SHORTAGES: Final = (*_MEMORY_REASONS, Reason.DISK_FULL)
 _TOO_MANY_KEYS: Final = Busy(Reason.TOO_MANY_KEYS)
 _BY_PREFIX: Final = (RenameAll, DeleteAll)
 _SETTINGS: Final = (SetRule, LockRule, SetObjectLock, Unlock, SetLifecycle, SetBucket)
@@ -170,6 +172,7 @@ class Service:
         self._other_queries: dict[Barrier, QueryBatch] = {}
         self._refusal: Error | None = None
         self._new_clients: Final = NewClients()
+        self._clients_on_full_disks: Final = NewClients(FULL_DISK_BURST, FULL_DISK_PER_SECOND)
         self._keys_bytes_max: Final = keys_bytes_max
         self._rations_keys = False
         self._seen_version = self.store.version
@@ -231,6 +234,7 @@ class Service:
         self.access.answer_failed_sign_ins()
         self.activity.tick()
         self._new_clients.tick()
+        self._clients_on_full_disks.tick()
         self._rations_keys = self.store.clients.estimate_bytes(self.clock_us()) >= self._keys_bytes_max
         self.access.counts.forget_others(self.store.users.by_name)
 
@@ -253,21 +257,47 @@ class Service:
             return self._key_refusal(caller, proposal) if self._rations_keys else None
         if isinstance(refusal, NotApplied) and self._is_repetition(caller, proposal):
             # The change was applied, so "not applied" would be wrong.
-            return None if refusal.reason in _SHORTAGES else Busy(refusal.reason, refusal.details)
+            return None if refusal.reason in SHORTAGES else Busy(refusal.reason, refusal.details)
         declarations = [DECLARATIONS[type(command)] for command in proposal.commands]
         if isinstance(refusal, NotApplied) and refusal.reason in _MEMORY_REASONS:
             if not declarations or any(each.needs_memory for each in declarations):
                 return refusal
-            is_new_client = proposal.once is not None and proposal.once.number <= 1  # A key has the number 0.
-            if is_new_client and not self._new_clients.admit(self.access.user_of(caller)):
+            if self._adds_client(caller, proposal) and not self._new_clients.admit(self.access.user_of(caller)):
                 return OVERLOADED
             return None
         if isinstance(refusal, NotApplied | Busy) and refusal.reason is Reason.DISK_FULL:
             needs_disk = not declarations or any(each.needs_disk for each in declarations)
             if needs_disk and not self._is_repetition(caller, proposal):
                 return NotApplied(Reason.DISK_FULL)
-            return refusal if isinstance(refusal, Busy) else None
+            return refusal if isinstance(refusal, Busy) else self._client_refusal_on_full_disks(caller, proposal)
         return refusal
+
+    def _client_refusal_on_full_disks(self, caller: Caller, proposal: Proposal) -> Busy | None:
+        """Ration new clients and idempotency keys once they have used up their part of the disks' reserve."""
+        if self._backend.has_room_for_clients() or not self._adds_client(caller, proposal):
+            return None
+        if self._deletes_file(caller, proposal):  # The reserve covers the deletion of every file.
+            return None
+        if type(proposal.once) is KeyedId and [*map(type, proposal.commands)] == [CheckLease]:
+            return None  # The gateway looks for a receipt with a check that always fails, and so leaves none.
+        # Without users, the admin who cleans up has the same name as the client that floods the cluster.
+        cleans_up = any(isinstance(each, DeleteAll) or DECLARATIONS[type(each)].event for each in proposal.commands)
+        is_admitted = self._clients_on_full_disks.admit((self.access.user_of(caller), cleans_up))
+        return None if is_admitted else Busy(Reason.DISK_FULL)
+
+    def _adds_client(self, caller: Caller, proposal: Proposal) -> bool:
+        """Return whether a proposal has a new idempotency key, or the first number of a client."""
+        return proposal.once is not None and proposal.once.number <= 1 and not self._is_repetition(caller, proposal)
+
+    def _deletes_file(self, caller: Caller, proposal: Proposal) -> bool:
+        """Return whether the store will delete a file if it remembers a proposal."""
+        if type(proposal.once) is KeyedId:  # A refusal leaves no receipt.
+            return any(isinstance(each, Delete) for each in proposal.commands)
+        match proposal.commands:
+            case [Delete(name=name, if_version=version)] if name.startswith(self.access.rights(caller).write):
+                file = self.store.lookup(name)
+                return file is not None and version in (ANY_VERSION, file.version)
+        return False
 
     def _key_refusal(self, caller: Caller, proposal: Proposal) -> Busy | None:
         """Count a new idempotency key against its user's allowance, and return an error if that is used up."""

@@ -21,7 +21,7 @@ from fileserver.store.invariants.pages import check_pages
 from fileserver.store.invariants.violation import require, require_equal, require_same_entries, require_same_order
 from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES
 from fileserver.store.tables.files.file_table import FileTable
-from fileserver.store.tables.files.packed.entries import decode_entry
+from fileserver.store.tables.files.packed.entries import decode_entry, packed_bytes
 from fileserver.store.tables.files.totals import fingerprint, total_of, total_of_origin
 
 
@@ -70,15 +70,17 @@ def _check_names(table: FileTable) -> None:
 
 
 def _check_sizes(table: FileTable) -> None:
-    content_bytes = large_bytes = small_rope_bytes = 0
+    content_bytes = large_bytes = small_rope_bytes = metadata_bytes = 0
     for name, file in _files(table):
         require_equal("the size of a file", (name, file.size), (name, size_of(file.content)))
         content_bytes += file.size
+        metadata_bytes += len(name) + packed_bytes([file.attributes])
         if file.size > PIECE_BYTES:
             large_bytes += file.size
         elif isinstance(file.content, tuple):
             small_rope_bytes += file.size
     require_equal("the bytes of all files", table.content_bytes, content_bytes)
+    require_equal("the bytes of names and attributes", table.metadata_bytes, metadata_bytes)
     require_equal("the bytes of large files", table.large_bytes, large_bytes)
     require_equal("the bytes of small ropes", table._small_rope_bytes, small_rope_bytes)
 

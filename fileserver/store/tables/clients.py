@@ -37,6 +37,11 @@ LastChange: TypeAlias = tuple[int, Result, int]
 
 _UNKNOWN: Final[LastChange] = (0, 0, 0)
 _BLOCK_NAMES: Final = 1024
+_SAVED_NUMBERS_BYTES: Final = 24
+
+
+def _saved_bytes(client: bytes, result: Result) -> int:
+    return _SAVED_NUMBERS_BYTES + len(client) + (len(result) if type(result) is bytes else 0)
 
 
 @attrs.define(eq=False, repr=False)
@@ -102,6 +107,8 @@ class ClientTable:
     _views: list[ClientView] = attrs.field(factory=list)
     _queue: _Queue = attrs.field(factory=_Queue)
     """The names, in the order in which they are looked at to find forgotten clients."""
+    size_bytes: int = attrs.field(default=0, init=False)
+    """About what the clients take in a snapshot."""
 
     def __len__(self) -> int:
         """Count the clients, including forgotten ones that haven't been removed yet."""
@@ -124,8 +131,13 @@ class ClientTable:
         if client not in shard:
             self._remove_forgotten(clock_us)
             self._queue.append(client)
-        elif self._views:
-            self._save(client)
+            self.size_bytes += _saved_bytes(client, result)
+        else:
+            if self._views:
+                self._save(client)
+            if number == 1:  # The name of a forgotten client is used again.
+                _, old_result, _ = shard[client]
+                self.size_bytes += _saved_bytes(client, result) - _saved_bytes(client, old_result)
         shard[client] = number, result, clock_us
 
     def record_all(
@@ -155,6 +167,8 @@ class ClientTable:
         for client in new:
             self._remove_forgotten(clock_us)
             self._queue.append(client)
+            _, result, _ = changes[client]
+            self.size_bytes += _saved_bytes(client, result)
         return True
 
     def _remove_forgotten(self, clock_us: int) -> None:
@@ -163,10 +177,11 @@ class ClientTable:
         for _ in range(min(2, queue.length)):
             client = queue.pop()
             shard = self._last.shards[hash(client) % SHARDS]
-            _, _, made_at_us = shard[client]
+            _, result, made_at_us = shard[client]
             if made_at_us + REMEMBERED_US <= clock_us:
                 self._save(client)
                 del shard[client]
+                self.size_bytes -= _saved_bytes(client, result)
             else:
                 queue.append(client)
 
@@ -196,8 +211,10 @@ class ClientTable:
 
     def restore(self, clients: Sequence[bytes], last_changes: Iterable[LastChange]) -> None:
         """Add clients from a snapshot. Raises ValueError if one is there already."""
-        self._last.set_all(clients, last_changes)
-        for client in clients:
+        changes = [*last_changes]
+        self._last.set_all(clients, changes)
+        for client, (_, result, _) in zip(clients, changes, strict=True):
             self._queue.append(client)
+            self.size_bytes += _saved_bytes(client, result)
         if self._queue.length != len(self._last):
             raise ValueError("a client is there twice")

@@ -78,6 +78,28 @@ class TestDiskFull:
                 storage.save(None, [stretch(index, 1, piece)])
             assert not storage.is_using_reserve
 
+    def test_inodes_are_held_across_restarts_and_given_to_attachments(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        small_segments(monkeypatch, 1024)
+        disk = SimulatedDisk()
+
+        def count_files() -> int:
+            return sum(name.startswith("reserve-inode-") for name in disk.names(DIRECTORY))
+
+        with opened(disk) as (storage, _):
+            for wanted in (5, 10):
+                storage.reserve.inodes.wanted = wanted
+                assert not storage.reserve.is_whole
+                storage.top_up_reserve()
+                assert count_files() == wanted
+        with opened(disk) as (storage, _):
+            storage.reserve.inodes.wanted = 1
+            storage.top_up_reserve()
+            storage.reserve.trim()
+            for left in (3, 2, 1, 0):
+                assert storage.reserve.release_for_attachment(1 << 20)
+                assert count_files() == left
+            assert not storage.reserve.release_for_attachment(1 << 20)
+
     def test_half_of_the_reserve_outlasts_deletes_and_restarts(self, monkeypatch: pytest.MonkeyPatch) -> None:
         small_segments(monkeypatch, 1024)
         monkeypatch.setattr(reserve, "RESERVE_BYTES", 8192)

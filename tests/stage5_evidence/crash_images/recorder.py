@@ -250,6 +250,10 @@ class Recorder:
         """See FileSystem."""
         write_all(self, handle, [bytes(size_bytes)], 0, flush=False)
 
+    def capacity_bytes(self, directory: Path) -> int:
+        """See FileSystem."""
+        return self.disk.capacity_bytes(directory)
+
     def take_space(self, handle: int, size_bytes: int) -> None:
         """See FileSystem."""
         start = self.size(handle)

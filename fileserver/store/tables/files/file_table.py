@@ -41,8 +41,15 @@ from fileserver.store.meter import Work
 from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES, shared_attribute
 from fileserver.store.tables.files.deadlines import Deadlines
 from fileserver.store.tables.files.file_map import FileMap
-from fileserver.store.tables.files.packed.entries import decode_entry
-from fileserver.store.tables.files.totals import Totals, fingerprint, fingerprint_of_details, total_of, total_of_origin
+from fileserver.store.tables.files.packed.entries import decode_entry, packed_bytes
+from fileserver.store.tables.files.totals import (
+    Totals,
+    fingerprint,
+    fingerprint_of_details,
+    total_and_size_of,
+    total_of,
+    total_of_origin,
+)
 from fileserver.store.tables.files.views import PathView, StoreView, UnpackedView
 from fileserver.store.tables.quota_table import QuotaTable
 from fileserver.store.tables.sharded_dict import SHARDS, ShardedDict
@@ -93,8 +100,10 @@ class FileTable:
     """The names whose layouts have changed. It isn't replicated: the compactor removes what it has looked at."""
     _loaded_layouts: dict[int, Layout] = attrs.field(factory=dict, init=False)
     """By the id of the content, which copies share."""
-    added_name_bytes: int = attrs.field(default=0, init=False)
-    """The total length of the names that this server has added since it loaded the store."""
+    metadata_bytes: int = attrs.field(default=0, init=False)
+    """The total length of all names and attributes."""
+    changed_metadata_bytes: int = attrs.field(default=0, init=False)
+    """The length of the names and attributes that this server has added or removed since it loaded the store."""
     digest: int = attrs.field(default=0, init=False)
     _by_identity: ShardedDict[int, Name] = attrs.field(factory=ShardedDict, init=False)
     """The files whose identity isn't their version. Files that are only ever written cost no entry."""
@@ -164,7 +173,9 @@ class FileTable:
                 view.save(name, old)
         if old is NO_FILE:
             self.files.unpacked.add(name, file)
-            self.added_name_bytes += len(name)
+            name_bytes = len(name)
+            self.metadata_bytes += name_bytes
+            self.changed_metadata_bytes += name_bytes
         old_version, old_deadline_us, old_size, old_content, old_attributes, _, old_origin = old
         version, deadline_us, size, content, attributes, modified_us, origin = file
         if old_deadline_us or deadline_us:
@@ -259,14 +270,19 @@ class FileTable:
 
     def _replace_attributes(self, name: Name, old: Attributes, new: Attributes) -> Attributes:
         """Update the digest, and return the new attributes in the form to store."""
-        old_total = 0
-        if len(old) > FEW_ATTRIBUTES:
-            old_total = self._totals.pop(name)
-        elif old:
-            old_total = total_of(old)
-        total = total_of(new) if new else 0
+        had_many = len(old) > FEW_ATTRIBUTES
+        has_many = len(new) > FEW_ATTRIBUTES
+        if had_many or has_many:
+            old_total = self._totals.pop(name) if had_many else total_of(old)
+            old_bytes = packed_bytes([old])
+            total, new_bytes = total_and_size_of(new)
+        else:  # Unchanged attributes cancel out.
+            old_total, old_bytes = total_and_size_of(old, skipped=new) if old else (0, 0)
+            total, new_bytes = total_and_size_of(new, skipped=old) if new else (0, 0)
+        self.metadata_bytes += new_bytes - old_bytes
+        self.changed_metadata_bytes += old_bytes + new_bytes
         self.digest += fingerprint_of_details(name, total - old_total)
-        if len(new) <= FEW_ATTRIBUTES:
+        if not has_many:
             return tuple(map(shared_attribute, new))
         self._totals[name] = total
         return new
@@ -349,6 +365,9 @@ class FileTable:
             view.save(name, file)
             view.name_removed(name)
         self.digest -= fingerprint(version, deadline_us)
+        name_bytes = len(name)
+        self.metadata_bytes -= name_bytes
+        self.changed_metadata_bytes += name_bytes
         self.content_bytes -= size
         assert self.content_bytes >= 0, "the total is a sum of sizes"
         if self.quotas.by_prefix:
@@ -462,6 +481,7 @@ class FileTable:
         """
         self.digest += (sum(map(mul, checksums, map(crc32, names))) + sum(checksums)) * (FLAGS_MAX + 1) << 160
         self.content_bytes += sum(sizes)
+        self.metadata_bytes += sum(map(len, names)) + packed_bytes(attributes)
         self.quotas.add_sorted(names, sizes)
         if tuple in map(type, contents):
             self.large_bytes += sum(size for size in sizes if size > PIECE_BYTES)
@@ -484,6 +504,7 @@ class FileTable:
         """Add packed files from a snapshot. Call `load_totals` after the last page. Raises ValueError."""
         page = self.files.load_page(data)
         self.content_bytes += sum(page.sizes)
+        self.metadata_bytes += page.metadata_bytes
         self.quotas.add_sorted(page.names, page.sizes)
         if not any(page.are_indexed):
             return

@@ -55,10 +55,21 @@ def fingerprint_of_details(name: Name, total: int) -> int:
 
 def total_of(attributes: Attributes) -> int:
     """Return the part of a file's fingerprint that depends on its attributes. Flags count as in cluster version 1."""
-    total = 0
-    for key, value in attributes:
-        total += int(value) if key == FLAGS_ATTRIBUTE else (crc32(f"{key}\0{value}".encode()) + 1) * (FLAGS_MAX + 1)
+    total, _ = total_and_size_of(attributes)
     return total
+
+
+def total_and_size_of(attributes: Attributes, skipped: Attributes = ()) -> tuple[int, int]:
+    """Return the `total_of` some attributes and their length in a page, without those that are ``skipped``."""
+    total = 0
+    size_bytes = -1 if attributes else 0  # No separator follows the last value.
+    for key, value in attributes:
+        if (key, value) in skipped:
+            continue
+        encoded = f"{key}\0{value}".encode()
+        total += int(value) if key == FLAGS_ATTRIBUTE else (crc32(encoded) + 1) * (FLAGS_MAX + 1)
+        size_bytes += len(encoded) + 1
+    return total, size_bytes
 
 
 def total_of_origin(origin: PackedOrigin) -> int:

@@ -11,9 +11,9 @@ two parts (2 bytes each). Then follow:
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
-from itertools import chain
+from itertools import chain, repeat
 from struct import Struct
 from typing import Final, NamedTuple
 from zlib import crc32
@@ -33,6 +33,7 @@ from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES
 NAME_SEPARATOR: Final = b"\n"
 HASH_BYTES: Final = 2
 _HEAD: Final = Struct("<qqqHH")
+_ATTRIBUTES_LENGTH: Final = Struct(f"<{_HEAD.size - 2}xH")
 _SEPARATOR_BYTE: Final = ord(NAME_SEPARATOR)
 """Searching for a number is ten times as fast as for a byte string."""
 _HIGH_ESCAPE: Final = re.compile(rb"%(?:7F|C2|E[123])")
@@ -97,6 +98,17 @@ def decode_entry(entry: PageEntry, blobs: BlobTable | None) -> StoredFile:
     elif blobs is not None:
         content = _decode_rope(record[content_at:], blob_ids_in(entry.blob_ids), blobs)
     return version, deadline_us, entry.size, content, attributes, modified_us, origin
+
+
+def packed_bytes(all_attributes: Iterable[Attributes]) -> int:
+    """Return the length that the attributes of some files have in records."""
+    texts = map("\0".join, map(chain.from_iterable, all_attributes))
+    return len("".join(texts).encode(errors="replace"))
+
+
+def attribute_bytes_in(records: bytes, offsets: Iterable[int]) -> int:
+    """Return the `packed_bytes` of the records at these offsets, without decoding them."""
+    return sum(chain.from_iterable(map(_ATTRIBUTES_LENGTH.unpack_from, repeat(records), offsets)))
 
 
 def hash_of(name: Name) -> bytes:

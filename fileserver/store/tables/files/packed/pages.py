@@ -22,7 +22,14 @@ import cramjam
 
 from fileserver.model.blob_checksums import add_to_checksum
 from fileserver.model.files import Name
-from fileserver.store.tables.files.packed.entries import HASH_BYTES, NAME_SEPARATOR, PageEntry, as_entry, hash_of
+from fileserver.store.tables.files.packed.entries import (
+    HASH_BYTES,
+    NAME_SEPARATOR,
+    PageEntry,
+    as_entry,
+    attribute_bytes_in,
+    hash_of,
+)
 
 _WORD: Final = struct.Struct("<I")
 _COUNT_AT: Final = _WORD.size
@@ -85,6 +92,12 @@ class OpenPage:
     def blob_ids(self) -> bytes:
         """The blob ids of all entries."""
         return self._parts[: sum(self._lengths[: len(self.names)])]
+
+    @property
+    def metadata_bytes(self) -> int:
+        """The total length of the names and attributes."""
+        offsets = [0, *accumulate(self._lengths)]
+        return sum(map(len, self.names)) + attribute_bytes_in(self._parts, offsets[len(self.names) : -1])
 
     def entry(self, place: int) -> PageEntry:
         """Return one entry."""
