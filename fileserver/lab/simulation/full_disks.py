@@ -30,12 +30,14 @@ PATIENCE_US: Final = 60 * SECOND_US
 """How long a request is repeated while there is no leader, or while deletes have yet to free their space."""
 RETRY_US: Final = 250_000
 TAKING_PAUSE_US: Final = 20_000
-DISK_BYTES: Final = 16 << 20
+DISK_BYTES: Final = 20 << 20
 ROUNDS: Final = 6
 RENEWALS_PER_ROUND: Final = 12
 RENEWAL_CHECKS: Final = 50
 CHECKED_NAME_BYTES: Final = 1_000
 """The checks make a renewal as large as hundreds of plain ones, so that a few of them fill a segment."""
+LONG_NAMES: Final = 700
+"""These files get a rule only on the full disks, so that deleting them makes the snapshots much larger."""
 REFUSALS_WHEN_FULL: Final = 8
 LOAD: Final = Load(
     clients=0, think_us=1, patience_us=1, files=1, weights=(1,) * 7, expires=0, pipelined=0, big=1, medium=1, keepers=1
@@ -114,7 +116,12 @@ class _Trial:
 
     def _store_state(self) -> None:
         self._demand(b"keep 1 0 0 kept/\r\n")
-        for first in range(0, self._rng.choice((100, 400, 2_400)), 100):
+        small_files = self._rng.choice((100, 400, 2_400))
+        if small_files < LONG_NAMES:
+            for first in range(0, LONG_NAMES, 50):
+                writes = [b"write long/%0900d 0\r\n\r\n" % number for number in range(first, first + 50)]
+                self._demand(b"begin\r\n", *writes, b"commit\r\n")
+        for first in range(0, small_files, 100):
             writes = [self._write(b"small/%d" % number, 1_000) for number in range(first, first + 100)]
             self._demand(b"begin\r\n", *writes, b"commit\r\n")
         for number in range(ROUNDS):
@@ -151,6 +158,9 @@ class _Trial:
         # The query makes the server catch up. The HTTP gateway asks the log instead.
         self._demand(b"stat orders\r\n", _ORDER % (number + 1), words=(b"RECEIPT",))
         self._demand(b"keep 1 0 %d kept/\r\n" % (10 + number))
+        if number == 1:
+            self._demand(b"keep 1 0 0 long/\r\n")
+            self._demand(b"delete-all long/\r\n")
         self._demand(b"once purger %d purge * 0 kept/%d\r\n" % (number + 1, number))
         self._demand(b"touch session/%d 1\r\n" % number, words=(b"OK", b"ERR_FILE_NOT_FOUND"))
         self._pause(2 * SECOND_US)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
+import socket
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -16,6 +18,7 @@ import trio
 from fileserver.client import Client, ClientError
 from fileserver.server.directory import state_files
 from tests.support.clusters import RARE_ELECTIONS, Cluster, MakeCluster, Mount, eventually, noise, run_program
+from tests.support.s3_clients import s3_client
 
 MIB = 1 << 20
 DISK_BYTES = 16 * MIB
@@ -68,6 +71,14 @@ def is_uploaded(cluster: Cluster, name: str) -> bool:
     return False
 
 
+async def fill_with_uploads(cluster: Cluster) -> None:
+    uploads = refusals = 0
+    while refusals < 5:
+        uploads += 1
+        refusals = 0 if is_uploaded(cluster, f"uploads/{uploads}") else refusals + 1
+        await trio.sleep(0.2 * refusals)
+
+
 def renew(client: Client) -> None:
     with client.transaction() as batch:
         for _ in range(50):  # The checks make this renewal as large as 200 plain ones.
@@ -90,11 +101,7 @@ def turn_log_over(cluster: Cluster, client: Client, meanwhile: Callable[[], obje
 async def test_a_full_cluster_keeps_working(mount_disk: MountDisk, make_cluster: MakeCluster, size: int) -> None:
     cluster = make_cluster(size)
     with await start_with_state(mount_disk, cluster) as client:
-        uploads = refusals = 0
-        while refusals < 5:
-            uploads += 1
-            refusals = 0 if is_uploaded(cluster, f"uploads/{uploads}") else refusals + 1
-            await trio.sleep(0.2 * refusals)
+        await fill_with_uploads(cluster)
         for number in range(TURNOVERS):
             client.touch(f"small/{number}", 1)
             turn_log_over(cluster, client, lambda: None)
@@ -117,6 +124,28 @@ async def test_a_full_cluster_keeps_working(mount_disk: MountDisk, make_cluster:
     for server_id in cluster.ids:
         assert "the disk is full" in cluster.log(server_id)
         assert "no room for a snapshot" not in cluster.log(server_id)
+
+
+async def test_deletes_make_room_on_a_disk_that_an_earlier_release_has_filled(
+    mount_disk: MountDisk, make_cluster: MakeCluster, main_after_0_9: Path
+) -> None:
+    cluster = make_cluster(1)
+    cluster.variables = {"QUINTET_UNRELEASED": "0"}
+    current = cluster.checkout
+    cluster.checkout = main_after_0_9
+    with await start_with_state(mount_disk, cluster) as client:
+        await fill_with_uploads(cluster)
+        await cluster.stop(1)
+        cluster.checkout = current
+        await cluster.start()
+        renew(client)
+        assert client.read("lock").content == b"holder"
+        client.delete_all("uploads/")
+
+        async def is_writable() -> bool:
+            return is_uploaded(cluster, "again")
+
+        await eventually("deleting has made room", is_writable, 60, poll=0.5)
 
 
 async def test_another_program_takes_all_space_and_inodes(mount_disk: MountDisk, make_cluster: MakeCluster) -> None:
@@ -172,24 +201,85 @@ async def keep_full(cluster: Cluster, client: Client) -> None:
     await eventually("the disks are full", refuses_changes)
 
 
-@pytest.mark.parametrize("has_rule", [False, True])
+@pytest.mark.parametrize("rule", ["none", "before the files", "on the full disk"])
 async def test_long_names_and_tombstones_fit_into_the_reserve(
-    mount: Mount, make_cluster: MakeCluster, has_rule: bool
+    mount: Mount, make_cluster: MakeCluster, rule: str
 ) -> None:
     """A snapshot has each name several times, and deleting a file under a rule makes it larger."""
     cluster = make_cluster(1)
     with await start_with_state(lambda place: mount(place, 8 * DISK_BYTES), cluster) as client:
-        if has_rule:
+        if rule == "before the files":
             client.keep("long/", versions=5)
         for first in range(0, 5000, 200):
             with client.transaction() as batch:
                 for number in range(first, first + 200):
                     batch.write(f"long/{noise(number, 100).hex()}/{'folder/' * 60}file", b"content")
         await keep_full(cluster, client)
+        if rule == "on the full disk":
+            client.keep("", versions=5)
         client.delete_all("long/")
+        client.delete_all("small/")
         for _ in range(3):
             turn_log_over(cluster, client, lambda: None)
     assert "no room for a snapshot" not in cluster.log(1)
+
+
+async def test_a_flood_of_new_clients_leaves_room_for_snapshots(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    with await start_with_state(lambda place: mount(place, DISK_BYTES), cluster) as client:
+        await keep_full(cluster, client)
+        for _ in range(2):
+            with socket.create_connection(("127.0.0.1", cluster.port(1)), 60) as flood, flood.makefile("rb") as replies:
+                for _ in range(200):
+                    names = [os.urandom(32).hex().encode() for _ in range(200)]
+                    flood.sendall(b"".join(b"once %b 1 delete missing\r\n" % name for name in names))
+                    words = {replies.readline().split()[0] for _ in names}
+            assert b"ERR_BUSY" in words
+            turn_log_over(cluster, client, lambda: None)
+            await cluster.stop(1)
+            await cluster.start()
+            await keep_full(cluster, client)
+        client.delete("small/0")
+    assert "no room for a snapshot" not in cluster.log(1)
+
+
+async def test_blobs_from_the_log_have_inodes(mount: Mount, make_cluster: MakeCluster) -> None:
+    """Medium files are accepted first, and need their inodes only when they move into blobs."""
+    cluster = make_cluster(1, snapshot_log_bytes=MIB)
+    with await start_with_state(lambda place: mount(place, 4 * DISK_BYTES), cluster) as client:
+        await trio.run_process(["mount", "-o", "remount,nr_inodes=500", cluster.place(1)])
+        with Client(f"127.0.0.1:{cluster.port(1)}", retry=False) as writer, suppress(ClientError):
+            for number in range(2000):
+                writer.write(f"medium/{number}", noise(number, 10_000))
+                await trio.sleep(0.005)
+        assert "the disk is full" in cluster.log(1)
+        for _ in range(3):
+            turn_log_over(cluster, client, lambda: None)
+        client.delete_all("medium/")
+
+        async def is_writable() -> bool:
+            return is_uploaded(cluster, "again")
+
+        await eventually("deleting has freed inodes", is_writable, 60, poll=0.5)
+    assert "no room for a snapshot" not in cluster.log(1)
+
+
+async def test_s3_deletes_missing_keys_without_markers(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    s3_port = cluster.port(1) + 300
+    config = json.loads(cluster.config_file.read_text())
+    config["servers"][0]["s3"] = f"127.0.0.1:{s3_port}"
+    cluster.config_file.write_text(json.dumps(config))
+    with await start_with_state(lambda place: mount(place, 2 * DISK_BYTES), cluster) as client:
+        client.keep("small/")
+        await keep_full(cluster, client)
+        await fill_with_uploads(cluster)
+        with s3_client(s3_port, "any", "any") as s3:
+            assert "DeleteMarker" not in s3.delete_object(Bucket="small", Key="missing")
+            result = s3.delete_objects(Bucket="small", Delete={"Objects": [{"Key": "0"}, {"Key": "missing"}]})
+            (marker,) = s3.list_object_versions(Bucket="small", Prefix="0")["DeleteMarkers"]
+        outcomes = [(each["Key"], each.get("DeleteMarkerVersionId")) for each in result["Deleted"]]
+        assert outcomes == [("0", marker["VersionId"]), ("missing", None)]
 
 
 async def test_verify_replaces_a_deleted_log_on_a_full_disk(mount: Mount, make_cluster: MakeCluster) -> None:
