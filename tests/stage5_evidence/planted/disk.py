@@ -43,7 +43,11 @@ class NoSpaceHeldForTheSnapshot(BuggyServer):
 
     def patched(self) -> contextlib.AbstractContextManager[object]:
         """Don't let the reserve grow with the state."""
-        return patch.object(Reserve, "expect_snapshot", lambda _reserve, _size_bytes: None)
+
+        def expect_nothing(reserve: Reserve, _size_bytes: int) -> None:
+            reserve.growth_bytes = 0
+
+        return patch.object(Reserve, "expect_snapshot", expect_nothing)
 
 
 class DirectoryFlushForgotten(BuggyServer):
