@@ -470,7 +470,7 @@ def _refuse_if_token_changed(calls: Sequence[Call], token: str) -> list[Call]:
 def _exchange(calls: Sequence[Call], connection: Connection, retries: Retries) -> Awaitable[None]:
     """Send requests whole, and receive their replies. Long requests get more time while the server stays alive."""
     silence_seconds = retries.silence_seconds
-    if retries.is_long:
+    if retries.is_long and calls:  # The client may have refused them all, for example because disks are full.
         reply_seconds = retries.left_seconds
         connection.stream.stall_seconds_max = reply_seconds / 2  # Leave time for another server.
         reply_seconds = max(reply_seconds, connection.listing_seconds(calls[0].request))

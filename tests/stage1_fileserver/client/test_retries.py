@@ -321,12 +321,13 @@ async def test_pauses_grow_from_round_to_round(clock: Clock) -> None:
     assert 18 <= sum(rounds) <= 20
 
 
+@pytest.mark.parametrize("size", [1, 3 << 20])
 @pytest.mark.parametrize(("status", "why"), [(DISKS_FULL, "disks are full"), (MEMORY_FULL, "memory is nearly full")])
-async def test_servers_without_space_are_given_up_early(clock: Clock, status: bytes, why: str) -> None:
+async def test_servers_without_space_are_given_up_early(clock: Clock, status: bytes, why: str, size: int) -> None:
     script = Script(statuses=[status] * 100)
     async with scripted(script) as addresses:
         with Client(addresses) as client, pytest.raises(library.NotAppliedError, match=why):
-            await in_thread(lambda: client.write("a", b"x"))
+            await in_thread(lambda: client.write("a", bytes(size)))
     assert script.requests == []  # large content isn't sent in vain
     assert 5 <= sum(clock.pauses) <= 7
 
