@@ -16,7 +16,17 @@ from typing import Any, Final, NamedTuple, Self, TypeAlias, TypeVar
 
 from fileserver.client.errors import ClientError, NoSuchFileError
 from fileserver.client.operating.members import relay
-from fileserver.client.session import Channel, Download, PipeliningSession, Reply, Retry, Session, Upload, expect
+from fileserver.client.session import (
+    Channel,
+    Download,
+    Driver,
+    PipeliningSession,
+    Reply,
+    Retry,
+    Session,
+    Upload,
+    expect,
+)
 from fileserver.config import Address, ClusterConfig
 from fileserver.gateway.asyncio_driver import AsyncioDriver
 from fileserver.model.admin import Top
@@ -119,6 +129,18 @@ class Upstream:
             self._download.close()
         if self._sender.is_retired:
             self._sender.retire()
+
+    @property
+    def driver(self) -> Driver:
+        """See `Session.driver`."""
+        return self._next.driver
+
+    def auxiliary(self) -> Upstream:
+        """Return another upstream of this request, which has no idempotency key and isn't counted. Close it too."""
+        other = Upstream(self._sender, self.blob_directory)
+        other.author = self.author
+        other._next = self._sender.uncounted
+        return other
 
     def call(self, request: Request, timeout_seconds: float | None = None) -> Awaitable[Reply]:
         """See `Session.call`."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from http import HTTPStatus
 from typing import Protocol
@@ -17,6 +18,16 @@ class IncompleteBody(Problem):
 
     def __init__(self) -> None:
         super().__init__(HTTPStatus.BAD_REQUEST, "the connection ended before the body did")
+
+
+class Peer(Protocol):
+    """The client's connection, as far as a request that waits has to know it."""
+
+    has_eof: bool
+    must_close: bool
+
+    def next_event(self) -> asyncio.Future[None]:
+        """Return a future that completes when these attributes may have changed."""
 
 
 @attrs.define(slots=True, weakref_slot=False)
@@ -47,6 +58,9 @@ class Request:
     """The names of the headers that were sent more than once."""
     admit: Callable[[int], None] = lambda _size_bytes: None
     """Counts a body that takes more memory than a streamed one. Raises Problem if there is no room for it."""
+    peer: Peer | None = None
+    paused_us: int = 0
+    """How long the request has waited because its client asked for that. Metrics and logs don't count it as latency."""
     bucket_in_host: str = ""
     """Empty if the bucket is in the path."""
     is_unauthenticated: bool = False

@@ -66,6 +66,7 @@ class Responder:
             body.is_complete,
             head.repeated,
             reservation.admit,
+            wire,
         )
         wire.phase = Phase.ANSWERING
         wire.deadline = NO_DEADLINE
@@ -92,7 +93,7 @@ class Responder:
             except Exception as error:  # noqa: BLE001 - the API knows what to say
                 response = self._api.error_response(error, request)
             status = response.status
-            elapsed_us = (monotonic_ns() - began_ns) // 1000
+            elapsed_us = (monotonic_ns() - began_ns) // 1000 - request.paused_us
             self._counts.add(head.method, status, elapsed_us)
             client_us = self._bodies.waited_us - earlier_wait_us
             server_us = max(elapsed_us - client_us, 0)

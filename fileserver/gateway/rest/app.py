@@ -25,6 +25,7 @@ from fileserver.gateway.rest.routes import (
     history,
     links,
     lists,
+    locks,
     moves,
     overviews,
     rules,
@@ -41,7 +42,9 @@ from fileserver.model.errors import Redirect
 
 Handler: TypeAlias = Callable[[Request, Upstream], Awaitable[Response]]
 _OTHER_HOST: Final = "Destination has the host of another cluster or an unknown proxy; send only /files/<path>"
-_TAKING_EXPIRY: Final = frozenset(("PUT /files/*", "POST /files/*", "PATCH /files/*", "GET /set", "POST /share/*"))
+_TAKING_EXPIRY: Final = frozenset(
+    ("PUT /files/*", "POST /files/*", "PATCH /files/*", "GET /set", "POST /share/*", "POST /locks/*", "PATCH /locks/*")
+)
 """All other routes reject ``Expires-In``. Ignoring it would leave a file that the client expects to expire."""
 _EXTRA_SECONDS: Final = 5.0
 """How much longer than `request_timeout` a reply may take. Normally the server says itself that time is up."""
@@ -86,6 +89,11 @@ class RestApi:
                 "COPY": moves.copy,
             },
             "/transaction": {"POST": partial(transactions.execute, size_max=size_max)},
+            "/locks/*": {
+                "POST": partial(locks.acquire, lines={}, size_max=size_max),
+                "PATCH": locks.renew,
+                "DELETE": locks.release,
+            },
             "/versions": {"DELETE": versions.purge_folder},
             "/versions/*": {**_readable(versions.list_versions), "DELETE": versions.purge_file},
             "/deleted": _readable(versions.list_deleted),

@@ -35,6 +35,7 @@ class Shape(bytes, Enum):
     COUNTED = b"c"
     """The detail is the new number, if the result has only a version."""
     TRANSACTION = b"t"
+    TOKEN = b"l"
     FILE_COUNT = b"f"
     FOLDER_MOVED = b"m"
     FILE_REVERTED = b"b"
@@ -103,6 +104,10 @@ class Outcome(NamedTuple):
                 return Response(status, _etag(counted.version) | headers, b"%d" % counted.number)
             case Shape.TRANSACTION:
                 return json_response({"version": expect(int, reply)}, "no-store")
+            case Shape.TOKEN:
+                response = json_response({"token": expect(int, reply)}, "no-store")
+                response.status = status
+                return response
             case Shape.FOLDER_MOVED if reply == 0:
                 raise Problem(HTTPStatus.NOT_FOUND, "there is no such folder")
             case Shape.FILE_COUNT | Shape.FOLDER_MOVED:

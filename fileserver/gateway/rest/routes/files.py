@@ -22,7 +22,7 @@ from fileserver.gateway.rest.idempotency import announce
 from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.rest.preconditions import check_unchanged, conditions_in, has_conditions, required_version
 from fileserver.gateway.rest.responses import add_type, content_response, headers_of
-from fileserver.gateway.rest.routes import locks
+from fileserver.gateway.rest.routes import lock_parameter
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.answers import Details, Excerpt
@@ -176,7 +176,7 @@ async def write(request: Request, upstream: Upstream, size_max: int) -> Response
     """Answer a PUT."""
     name, given = file_and_parameters(request, "expires_in", "lock")
     if given.get("lock", b"false") != b"false":
-        return await locks.acquire(request, upstream, name, given, size_max)
+        return await lock_parameter.acquire(request, upstream, name, given, size_max)
     seconds = exptime(request, given) or 0
     upstream.author = author(request)
     attributes = content_types.attributes_for(request.headers.get("content-type"))

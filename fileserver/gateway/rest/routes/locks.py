@@ -1,4 +1,7 @@
-"""``PUT /files/<path>?lock``: the lock of the Python client and ``bin/fs lock``, without their queue."""
+"""``/locks/<path>``: the lock of the Python client and ``bin/fs lock``.
+
+Everything that safety depends on is required, and no failure reveals a version that could be mistaken for a token.
+"""
 
 from __future__ import annotations
 
@@ -6,51 +9,86 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final
 
-from fileserver.client.errors import VersionError
+from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import bodies
-from fileserver.gateway.rest.arguments import author, expires_in
+from fileserver.gateway.rest.arguments import author, expires_in, file_and_parameters, number, refuse_body
 from fileserver.gateway.rest.idempotency import announce
-from fileserver.gateway.rest.outcomes import Outcome, Shape
+from fileserver.gateway.rest.lock_attempt import ACQUIRED, Lines, LockAttempt
+from fileserver.gateway.rest.outcomes import Outcome
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
-from fileserver.model.commands import Cas
+from fileserver.model.commands import Cas, Delete, TouchVersion
 from fileserver.model.files import Name
 from fileserver.model.lock_marks import LOCK_MARK, is_lock
 
+WAIT_SECONDS_MAX: Final = 60
 _UNSUITABLE_HEADERS: Final = ("If-Match", "If-None-Match", "If-Unmodified-Since", "File-Mode", "Keep-Attributes")
+_LOST: Final = "nothing was changed: this token doesn't hold the lock, which may have expired or been released"
 
 
-async def acquire(
-    request: Request, upstream: Upstream, name: Name, given: Mapping[str, bytes], size_max: int
-) -> Response:
-    """Take a lock if it is free. The body tells others who holds it, and defaults to the client's name."""
-    _refuse_misuse(request, name, given)
-    seconds = expires_in(request, given)
-    if not seconds:
-        raise Problem(HTTPStatus.BAD_REQUEST, "a lock needs Expires-In: the seconds of its lease, 1 or more")
+async def acquire(request: Request, upstream: Upstream, lines: Lines, size_max: int) -> Response:
+    """Answer a POST. The body tells others who holds the lock, and defaults to the client's name."""
+    name, given = _lock_and_parameters(request, "expires_in", "wait")
+    lease_seconds = _lease_seconds(request, given)
+    wait_seconds = number(given, "wait") if "wait" in given else 0
+    if wait_seconds is None or wait_seconds > WAIT_SECONDS_MAX:
+        why = f"wait must be 0 to {WAIT_SECONDS_MAX} seconds; to wait longer, send another request"
+        raise Problem(HTTPStatus.BAD_REQUEST, why)
     upstream.author = holder = author(request)
     body = await bodies.receive(request, min(size_max, bodies.SMALL_BYTES_MAX))
-    command = Cas(name, body.content or holder.name[:size_max], 0, seconds, (LOCK_MARK,))
-    outcome = announce(upstream, Outcome(Shape.VERSION, HTTPStatus.CREATED))
+    creation = Cas(name, body.content or holder.name[:size_max], 0, lease_seconds, (LOCK_MARK,))
+    token = await LockAttempt(request, upstream, lines, creation).acquire(wait_seconds)
+    if token is None:
+        why = "the lock is held, or others are ahead in its queue; try again, and use wait to queue for it"
+        raise Problem(HTTPStatus.CONFLICT, why)
+    return ACQUIRED.response(token)
+
+
+async def renew(request: Request, upstream: Upstream) -> Response:
+    """Answer a PATCH."""
+    name, given = _lock_and_parameters(request, "token", "expires_in")
+    return await _change_as_holder(request, upstream, TouchVersion(name, _lease_seconds(request, given), _token(given)))
+
+
+async def release(request: Request, upstream: Upstream) -> Response:
+    """Answer a DELETE."""
+    name, given = _lock_and_parameters(request, "token")
+    return await _change_as_holder(request, upstream, Delete(name, _token(given)))
+
+
+async def _change_as_holder(request: Request, upstream: Upstream, command: TouchVersion | Delete) -> Response:
+    refuse_body(request, "only POST takes a body; put the parameters into the URL")
+    upstream.author = author(request)
+    details = await upstream.lookup(command.name)
+    if details is None or details.file.version != command.if_version or not is_lock(details.file):
+        raise Problem(HTTPStatus.CONFLICT, _LOST)
+    outcome = announce(upstream, Outcome.fixed(Response(HTTPStatus.NO_CONTENT)))
     try:
         return outcome.response(await upstream.change(command))
-    except VersionError as error:
-        details = await upstream.lookup(name)
-        if details is None or is_lock(details.file):
-            why = "the lock is held; try again once it is released or has expired"
-        else:
-            why = "this isn't a lock but an ordinary file; use another path"
-        raise Problem(HTTPStatus.PRECONDITION_FAILED, why, {"ETag": f'"{error.version}"'}) from None
+    except (NoSuchFileError, VersionError):
+        raise Problem(HTTPStatus.CONFLICT, _LOST) from None
 
 
-def _refuse_misuse(request: Request, name: Name, given: Mapping[str, bytes]) -> None:
-    if given["lock"] not in (b"", b"true"):
-        raise Problem(HTTPStatus.BAD_REQUEST, "lock is only true or false; send ?lock, and the seconds in Expires-In")
+def _lock_and_parameters(request: Request, *known: str) -> tuple[Name, Mapping[str, bytes]]:
+    name, given = file_and_parameters(request, *known, route=b"/locks/")
     if name.endswith(b"/"):
         raise Problem(HTTPStatus.BAD_REQUEST, "a lock is a file, so its path can't end in a slash")
     for header in _UNSUITABLE_HEADERS:
-        value = request.headers.get(header.lower())
-        if value is not None and (header, value) != ("If-None-Match", "*"):
-            why = f"?lock only takes a free lock, so leave out {header}; PATCH with If-Match renews one"
-            raise Problem(HTTPStatus.BAD_REQUEST, why)
+        if header.lower() in request.headers:
+            raise Problem(HTTPStatus.BAD_REQUEST, f"{header} doesn't apply to locks; leave it out")
+    return name, given
+
+
+def _lease_seconds(request: Request, given: Mapping[str, bytes]) -> int:
+    seconds = expires_in(request, given)
+    if not seconds:
+        raise Problem(HTTPStatus.BAD_REQUEST, "the URL needs expires_in: the length of the lease, at least one second")
+    return seconds
+
+
+def _token(given: Mapping[str, bytes]) -> int:
+    token = number(given, "token")
+    if not token:
+        raise Problem(HTTPStatus.BAD_REQUEST, "the URL needs token: the positive number that the lock's POST returned")
+    return token

@@ -13,6 +13,7 @@ from fileserver import __version__
 from fileserver.client.arguments import DEFAULT_LINK_SECONDS
 from fileserver.gateway.rest.attribute_headers import MODE_PATTERN
 from fileserver.gateway.rest.idempotency import KEY_LENGTH_MAX
+from fileserver.gateway.rest.routes.locks import WAIT_SECONDS_MAX
 from fileserver.gateway.rest.routes.rules import DAYS_MAX, VERSIONS_MAX
 from fileserver.gateway.rest.routes.versions import LISTED_MAX
 from fileserver.gateway.rest.transaction_steps import STEPS
@@ -298,6 +299,9 @@ _PARAMETERS: Final[Json] = {
         "A `skipped` event has their `count`.",
         _WHOLE,
     ),
+    "lock_expiry": _required("expires_in", "The length of the lease, in seconds.", {**_SECONDS, "minimum": 1}),
+    "lock_wait": _query("wait", "How many seconds to queue; by default 0.", {**_SECONDS, "maximum": WAIT_SECONDS_MAX}),
+    "lock_token": _required("token", "The token that acquireLock returned.", {**_WHOLE, "minimum": 1}),
     "change": _parameter("path", "version", "The version of the change.", _WHOLE, required=True),
     "key": _required("key", "The path.", _PATH),
     "link_expiry": _query(
@@ -444,6 +448,31 @@ _OPERATIONS: Final[Json] = {
         *("408", "409", "412", "413", "504", "507"),
         parameters=("Client-Name",),
         requestBody={"required": True, "content": _json({"$ref": "#/components/schemas/Transaction"})},
+    ),
+    "POST /locks/{name} acquireLock": _change(
+        "Acquire a lock, in order of arrival",
+        {
+            "201": _ok(
+                "Acquired. A check step with this version fences a transaction.", _json(_object({"token": _WHOLE}))
+            ),
+            "409": _problem("The lock is still held, or others are ahead in its queue."),
+        },
+        *("408", "413", "504", "507"),
+        parameters=("lock_expiry", "lock_wait", "Client-Name"),
+        description="The optional body says who holds the lock. After waiting, renew it to know when its lease ends.",
+        **_BODY,
+    ),
+    "PATCH /locks/{name} renewLock": _change(
+        "Renew the lease of a lock",
+        {"204": _empty("Renewed."), "409": _problem("The lock is lost.")},
+        "504",
+        parameters=("lock_token", "lock_expiry"),
+    ),
+    "DELETE /locks/{name} releaseLock": _change(
+        "Release a lock",
+        {"204": _empty("Released."), "409": _problem("The lock was lost before, and nothing was changed.")},
+        "504",
+        parameters=("lock_token", "Client-Name"),
     ),
     "DELETE /versions purgeFolder": _change(
         "Remove all kept versions in a folder, in steps", _PURGED, "409", "504", parameters=("purged_prefix",)

@@ -1,0 +1,121 @@
+"""The requests that wait for one lock in this gateway.
+
+Each has its own entry in the lock's :mod:`~fileserver.client.locks.queue`, like any other client. But only the first in
+the line works: it follows the queue, and renews everybody's entries in a few transactions. The others sleep.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from copy import copy
+from time import monotonic
+from typing import Final
+
+from sortedcontainers import SortedDict
+
+from fileserver.client.errors import ClientError, NoSuchFileError, NotAppliedError, OutcomeUnknownError, VersionError
+from fileserver.client.locks.queue import Entry, Place
+from fileserver.client.plain_asyncio import wake
+from fileserver.gateway.upstreams import Upstream
+from fileserver.model.commands import TouchVersion
+
+ENTRY_SECONDS: Final = 6
+"""How long the entries of a crashed gateway block the queue, however long the leases that they asked for."""
+_RENEWAL_SECONDS: Final = ENTRY_SECONDS / 3
+_BATCH_ENTRIES: Final = 100
+
+
+class Waiter:
+    """What a line knows about one request."""
+
+    def __init__(self, place: Place) -> None:
+        self.place: Final = place
+        self.rank = 0
+        """The version of its entry, or without a queue the number of its arrival. The lowest is first."""
+        self.failure: ClientError | None = None
+        """Why its entry couldn't be renewed."""
+        self.woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def wake(self) -> None:
+        """End the request's current or next sleep."""
+        wake(self.woken)
+
+
+class Line:
+    """The waiters for one lock, and what they have learned about its queue."""
+
+    def __init__(self) -> None:
+        self.renew_at = monotonic() + _RENEWAL_SECONDS
+        self._waiters: Final[SortedDict[int, Waiter]] = SortedDict()
+        self._listed: SortedDict[int, Entry] = SortedDict()
+        """The entries of the last listing by version, except for those that are known to be gone."""
+        self._listed_through = 0
+
+    @property
+    def first(self) -> Waiter | None:
+        """The waiter that works for the line; None if that is empty."""
+        return next(iter(self._waiters.values()), None)
+
+    def add(self, waiter: Waiter) -> None:
+        """Insert a waiter according to its rank."""
+        self._waiters[waiter.rank] = waiter
+
+    def remove(self, waiter: Waiter) -> None:
+        """Remove a waiter, and hand its work to the next one."""
+        was_first = self.first is waiter
+        del self._waiters[waiter.rank]
+        self.forget(waiter.rank)
+        if was_first and self.first is not None:
+            self.first.wake()
+
+    async def predecessor(self, place: Place) -> Entry | None:
+        """Return the nearest entry ahead of a place that may still exist.
+
+        Nobody can join ahead of an existing entry, so one listing serves all the waiters that it includes.
+        """
+        if place.version > self._listed_through:
+            entries = await place.entries()
+            self._listed = SortedDict({entry.version: entry for entry in entries})
+            self._listed_through = max(self._listed, default=0)
+        ahead = self._listed.irange(maximum=place.version - 1, reverse=True)
+        return next((self._listed[version] for version in ahead), None)
+
+    def forget(self, version: int) -> None:
+        """Note that an entry has left the queue."""
+        self._listed.pop(version, None)
+
+    async def renew(self, upstream: Upstream) -> None:
+        """Keep all entries from expiring. In an outage, fail all waiters, so that their clients try another server."""
+        began_at = monotonic()
+        waiters = [*self._waiters.values()]
+        try:
+            for start in range(0, len(waiters), _BATCH_ENTRIES):
+                await _renew_together(upstream, waiters[start : start + _BATCH_ENTRIES])
+        except (NotAppliedError, OutcomeUnknownError) as error:
+            for waiter in waiters:
+                waiter.failure = copy(error)
+                waiter.wake()
+            raise
+        self.renew_at = began_at + _RENEWAL_SECONDS
+
+
+async def _renew_together(upstream: Upstream, waiters: Sequence[Waiter]) -> None:
+    places = [waiter.place for waiter in waiters if waiter.place.version]
+    if not places:
+        return
+    try:
+        await upstream.change(*(TouchVersion(place.entry, ENTRY_SECONDS, place.version) for place in places))
+    except (NoSuchFileError, VersionError):  # One missing entry fails the whole transaction.
+        await asyncio.gather(*map(_renew_alone, waiters))
+
+
+async def _renew_alone(waiter: Waiter) -> None:
+    if not waiter.place.version:
+        return
+    try:
+        await waiter.place.renew()
+    except ClientError as error:
+        waiter.failure = error
+    if waiter.failure or not waiter.place.version:
+        waiter.wake()
