@@ -27,6 +27,7 @@ class Fields(NamedTuple):
 STEPS: Final = {
     "check": Fields(required=("version",)),
     "write": Fields(optional=("text", "base64", "version", "expires_in")),
+    "create": Fields(optional=("text", "base64", "expires_in")),
     "append": Fields(optional=("text", "base64", "expires_in")),
     "delete": Fields(optional=("version",)),
     "incr": Fields(optional=("by", "expires_in")),
@@ -126,6 +127,8 @@ class _Step:
                 return commands.Write(name, self._content(), self._exptime_or_keep(default=0))
             case "write":
                 return commands.Cas(name, self._content(), version, self._exptime_or_keep(default=0))
+            case "create":
+                return commands.Cas(name, self._content(), 0, self._exptime_or_keep(default=0))
             case "append":
                 return commands.Append(name, self._content(), size_max, self._exptime_or_keep(default=KEEP_EXPTIME))
             case "delete":

@@ -169,3 +169,11 @@ def test_a_rule_keeps_what_is_saved_over_a_lock(web: Web) -> None:
     web("DELETE", "/files/disguised/notes")
     web("POST", f"/revert?prefix=disguised/&at={version_of(saved)}")
     assert web("GET", "/files/disguised/notes").body == b"new"
+
+
+def test_create_fails_the_transaction_if_the_file_exists(web):
+    steps = [{"do": "incr", "path": "create/sum", "by": 30}, {"do": "create", "path": "create/paid", "text": "30"}]
+    first, second = (web("POST", "/transaction", json.dumps({"steps": steps})) for _ in range(2))
+    assert (first.status, second.status) == (200, 412)
+    assert (second.json["path"], second.json["version"]) == ("create/paid", first.json["version"])
+    assert web("GET", "/files/create/sum").body == web("GET", "/files/create/paid").body == b"30"
