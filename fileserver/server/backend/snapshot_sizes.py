@@ -13,6 +13,7 @@ import attrs
 from fileserver.model.contents import SHARED_BYTES_MIN
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.store.store import Store
+from fileserver.store.tables.copy_table import ALL_NAMES_BYTES_MAX, RECORD_NAMES_BYTES_MAX
 from raftnode.disk_tasks.snapshot_keeper import StateMeasures
 from raftnode.node.node import Node
 
@@ -56,6 +57,13 @@ def growth_from_deletes(store: Store, disk_bytes: int) -> int:
     return growth_bytes
 
 
+def growth_of_copy_records(store: Store) -> int:
+    """Return how much the records of a standby or a restored cluster grow if every file is touched or deleted."""
+    all_names_bytes = store.table.metadata_bytes + ROW_BYTES * len(store.table.files)
+    record_bytes = min(all_names_bytes, RECORD_NAMES_BYTES_MAX)
+    return min(len(store.copies.by_prefix) * record_bytes, ALL_NAMES_BYTES_MAX)
+
+
 @attrs.define(eq=False)
 class SnapshotSizes:
     """The estimates for one server."""
@@ -92,6 +100,7 @@ class SnapshotSizes:
             self._clients_bytes_max = 2 * clients_bytes + NEW_CLIENTS_BYTES
         allowance_bytes = max(self._clients_bytes_max - clients_bytes, 0) + _RATIONED_CLIENTS_BYTES
         growth_bytes = growth_from_deletes(self._store, node.disk_space.capacity_bytes) + allowance_bytes
+        growth_bytes += growth_of_copy_records(self._store)
         return StateMeasures(self._totals(), growth_bytes, self._count_blobs())
 
     def _totals(self) -> tuple[int, ...]:
@@ -104,6 +113,7 @@ class SnapshotSizes:
         history = store.history
         rows_bytes = kept.name_bytes + ROW_BYTES * kept.rows
         metadata_bytes = 2 * store.table.changed_metadata_bytes + rows_bytes + store.clients.size_bytes
+        metadata_bytes += store.copies.names_bytes
         content_bytes = store.table.resident_bytes + kept.resident_bytes + self._blobs.writer.sealed_bytes
         contents = (content_bytes, history.small_bytes, history.replaced.size_bytes)
         upload_bytes = store.stagings.count_loose_bytes() + store.multipart.loose_bytes

@@ -4,9 +4,9 @@ from random import Random
 
 import pytest
 
-from fileserver.model.commands import SetRule, Write
+from fileserver.model.commands import SetRule, Touch, TrackChanges, Write
 from fileserver.model.keeping.kept import RuleState
-from fileserver.server.backend.snapshot_sizes import growth_from_deletes
+from fileserver.server.backend.snapshot_sizes import growth_from_deletes, growth_of_copy_records
 from fileserver.store.tables.files.packing_limits import PackingLimits
 from tests.stage1_fileserver.store.store_commands import delete_all, new_store, propose, restored, run
 
@@ -34,4 +34,15 @@ def test_the_estimate_covers_deleting_everything(name_bytes, content_bytes, attr
     run(store, delete_all(b"d/"), **NOW)
     assert store.kept.tombstones == FILES
     grown_bytes = sum(map(len, store.snapshot())) - sum(map(len, chunks))
+    assert grown_bytes <= estimated_bytes <= 3 * grown_bytes
+
+
+def test_the_estimate_covers_the_names_that_a_standby_records():
+    store = new_store()
+    names = [b"d/%0300d" % number for number in range(FILES)]
+    run(store, *(propose(Write(name, b"", 100)) for name in names), propose(TrackChanges(b"d/")), **NOW)
+    estimated_bytes = growth_of_copy_records(store)
+    before_bytes = sum(map(len, store.snapshot()))
+    run(store, *(propose(Touch(name, 200)) for name in names), **NOW)
+    grown_bytes = sum(map(len, store.snapshot())) - before_bytes
     assert grown_bytes <= estimated_bytes <= 3 * grown_bytes
