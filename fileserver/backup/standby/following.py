@@ -137,6 +137,7 @@ class Standby:
         except ChangedByOthers as error:
             if not self._may_wait_for(error.names):
                 raise
+            self.problem = error.finding
             await self._driver.sleep(_CONFIRM_SECONDS)
         except TargetRolledBack:
             self.state = State.COMPARING

@@ -23,6 +23,9 @@ from fileserver.model.commands import AcceptChanges, Command, CopyStep, Proposal
 from fileserver.model.copy_records import NO_PROGRESS, CopyProgress, CopyRecord, innermost
 from fileserver.model.files import File, Name
 
+_RECHECK_SECONDS: Final = 1.0
+"""A transaction that has taken this long to prepare is worth another look at the record."""
+
 
 class RecordGuard(Guard):
     """The guard for a target at cluster version 9 or later."""
@@ -45,7 +48,7 @@ class RecordGuard(Guard):
         """The progress in the latest transaction."""
         self._compared = NO_PROGRESS
         """Names the newest original of the comparison, which is never sent if its copy is equal."""
-        self._sent_at = self._verified_at = LONG_AGO
+        self._sent_at = self._verified_at = self._read_at = LONG_AGO
 
     # Comparing
 
@@ -66,6 +69,7 @@ class RecordGuard(Guard):
     async def _read_target(self) -> None:
         prefix = self.pair.prefix
         records = {record.prefix: record for record in await self.pair.target.records()}
+        self._read_at = self._driver.lease_time()
         self._own = records.get(prefix, CopyRecord(prefix))
         self._records = [each for each in records.values() if each.has_baseline and each.prefix.startswith(prefix)]
         is_rolled_back = self._own.transactions < self._transactions
@@ -149,10 +153,35 @@ class RecordGuard(Guard):
         """Return the step that checks and advances the record."""
         if self._drift is not None:
             await self._drift.poll()  # A server disconnects a watcher that doesn't read during a long transfer.
+        await self._accept_temporary_files()
         progress = _with_newest(self._progress, ((step.name, step.original) for step in steps if step.original))
         self._pending = progress if complete is None else self._completing(progress, complete)
         self._sent_at = self._driver.lease_time()
         return [CopyStep(self.pair.prefix, self.pair.source.label, self._is_forced, self._transactions, *self._pending)]
+
+    async def confirm_upload(self) -> None:
+        """Keep temporary files from aborting the upload."""
+        await self._accept_temporary_files()
+
+    async def _accept_temporary_files(self) -> None:
+        """Clear the record before a slow transaction commits, if it names only new files that are gone again.
+
+        Otherwise a probe that writes to the target every ten seconds would abort each attempt at a longer transfer.
+        """
+        pair = self.pair
+        unchecked_seconds = self._driver.lease_time() - max(self._read_at, self._verified_at)
+        if self._drift is None or unchecked_seconds < _RECHECK_SECONDS:
+            return
+        await self._read_target()
+        record = self._own
+        if self._needs_comparison() or not all(change.is_new for change in record.changes):
+            return
+        names = [change.name for change in record.changes]
+        if names and not await pair.target.look_up(names) and not await pair.source.look_up(names):
+            await self._accept_changes()
+
+    def _needs_comparison(self) -> bool:
+        return self._own.overflow_tick > 0 or self._own.source_id != self.pair.source.label
 
     def _completing(self, progress: CopyProgress, version: int) -> CopyProgress:
         newest = max(progress, self._compared, key=lambda each: each.newest_version)
@@ -186,7 +215,7 @@ class RecordGuard(Guard):
             return False
         await self._read_target()
         record = self._own
-        if record.overflow_tick or record.source_id != self.pair.source.label:
+        if self._needs_comparison():
             raise Gap
         if not record.changes:
             return False

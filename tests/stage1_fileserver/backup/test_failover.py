@@ -6,7 +6,7 @@ import sqlite3
 import subprocess
 import sys
 import time
-from contextlib import closing
+from contextlib import closing, nullcontext
 from itertools import count, product
 
 import pytest
@@ -718,9 +718,57 @@ class TestWithRecord:
             for _ in range(4):
                 run(standby.step())
             assert target.read(top + "a").content == b"1"
+            assert top + "locks/1" in standby.problem
             target.delete(top + "locks/1")
             cover_now(standby)
         assert files_of(target, top) == files_of(source, top)
+
+    @pytest.mark.parametrize("has_work", [False, True])
+    def test_temporary_files_do_not_starve_a_long_upload(self, source, target, top, has_work, monkeypatch):
+        upload = target.session.upload
+        attempts = count()
+
+        def probe_first(*arguments):
+            assert next(attempts) == 0, "the upload is repeated"
+            target.write(top + "probe", "1")
+            target.delete(top + "probe")
+            if has_work:
+                target.delete(top + "b")
+            time.sleep(1.1)
+            return upload(*arguments)
+
+        with following(source, target, top) as standby:
+            cover_now(standby)
+            source.write(top + "a", LARGE)
+            monkeypatch.setattr(target.session, "upload", probe_first)
+            with pytest.raises(Diverged) if has_work else nullcontext():
+                cover_now(standby)
+        assert target.read(top + "a").content == (b"1" if has_work else LARGE)
+
+    def test_switching_back_to_a_replaced_main_cluster(self, source, target, top):
+        follow(source, target, top)
+        with cluster() as replacement, Client(replacement.servers) as main:
+            for name in ("b", "large"):
+                target.append(top + "a", "during the failover")
+                target.delete(top + name)
+                follow(target, main, top)
+                main.append(top + "a", "before the copy resumes")
+                follow(main, target, top)
+            assert files_of(target, top) == files_of(main, top)
+
+    def test_copies_in_both_directions_undo_nothing(self, source, target, top):
+        with (
+            following(source, target, top, grace_seconds=60) as forth,
+            following(target, source, top, grace_seconds=60) as back,
+        ):
+            cover_now(forth), cover_now(back)
+            for client, work in [(source, "overwrite"), (target, "tag"), (source, "delete")]:
+                ALL_WORK[work](client, top)
+                files = files_of(client, top)
+                sending, receiving = (forth, back) if client is source else (back, forth)
+                run(receiving.step())
+                cover_now(sending), cover_now(receiving)
+                assert files_of(source, top) == files_of(target, top) == files
 
     def test_changes_that_were_undone_while_the_copy_was_stopped(self, source, target, top):
         follow(source, target, top)
