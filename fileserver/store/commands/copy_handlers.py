@@ -51,7 +51,7 @@ def track_changes(command: TrackChanges, changes: Changes) -> None:
     with_baseline = [each for each in state.copies.overlapping(prefix) if each.has_baseline]
     outer = innermost(with_baseline, prefix)
     if existing is None:
-        _make_space(state, changes)
+        _make_space(prefix, state, changes)
     record = CopyRecord(prefix, tick=state.copies.last_tick) if outer is None else _narrowed(outer, prefix, state)
     state.copies.put(record._replace(user=changes.user))
 
@@ -63,16 +63,18 @@ def _narrowed(outer: CopyRecord, prefix: Name, state: State) -> CopyRecord:
     return record
 
 
-def _make_space(state: State, changes: Changes) -> None:
+def _make_space(prefix: Name, state: State, changes: Changes) -> None:
     """At the limit, remove one of the author's records whose files are all gone, or else raise Refused."""
     records = state.copies.overlapping()
     writable = changes.rights.write
+    # A wider record replaces the narrower ones once it is accepted, so one such record may exceed the limit.
+    spare = int(any(each.prefix.startswith(prefix) for each in records))
     if is_within(b"", writable):
         own = records
-        is_full = len(records) >= COPY_RECORDS_MAX
+        is_full = len(records) >= COPY_RECORDS_MAX + spare
     else:  # The writers of single folders mustn't crowd out the others.
         own = [each for each in records if each.user == changes.user and is_within(each.prefix, writable)]
-        is_full = len(own) >= COPY_RECORDS_PER_USER_MAX or len(records) >= COPY_RECORDS_MAX // 2
+        is_full = len(own) >= COPY_RECORDS_PER_USER_MAX + spare or len(records) >= COPY_RECORDS_MAX // 2 + spare
     if not is_full:
         return
     for record in sorted(own, key=lambda each: each.tick):

@@ -181,6 +181,17 @@ def test_the_writer_of_a_folder_gets_few_records_and_only_there(store, monkeypat
     assert [record.prefix for record in store.copies.overlapping()] == [b"d/", b"d/own/0", b"d/own/2"]
 
 
+def test_a_wider_prefix_can_replace_the_records_that_fill_the_table(store, monkeypatch):
+    monkeypatch.setattr(copy_handlers, "COPY_RECORDS_MAX", 3)
+    write_many(store, b"d/days/", 3)
+    assert do(store, TrackChanges(b"d/days/0"), TrackChanges(b"d/days/1")) == 0
+    assert do(store, TrackChanges(b"d/days/2")).reason is Reason.TOO_MANY_COPIES
+    assert do(store, TrackChanges(b"d/days/")) == 0
+    assert do(store, TrackChanges(b"d/days")).reason is Reason.TOO_MANY_COPIES
+    do(store, AcceptChanges(b"d/days/", b"main", 0))
+    assert [record.prefix for record in store.copies.overlapping()] == [b"d/", b"d/days/"]
+
+
 def test_invalid_requests(store):
     assert do(store, TrackChanges(b"x" * 2000)).reason is Reason.BAD_STANDBY
     assert do(store, AcceptChanges(b"d/", b"x" * 2000, 0)).reason is Reason.BAD_STANDBY
