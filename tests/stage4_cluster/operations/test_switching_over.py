@@ -14,12 +14,10 @@ from pathlib import Path
 import pytest
 
 from fileserver.backup.standby.comparing import WrongSource
+from fileserver.backup.standby.following import State
 from fileserver.client import Client, DeniedError
-from fileserver.client.session import run
-from fileserver.model.commands import Touch
 from fileserver.model.status import ServerStatus
 from fileserver.server.monitoring.metrics import standby_metric
-from fileserver.store.tables.amendments import AMENDMENTS_MAX
 from fileserver.testing import cluster
 from tests.product.clusters import eventually
 from tests.support.processes import Process
@@ -188,8 +186,8 @@ def test_files_that_programs_wrote_to_the_standby_during_a_gap_stop_it():
         source.write("a", "1")
         with following(source, target) as standby:
             catch_up(standby, source)
-            run(target.session.call_idempotent([Touch(b"a", 0)] * (AMENDMENTS_MAX + 1)))
             target.write("order1", "1"), target.write("order2", "1")
+            standby.state = State.COMPARING
             with pytest.raises(WrongSource, match="2 files that never came from the source"):
                 step_until(standby, lambda: not target.exists("order1"))
 
