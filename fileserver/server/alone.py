@@ -59,10 +59,12 @@ class AloneBackend:
         store: Store | None = None,
         max_file_bytes: int = MAX_FILE_BYTES_DEFAULT,
         wall_us: Callable[[], int] = lambda: time.time_ns() // 1000,
+        *,
+        cluster_version: int | None = None,
     ) -> None:
         """Use a store, by default a new one. Its clock continues from where it is."""
         self.store: Final = store or Store()
-        self.store.upgrade(enabled_version())
+        self.store.upgrade(cluster_version or enabled_version())
         self.session: Final = 1
         self.answer_times: Final = AnswerTimes()
         self.memory: Final = MemoryWatch()

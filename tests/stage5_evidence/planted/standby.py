@@ -6,15 +6,18 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from unittest.mock import patch
 
-from fileserver.backup.standby import drift
 from fileserver.backup.standby.comparing import Pair, looks_alike
+from fileserver.backup.standby.divergence import Differences
+from fileserver.backup.standby.released import drift
 from fileserver.backup.standby.rollbacks import LatestChanges
 from fileserver.backup.standby.watching import ClusterWatch
+from fileserver.store.commands import commit
 from fileserver.store.tables.amendments import Amendments
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
 _PLAIN = "clients=2 watchers=0 users=0 past=0"
 _CALM = f"{_PLAIN} servers=1 faults=none history-bytes=1000000"
+_FAILOVERS = f"{_CALM} files=20 think-us=300000 standbys=3 failovers=yes"
 
 
 class StandbyMissesTouches(BuggyServer):
@@ -50,7 +53,38 @@ class StandbyKeepsFilesDeletedWhileStopped(BuggyServer):
 class StandbyUndoesFailover(BuggyServer):
     """A running copy destroys what applications have written to the standby."""
 
-    conditions = f"{_CALM} files=20 think-us=300000 standbys=3 failovers=yes"
+    conditions = f"{_FAILOVERS} released-only=no"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Accept all changes on record."""
+        return patch.object(Differences, "refuse_foreign", lambda _self, _record: None)
+
+
+class StandbyRecordMissesTagsAndTouches(BuggyServer):
+    """A copy discards the tags and expiry times that applications have set in the standby."""
+
+    conditions = StandbyUndoesFailover.conditions
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Record only the changes that take a version."""
+        is_change = commit._is_change_of_data  # noqa: SLF001 - the bug wraps it
+        return patch.object(commit, "_is_change_of_data", lambda effect: effect.kind is not None and is_change(effect))
+
+
+class StandbyStopsForTemporaryFile(BuggyServer):
+    """A file that was created in the standby and deleted again stops the copy."""
+
+    conditions = StandbyUndoesFailover.conditions
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Count every change on record, even if the files are equal."""
+        return patch.object(Differences, "foreign", lambda _self, record: [each.name for each in record.changes])
+
+
+class OldStandbyUndoesFailover(BuggyServer):
+    """A running copy destroys what applications have written to a standby at cluster version 8."""
+
+    conditions = f"{_FAILOVERS} released-only=yes"
 
     def patched(self) -> AbstractContextManager[object]:
         """Review the standby only at the start."""

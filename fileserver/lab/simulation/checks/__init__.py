@@ -24,7 +24,8 @@ Throughout a run, the simulator checks that:
 * With the option ``services``, a fenced transaction commits only during its term, an announcement comes back and spares
   its successor, and a campaign outlasts lost terms and outages.
 * With the option ``keyed``, a change with an idempotency key is applied once, and each repetition gets its result.
-* With the option ``failovers``, a copy leaves alone what an application has written to the standby.
+* With the option ``failovers``, a copy leaves alone what an application has changed in the standby. It
+  continues after harmless changes, and after a rollback of the standby.
 * Watches have no gaps or repeats, and mirrors show only states between transactions.
 * With the option ``mounts``, which a quarter of the seeds have, each system call on a simulated kernel gets a result
   that a model of a file system allows. The tree stays a tree, no write is lost or made twice, conflicting locks are

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import count
 from typing import Final
 
@@ -27,14 +27,27 @@ class SpareServer:
     boots = 1
     server_id = 0
 
-    def __init__(self, loop: Loop, history_bytes: int, max_file_bytes: int) -> None:
-        """Begin without files."""
+    def __init__(
+        self, loop: Loop, history_bytes: int, max_file_bytes: int, cluster_version: int, snapshot: Sequence[bytes] = ()
+    ) -> None:
+        """Begin with a snapshot, or without files."""
         self.store: Final = Store(History(history_bytes, 20))
+        if snapshot:
+            self.store.upgrade(cluster_version)
+            restore = self.store.begin_restore()
+            for chunk in snapshot:
+                restore.feed(chunk)
+            restore.finish()
         self._loop: Final = loop
         self._max_file_bytes: Final = max_file_bytes
         self._is_woken = False
         self._backend: Final = AloneBackend(
-            lambda: loop.now_us, self._wake, self.store, max_file_bytes, lambda: _FIRST_DATE_US + loop.now_us
+            lambda: loop.now_us,
+            self._wake,
+            self.store,
+            max_file_bytes,
+            lambda: _FIRST_DATE_US + loop.now_us,
+            cluster_version=cluster_version,
         )
         self._service: Final = Service(self._backend, lambda: loop.now_us, self._wake, work_us=count().__next__)
         self._clients: Final[dict[AnyConnection, Callable[[bytes], None]]] = {}
@@ -56,6 +69,19 @@ class SpareServer:
         """Close a client's connection."""
         if self._clients.pop(connection, None) is not None:
             connection.lose()
+
+    def reset_connections(self) -> None:
+        """Close all connections, and drop the requests that are still in transit."""
+        self.boots += 1
+        for connection, client in [*self._clients.items()]:
+            self.disconnect(connection)
+            client(b"")
+
+    def rolled_back(self, snapshot: Sequence[bytes]) -> SpareServer:
+        """Disconnect all clients, and return a successor that starts from an earlier snapshot."""
+        self.reset_connections()
+        store = self.store
+        return SpareServer(self._loop, store.history.limit_bytes, self._max_file_bytes, store.cluster_version, snapshot)
 
     def receive_from_client(self, connection: AnyConnection, data: bytes) -> None:
         """Handle data from a client."""

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import closing
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 from fileserver.backup.copying import Pass
 from fileserver.backup.progress import Silent
 from fileserver.backup.standby.comparing import Pair, WrongSource
 from fileserver.backup.standby.divergence import Diverged
-from fileserver.backup.standby.following import Standby
+from fileserver.backup.standby.following import Report, Standby
 from fileserver.client import BadRequestError, ClientError, NotAppliedError
 from fileserver.client.session import Session
 from fileserver.config import Address
@@ -21,18 +21,32 @@ from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.cluster.spare_server import SpareServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
-from fileserver.model.commands import ANY_VERSION, Append, Proposal, SetTags, Write
+from fileserver.lab.simulation.programs.standby_changes import (
+    FileChange,
+    changed_names,
+    evident_changes,
+    harmless_sequences,
+    subtle_changes,
+)
+from fileserver.model.commands import Command, Proposal, Revert, SetTags, Touch
 from fileserver.model.contents import bytes_of
-from fileserver.model.files import MTIME_ATTRIBUTE, SOURCE_ATTRIBUTE, TAGS_ATTRIBUTE, Attributes, File, with_flags
+from fileserver.model.files import MTIME_ATTRIBUTE, SOURCE_ATTRIBUTE, Attributes, File, with_flags
 from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.versions import COPY_RECORDS_SINCE, SUPPORTED_VERSION
 
 _ADDRESS: Final = Address("127.0.0.1", 7000)
 _LIFE_SECONDS_MAX: Final = 30
-_FAILOVER_CHANCE: Final = 0.03
-"""The chance of a failover after each step."""
+_INCIDENT_CHANCE: Final = 0.08
+"""The chance after each step that the target is changed or rolled back."""
 _OUTAGE_SECONDS: Final = 3
-_WORK: Final = b"written after the failover"
-_WORK_TAGS: Final = "after=failover"
+
+
+class _Work(NamedTuple):
+    """What an application has left of one file in the target."""
+
+    file: File | None
+    state_count: int
+    """How many states the original had had by then."""
 
 
 class StandbyProgram(Program):
@@ -72,11 +86,23 @@ class StandbyProgram(Program):
         environment = self._environment
         history_bytes = self._rng.choice((1000, 1 << 20))
         self._model = environment.consistency.model
-        self._target = SpareServer(environment.loop, history_bytes, environment.options.max_file_bytes)
-        self._driver.add_route(_ADDRESS, cast("SimulatedServer", self._target))
+        options = environment.options
+        version = COPY_RECORDS_SINCE - 1 if options.released_only else SUPPORTED_VERSION
+        self._use_target(SpareServer(environment.loop, history_bytes, options.max_file_bytes, version))
         self._samples.clear()
-        self._work: bytes | None = None
-        """The file that an application changed in the target after a failover."""
+        self._work: dict[bytes, _Work] = {}
+        self._snapshot: list[bytes] = []
+        self._earlier_copies: dict[bytes, File] = {}
+        self._disturbed_at = 0.0
+        """Reports about earlier times can't know of the latest failover or rollback."""
+
+    def _use_target(self, target: SpareServer) -> None:
+        self._target = target
+        self._driver.add_route(_ADDRESS, cast("SimulatedServer", target))
+
+    @property
+    def _has_record(self) -> bool:
+        return self._target.store.cluster_version >= COPY_RECORDS_SINCE
 
     async def _round(self) -> None:
         driver = self._driver
@@ -94,10 +120,11 @@ class StandbyProgram(Program):
                     await standby.step()
                     self._check_work()
                     report = standby.report()
-                    if report is not None and self._model is consistency.model and self._work is None:
+                    if report is not None and self._model is consistency.model and self._is_binding(report):
                         self._check(*report)
-                        if self._is_failover_due():
-                            await self._fail_over(target)
+                        self._work = {}  # The check proves that the source has made the same changes.
+                        if self._is_incident_due():
+                            await self._cause_incident(target)
                             if self._rng.random() < 0.5:  # Otherwise the copy was only paused.
                                 break
         except NotAppliedError:
@@ -109,7 +136,7 @@ class StandbyProgram(Program):
             self._check_work()
             # Copies can name their source only if it has an id.
             is_same_source = self._model is consistency.model and not source.servers.replacements
-            if is_same_source and source.servers.cluster_id and self._work is None and not self._is_in_doubt(error):
+            if is_same_source and source.servers.cluster_id and not self._work and not self._is_in_doubt(error):
                 raise Violation(f"{self.name} stops: {error}") from error
             if not (is_same_source and self._work and await self._discard_work(source, target)):
                 self._replace_target()
@@ -118,49 +145,97 @@ class StandbyProgram(Program):
 
     def _is_in_doubt(self, error: WrongSource) -> bool:
         """Return whether a missing copy may have expired too long ago for the target's history to prove that."""
-        if not isinstance(error, Diverged) or self._target.store.history.first_version <= 1:
+        if self._has_record or not isinstance(error, Diverged) or self._target.store.history.first_version <= 1:
             return False
         has_expired_before = any(state.deadline_us for state in self._model.past.get(error.name, ()))
         return has_expired_before and self._target.store.lookup(error.name) is None
 
-    def _lasting_copies(self) -> list[bytes]:
+    def _copies(self) -> dict[bytes, File]:
         store = self._target.store
-        return [name for name in store.table.files if (file := store.lookup(name)) and not file.deadline_us]
+        return {name: file for name in store.table.files if (file := store.lookup(name))}
 
-    def _is_failover_due(self) -> bool:
+    def _lasting_copies(self) -> list[bytes]:
+        return [name for name, file in self._copies().items() if not file.deadline_us]
+
+    def _is_incident_due(self) -> bool:
         if not self._environment.load.failovers or self.stopped:
             return False
-        return self._rng.random() < _FAILOVER_CHANCE and len(self._lasting_copies()) > 1
+        return self._rng.random() < _INCIDENT_CHANCE and len(self._lasting_copies()) > 1
 
-    async def _fail_over(self, target: Session) -> None:
-        """Create, overwrite, tag or append to a file in the target, between two steps of the copy."""
-        name = self._rng.choice([*self._lasting_copies(), self._prefix + b"order"])
-        changes: list[Write | Append | SetTags] = [
-            Write(name, _WORK),
-            Append(name, _WORK, self._environment.options.max_file_bytes),
-        ]
-        if self._target.store.lookup(name) is not None:
-            changes.append(SetTags(name, ANY_VERSION, _WORK_TAGS.encode()))
-        command = self._rng.choice(changes)
+    async def _cause_incident(self, target: Session) -> None:
+        """Disturb the target between two steps of the copy. Without a record, only failovers are safe."""
+        rng = self._rng
+        events = self._environment.events
+        if rng.random() < 0.3:
+            self._target.reset_connections()
+        if self._snapshot and rng.random() < 0.5:
+            self._use_target(self._target.rolled_back(self._snapshot))
+            self._disturbed_at = self._driver.lease_time()
+            events["standby rollbacks"] += 1
+        elif self._has_record and not self._target.store.is_halfway:
+            self._snapshot = [*self._target.store.snapshot()]
+        name = rng.choice(self._lasting_copies())
+        if self._has_record and rng.random() < 0.4:
+            await self._change(target, rng.choice(harmless_sequences(name, self._prefix + b"temporary")))
+            events["harmless standby changes"] += 1
+        elif rng.random() < 0.6:
+            await self._fail_over(target, name)
+            events["failovers"] += 1
+
+    def _possible_changes(self, name: bytes) -> list[FileChange]:
+        size_max = self._environment.options.max_file_bytes
+        unused_name = self._prefix + b"order"
+        changes = evident_changes(name, unused_name, size_max)
+        if self._has_record:
+            version = self._copies()[name].version
+            changes += subtle_changes(name, version, unused_name, size_max)
+            earlier = self._earlier_copies.get(name)
+            if earlier and not earlier.deadline_us:
+                changes.append(Revert(name, earlier.version))
+        return changes
+
+    async def _fail_over(self, target: Session, name: bytes) -> None:
+        """Make one change in the target, and note its effects."""
+        changes = self._possible_changes(name)
+        # Changes that take no version are the easiest to miss.
+        weights = [4 if isinstance(each, SetTags | Touch) else 1 for each in changes]
+        (command,) = self._rng.choices(changes, weights)
         await self._driver.sleep(self._rng.choice((0, _OUTAGE_SECONDS)))
+        self._earlier_copies = self._copies()
+        await self._change(target, [command])
+        self._disturbed_at = self._driver.lease_time()
+        # Comparing all files would include expiries, and delayed transactions of the copy.
+        for each in changed_names(command):
+            self._work[each] = _Work(self._target.store.lookup(each), len(self._model.past.get(each, ())))
+
+    async def _change(self, target: Session, commands: Sequence[Command]) -> None:
         try:
-            await target.call(Proposal((command,)))
+            for command in commands:
+                await target.call(Proposal((command,)))
         except ClientError as error:  # The change may still arrive, so nothing can be said about this target.
             self._replace_target()
-            raise NotAppliedError("the failover was abandoned") from error
-        self._work = name
-        self._environment.events["failovers"] += 1
+            raise NotAppliedError("the change was abandoned") from error
 
     def _check_work(self) -> None:
-        if self._work is None:
-            return
-        file = self._target.store.lookup(self._work)
-        if file is None or not _shows_work(file):
-            raise Violation(f"{self.name} has destroyed {self._work!r}, which was written after a failover")
+        store = self._target.store
+        for name, work in self._work.items():
+            if _identity(store.lookup(name)) != _identity(work.file) and not self._is_dispensable(name, work):
+                raise Violation(f"{self.name} has destroyed {name!r}, which was changed after a failover")
+
+    def _is_dispensable(self, name: bytes, work: _Work) -> bool:
+        """Return whether a changed file has expired, or has equalled its original at some time since."""
+        if work.file and 0 < work.file.deadline_us <= self._target.store.clock_us:
+            return True
+        return name in self._model.past and self._is_recent(name, work.file, max(work.state_count, 1))
+
+    def _is_binding(self, report: Report) -> bool:
+        """Return whether a report has to be true despite the latest incident."""
+        is_later = self._driver.lease_time() - report.behind_seconds > self._disturbed_at
+        return is_later and (self._has_record or not self._work)
 
     async def _discard_work(self, source: Session, target: Session) -> bool:
         """Make one pass with ``--delete``, and return whether it ran to its end."""
-        self._work = None
+        self._work = {}
         once = Pass(Pair(source, target, self._prefix, deletes=True), Silent())
         try:
             await once.compare()
@@ -181,26 +256,32 @@ class StandbyProgram(Program):
             written = next((at for at, each in enumerate(states, 1) if each.version == version), 0)
             counts[name] = max(counts.get(name, 1), older, written)
         if (wrong := self._difference(counts)) is not None:
+            latest = self._model.past.get(wrong, [])[-1:]
             raise Violation(
                 f"{self.name} reports version {version} and {behind_seconds:.1f} s of delay, but has {wrong!r} as "
-                f"{str(self._target.store.lookup(wrong))[:300]} instead of {str(self._model.past[wrong][-1])[:300]}"
+                f"{str(self._target.store.lookup(wrong))[:300]} instead of {str(latest)[:300]}"
             )
 
     def _difference(self, counts: Mapping[bytes, int]) -> bytes | None:
         """Return a file whose copy is neither like the state with the given number, nor like a later one."""
-        for name, states in self._model.past.items():
-            allowed = states[counts.get(name, 1) - 1 :]
-            if name.startswith(self._prefix) and not self._is_among(name, allowed):
-                # The model's past has only the last state of each entry, but a standby may stop between transactions.
-                changes = self._model.changes.values()
-                between = [it.left for it in changes if it.name == name and it.left.index > allowed[0].index]
-                between += [it.after for it in self._model.steps.get(name, ()) if it.index > allowed[0].index]
-                if not self._is_among(name, [*between, *allowed]):
-                    return name
-        return next((name for name in self._target.store.table.files if name not in self._model.past), None)
+        store = self._target.store
+        for name in self._model.past:
+            if name.startswith(self._prefix) and not self._is_recent(name, store.lookup(name), counts.get(name, 1)):
+                return name
+        return next((name for name in store.table.files if name not in self._model.past), None)
 
-    def _is_among(self, name: bytes, states: list[FileState]) -> bool:
-        if (copy := self._target.store.lookup(name)) is None:
+    def _is_recent(self, name: bytes, copy: File | None, state_count: int) -> bool:
+        allowed = self._model.past[name][state_count - 1 :]
+        if self._is_among(copy, allowed):
+            return True
+        # The model's past has only the last state of each entry, but a standby may stop between transactions.
+        changes = self._model.changes.values()
+        between = [it.left for it in changes if it.name == name and it.left.index > allowed[0].index]
+        between += [it.after for it in self._model.steps.get(name, ()) if it.index > allowed[0].index]
+        return self._is_among(copy, [*between, *allowed])
+
+    def _is_among(self, copy: File | None, states: list[FileState]) -> bool:
+        if copy is None:
             # The target's clock goes on while the cluster's stands, so a copy may expire first.
             return any(not each.version or each.deadline_us for each in states)
         alike = [each for each in states if each.version and each.content == bytes_of(copy.content)]
@@ -212,8 +293,8 @@ class StandbyProgram(Program):
         return expires_alike and _own(copy.attributes) in map(_own, attributes)
 
 
-def _shows_work(file: File) -> bool:
-    return bytes_of(file.content).endswith(_WORK) or (TAGS_ATTRIBUTE, _WORK_TAGS) in file.attributes
+def _identity(file: File | None) -> tuple[int, int, Attributes] | None:
+    return None if file is None else (file.version, file.deadline_us, file.attributes)
 
 
 def _own(attributes: Attributes) -> Attributes:
