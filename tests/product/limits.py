@@ -22,7 +22,11 @@ from fileserver.cli.__main__ import main
 PROGRAM = (sys.executable, "-P", "-m", __spec__.name)
 _LIMITS = {
     # The second default is the least number of changes in the history.
-    "fileserver": {"store.tables.history.history.History.__init__.__defaults__": (0, 8)},
+    "fileserver": {
+        "store.tables.history.history.History.__init__.__defaults__": (0, 8),
+        "store.tables.copy_table.RECORD_NAMES_BYTES_MAX": 0,
+        "store.tables.copy_table.NAMES_MIN": 3,
+    },
     "fs": {"client.operations.PAGE_FILES": 2},
     "cp": {"cli.fs_commands.files.organizing._TRANSACTION_FILES": 2},
     "revert": {"client.sync.revert.TRANSACTION_FILES": 2},
@@ -31,6 +35,7 @@ _LIMITS = {
         "backup.standby.sending.CHUNK_FILES": 2,
         "backup.standby.following._JOINED_FILES_MAX": 2,
         "backup.standby.following._CONFIRM_SECONDS": 0.05,
+        "backup.standby.following.GRACE_SECONDS": 0.5,
         "cli.fs_commands.backups.standby._HEARTBEAT_SECONDS": 0.5,
         "cli.fs_commands.backups.standby._LOOK_SECONDS": 0.03,
         "cli.fs_commands.backups.standby._REPORT_SECONDS": 0,

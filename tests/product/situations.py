@@ -33,6 +33,13 @@ CLUSTER_STEPS = {name for name, step in STEPS.items() if step.subject not in _SP
 """The steps that configure, repair or break a cluster."""
 _CHEAP = {name for name, step in STEPS.items() if not step.is_costly}
 _BLOCKADES = {"block_standby_with_locks", "block_standby_with_quota"}
+_FAILOVERS = {
+    "fail_over_unplanned",
+    "write_to_standby",
+    "change_standby_harmlessly",
+    "roll_back_standby",
+    "roll_back_source",
+}
 _FIRST_RULE = {"keep_through_http", "set_versioning"}
 
 
@@ -291,6 +298,7 @@ SITUATIONS = {
     "keyed-requests": Situation([write(NAME)], _file_is(_is_ordinary), steps=_steps_of("retries")),
     "packed-files": _in_use(_steps_of("packing")),
     "blocked-standby": Situation([write(NAME)], _file_is(_is_ordinary), steps=_BLOCKADES),
+    "changed-standby": Situation([write(NAME)], _file_is(_is_ordinary), steps=_FAILOVERS),
     "protection-under-stress": Situation(
         [
             call("switch_over"),  # Only the other cluster's disk and clock can be changed.
@@ -331,5 +339,5 @@ SITUATIONS = {
     "faults": _in_use(CLUSTER_STEPS & _steps_of("servers") - _CHEAP),
     "mishaps": _in_use(CLUSTER_STEPS & _steps_of("mishaps")),
     "changes-of-members": _in_use(CLUSTER_STEPS & _steps_of("members")),
-    "disasters": _in_use(CLUSTER_STEPS - _CHEAP - _steps_of("servers", "mishaps", "members") - _BLOCKADES),
+    "disasters": _in_use(CLUSTER_STEPS - _CHEAP - _steps_of("servers", "mishaps", "members") - _BLOCKADES - _FAILOVERS),
 }

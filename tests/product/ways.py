@@ -112,6 +112,10 @@ class Blocking(Way):
         command = DeleteVersion(name_of(path.encode()).encode(), int(number))
         run(self.client.session.call(Proposal((command,))))
 
+    def undo(self, path):
+        versions = sorted(each.version for each in self.call("versions", path))
+        self.call("revert", path, versions[-2])
+
     def append(self, path, content):
         self.call("append", path, content)
 

@@ -1,23 +1,41 @@
 """Copies to the other cluster, the standby, and switching over."""
 
 import json
+import shutil
 import signal
+import subprocess
 import time
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from fileserver.client import NoSuchFileError
-from tests.product.clusters import PATIENCE_SECONDS, eventually
+from tests.product.clusters import PATIENCE_SECONDS, await_servers, eventually
 from tests.product.model import FOLDERS, File, Intent, check_outcome, require
 from tests.product.steps import step
 from tests.product.steps.backups import replace_cluster
 from tests.product.steps.locks import held_locks
+from tests.product.steps.s3 import ask
+from tests.product.steps.servers import send, start
 from tests.product.world import Computed, Result, assume
 from tests.support.processes import Process
 
 _HEARTBEAT_WAIT_SECONDS = 0.7
 """Long enough for a standby to report to its source, with the interval in ``limits``."""
+_CHANGES = (
+    "write",
+    "append",
+    "delete",
+    "create",
+    "patch",
+    "truncate",
+    "rename",
+    "copy",
+    "make_private",
+    "touch",
+    "tag",
+    "undo",
+)
 
 
 class Standby(NamedTuple):
@@ -200,69 +218,182 @@ def stop_standby(world, how):
     if _catch_up(world):
         _stop(world, how)
         require(how == "KILL" or not world.notes["standby"].process.returncode, "the exit status isn't 0")
-        standby = world.notes["standby"]
-        # Only the stamp of a lasting copy records that the target's own files were there first.
-        has_stamp = any(not file.expires for file in world.model.tree.under(standby.folder).values())
-        if standby.deletes or has_stamp:
-            world.notes["stopped standby"] = _standby_state(world, standby.folder)
+        world.notes["stopped standby"] = _standby_state(world, world.notes["standby"].folder)
 
 
-@step("copy", weight=2, is_costly=True, change=("write", "append", "delete"))
-def fail_over_unplanned(world, change):
-    """Kill the copy, change a file in the standby, and start the copy again as a returning main site would."""
+def _prepare_failover(world):
+    """Let the standby receive two versions of a new file, and return its path."""
     assume(world.unchecked)
     standby = world.notes["standby"]
     assume(standby.user == world.user == "admin" and not standby.locks)
     assume(not world.model.may_refuse_content and not world.there.model.may_refuse_content)
-    name = f"{world.top}{standby.folder}order"
-    for path in (f"{name}-book", name):
-        world.note(before=f"echo -n old | fs {world.here.name} admin write {path}")
-        world.admin(world.here).write(path, "old")
-    world.adopt(world.here)
-    stop_standby(world, "KILL")
-    _change_standby(world, change, name)
-    before = world.adopt(world.there)
-    process, output = world.start_fs(*_copy(world, standby.folder), "--follow", *["--delete"] * standby.deletes)
-    eventually(lambda: process.poll() is not None or "at version" in output.read_text(), "the copy hangs")
-    require(process.poll() == 2, "the copy resumes after a failover")
-    check_outcome(before, world.adopt(world.there), 0, Intent({}))
+    path = f"{world.top}{standby.folder}order-{world.number()}"
+    for _ in range(2):
+        _write_to_source(world, path)
+        check_standby(world)
+    return path
 
 
-@step("copy", weight=2, is_costly=True, change=("write", "append", "delete"), moment=(3, 0, 1, 10, 30))
-def write_to_standby(world, change, moment):
-    """Change a file in the standby amid the source's writes to it, while the copy is running or paused."""
-    assume(world.unchecked)
-    standby = world.notes["standby"]
-    assume(standby.user == world.user == "admin" and not standby.locks)
-    assume(not world.model.may_refuse_content and not world.there.model.may_refuse_content)
-    name = f"{world.top}{standby.folder}order"
-    was_paused = world.notes.get("standby is paused")
-
-    def write_to_source(count):
-        world.note(before=f"for n in $(seq {count}); do echo -n $n | fs {world.here.name} admin write {name}; done")
-        for number in range(1, count + 1):
-            world.admin(world.here).write(name, str(number))
-
-    write_to_source(1)
-    world.adopt(world.here)
-    check_standby(world)
-    if was_paused:
+def _interrupt(world, copy_is):
+    if copy_is == "stopped":
+        _signal(world, "KILL")
+        world.notes["standby"].process.wait(PATIENCE_SECONDS)
+    elif copy_is != "running":
         pause_standby(world)
-    write_to_source(moment)
-    _change_standby(world, change, name)
-    write_to_source(2)
-    world.adopt(world.here)
+
+
+def _resume(world, copy_is):
+    standby = world.notes["standby"]
+    if copy_is == "disconnected":
+        _restart(world, world.there)
+    if copy_is == "stopped":
+        options = ["--follow", "--json", *["--delete"] * standby.deletes]
+        process, output = world.start_fs(*_copy(world, standby.folder), *options)
+        world.notes["standby"] = standby._replace(process=process, output=output)
     _continue(world)
 
-    def is_kept():
-        target = world.admin(world.there)
-        return not target.exists(name) if change == "delete" else target.read(name).content.endswith(b"new")
 
-    eventually(lambda: standby.process.poll() is not None or not is_kept(), "the copy ignores a change in the standby")
-    require(is_kept(), "the copy has undone a change in the standby")
+def _check_stops(world, cause, explanation):
+    """Check that the copy exits, and leaves the standby as the model last saw it. Then discard the changes."""
+    standby, files = world.notes["standby"], world.there.model.tree.files
+
+    def is_kept():
+        return world.observe(world.there).tree.files == files
+
+    eventually(lambda: standby.process.poll() is not None or not is_kept(), f"the copy ignores {cause}")
+    require(is_kept(), f"the copy has changed files despite {cause}")
     world.last = Result(standby.process.poll(), errors=standby.output.with_suffix(".err").read_text())
-    require(world.last.status == 2 and "order" in world.last.errors, "the copy doesn't name the file")
+    require(world.last.status == 2 and explanation in world.last.errors, f"the copy doesn't explain {cause}")
     _stop(world, "KILL")
+    if not held_locks(world, world.here) and not held_locks(world, world.there):
+        copy_and_delete(world, standby.folder, is_dry_run=False)
+
+
+@step("copy", weight=2, is_costly=True, change=(*_CHANGES, "overflow"), copy_is=("stopped", "disconnected", "paused"))
+def fail_over_unplanned(world, change, copy_is):
+    """Change a file in the standby while the main site is away, and then let that return with its copy."""
+    path = _prepare_failover(world)
+    _interrupt(world, copy_is)
+    _change_standby(world, change, path)
+    _write_to_source(world, path)
+    _resume(world, copy_is)
+    _check_stops(world, "the work after a failover", "in the standby" if change == "overflow" else path)
+
+
+@step("copy", weight=2, is_costly=True, change=_CHANGES, moment=(3, 0, 1, 10, 30))
+def write_to_standby(world, change, moment):
+    """Change a file in the standby amid the source's writes to it, while the copy is running."""
+    path = _prepare_failover(world)
+
+    def write_to_source(count):
+        world.note(before=f"for n in $(seq {count}); do echo -n v$n | fs {world.here.name} admin write {path}; done")
+        for number in range(1, count + 1):
+            world.admin(world.here).write(path, f"v{number}")
+
+    write_to_source(moment)
+    _change_standby(world, change, path)
+    write_to_source(2)
+    world.adopt(world.here)
+    _check_stops(world, "a change in the standby", path)
+
+
+@step(
+    "copy",
+    is_costly=True,
+    how=("temporary file", "lock", "undone TTL", "same write"),
+    copy_is=("paused", "stopped", "disconnected"),
+)
+def change_standby_harmlessly(world, how, copy_is):
+    """The copy is at least paused, because a busy machine could exceed its grace period."""
+    path = _prepare_failover(world)
+    temporary, data = f"{path}.tmp", world.data(9)
+    _interrupt(world, copy_is)
+    if how == "same write":
+        _ask(world, world.here, "write", path, data=data)
+        _ask(world, world.there, "write", path, data=data)
+        world.adopt(world.here)
+    elif how == "undone TTL":
+        _ask(world, world.there, "touch", path, 9000)
+        _ask(world, world.there, "touch", path, 0)
+    else:
+        _ask(world, world.there, "create_lock_file" if how == "lock" else "write", temporary, data=data)
+        _ask(world, world.there, "delete", temporary)
+    _write_to_source(world, f"{path}.next")
+    _resume(world, copy_is)
+    check_standby(world)
+
+
+@step("copy", is_costly=True, copy_is=("paused", "stopped"), change=("", "tag"))
+def roll_back_standby(world, copy_is, change):
+    """The copy sends the lost files again, unless somebody has changed the standby since."""
+    path = _prepare_failover(world)
+    _save_disks(world, world.there)
+    _write_to_source(world, path)
+    _await_arrival(world, path)
+    _interrupt(world, copy_is)
+    _restart(world, world.there, rolls_back=True)
+    if change:
+        _change_standby(world, change, path)
+    _resume(world, copy_is)
+    if change:
+        _check_stops(world, "a change after a rollback", path)
+    else:
+        check_standby(world)
+
+
+@step("copy", is_costly=True, copy_is=("paused", "stopped"), later_writes=(2, 0))
+def roll_back_source(world, copy_is, later_writes):
+    """The standby keeps what the source has lost, even if that reuses the version numbers."""
+    path = _prepare_failover(world)
+    _save_disks(world, world.here)
+    _ask(world, world.here, "write", path, data=world.data(9))
+    _await_arrival(world, path)
+    world.adopt(world.there)
+    _interrupt(world, copy_is)
+    _restart(world, world.here, rolls_back=True)
+    for _ in range(later_writes):
+        _write_to_source(world, path)
+    _resume(world, copy_is)
+    _check_stops(world, "a rollback of the source", "rolled back")
+
+
+def _await_arrival(world, path):
+    content = world.admin(world.here).read(path).content
+    world.note("sleep", 2)
+    eventually(lambda: _content_in(world.admin(world.there), path) == content, f"{path} doesn't arrive")
+
+
+def _saved_disk(machine):
+    return machine.directory.with_name(f"{machine.directory.name}-saved")
+
+
+def _save_disks(world, cluster):
+    """Take a snapshot of all machines. Mounts and other watchers would have to be restarted after a rollback."""
+    assume(not cluster.mount and all("standby" in str(key) for key in world.notes))
+    assume(all(each.serves and not each.directory.is_mount() for each in cluster.machines))
+    for machine in cluster.machines:
+        send(world, machine, "STOP")
+    for machine in cluster.machines:
+        command = "cp", "-a", machine.directory, _saved_disk(machine)
+        world.note(*command)
+        world.cleanups.callback(shutil.rmtree, _saved_disk(machine), ignore_errors=True)
+        subprocess.run(command, check=True)
+    for machine in cluster.machines:
+        send(world, machine, "CONT")
+
+
+def _restart(world, cluster, *, rolls_back=False):
+    running = [each for each in cluster.machines if each.serves]
+    for machine in running:
+        send(world, machine, "KILL")
+    for machine in running:
+        if rolls_back:
+            world.note("rm", "-r", machine.directory)
+            shutil.rmtree(machine.directory)
+            world.note("mv", _saved_disk(machine), machine.directory)
+            _saved_disk(machine).rename(machine.directory)
+        start(world, machine)
+    await_servers(cluster.machines)
 
 
 @step("copy", is_costly=True, how=("release", "expiry", "deletion in the source", "restart"))
@@ -381,13 +512,31 @@ def _await_recovery(world):
     check_standby(world)
 
 
-def _change_standby(world, change, name):
-    target = world.admin(world.there)
-    world.note(before=f"echo -n new | fs {world.there.name} admin {change} {name}")
-    if change == "delete":
-        target.delete(name)
+def _ask(world, cluster, method, *arguments, **options):
+    with world.using(cluster):
+        require(not world.via("client", method, *arguments, **options).status, f"{method} is refused")
+
+
+def _change_standby(world, change, path):
+    target, new_path = world.there, f"{path}.new"
+    if change == "tag":
+        with world.using(target):
+            tags = {"TagSet": [{"Key": "state", "Value": "paid"}]}
+            result = ask(world, "put_object_tagging", Key=path.removeprefix(world.top), Tagging=tags)
+        require(not result.status, "the tags are refused")
+    elif change == "overflow":
+        for number in range(4):  # With `limits`, these fill the record, so that it can't name the real change.
+            _ask(world, target, "write", f"{path}.{number}", data=world.data(9))
+        _ask(world, target, "touch", path, 9000)
+        for number in range(4):
+            _ask(world, target, "delete", f"{path}.{number}")
+    elif change == "create":
+        _ask(world, target, change, new_path, data=world.data(9))
     else:
-        getattr(target, change)(name, "new")
+        arguments = {"patch": [1], "truncate": [1], "touch": [9000], "rename": [new_path], "copy": [new_path]}
+        options = {"data": world.data(9)} if change in ("write", "append", "patch") else {}
+        _ask(world, target, change, path, *arguments.get(change, ()), **options)
+    world.adopt(target)
 
 
 @step()
