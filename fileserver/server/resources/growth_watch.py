@@ -51,6 +51,7 @@ _SCALES: Final = (
     _Scale(600, 6),
     _Scale(2 * 3600, 4),
     _Scale(26 * 3600, 3),  # Each has a run of a nightly job, even one that is late.
+    _Scale(7 * _DAY_SECONDS + 2 * 3600, 3),  # Likewise for a weekly one, and for folders that are idle on weekends.
 )
 
 
@@ -60,6 +61,7 @@ class _Amount(NamedTuple):
     versions: float = 0
     content_bytes: float = 0
     memory_bytes: float = 0
+    deletions: float = 0
 
 
 class _Totals(NamedTuple):
@@ -80,8 +82,9 @@ class _Series:
     def advance(self, versions: int, content_bytes: int, change: _Totals, now: float) -> None:
         added_versions = versions - self.total.versions
         added_bytes = content_bytes - self.total.content_bytes
-        memory_bytes = self.total.memory_bytes + _memory_for(added_versions, added_bytes, change)
-        self.total = _Amount(versions, content_bytes, memory_bytes)
+        deletions = max(min(change.tombstones, added_versions), 0)
+        memory_bytes = self.total.memory_bytes + _memory_for(added_versions, deletions, added_bytes, change)
+        self.total = _Amount(versions, content_bytes, memory_bytes, self.total.deletions + deletions)
         for scale in _SCALES:
             samples = self._samples.setdefault(scale, [])
             if not samples or now - samples[-1][0] >= scale.interval_seconds - CHECK_SECONDS / 2:
@@ -100,7 +103,7 @@ class _Series:
         return _Amount(*(max(min(column), 0) for column in zip(*rates, strict=True)))
 
 
-def _memory_for(versions: float, content_bytes: float, change: _Totals) -> float:
+def _memory_for(versions: float, deletions: float, content_bytes: float, change: _Totals) -> float:
     """Estimate the memory of the versions that a rule has gained since the last check."""
     if versions <= 0:
         return 0
@@ -110,7 +113,7 @@ def _memory_for(versions: float, content_bytes: float, change: _Totals) -> float
         small_bytes = min(small_bytes, change.small_bytes)
     elif not are_small:
         small_bytes = 0
-    rows = versions + min(max(change.tombstones, 0), versions)
+    rows = versions + deletions
     blobs = 0 if are_small else versions
     return rows * ROW_BYTES + blobs * BLOB_BYTES + max(small_bytes, 0)
 
@@ -122,6 +125,7 @@ class GrowthWatch:
     _store: Store
     forecasts: Sequence[RuleGrowth] = attrs.field(default=(), init=False)
     _series: dict[Name, _Series] = attrs.field(factory=dict, init=False)
+    _prefixes: set[Name] = attrs.field(factory=set, init=False)
     _totals: _Totals = attrs.field(factory=_Totals, init=False)
 
     async def watch(self) -> None:
@@ -143,6 +147,8 @@ class GrowthWatch:
         change = _Totals(*(new - old for old, new in zip(self._totals, totals, strict=True)))
         self._totals = totals
         rules = {prefix: rule for prefix, rule in kept.rules.by_prefix.items() if rule.state is not RuleState.ENDED}
+        self._forget_parents_of(rules.keys() - self._prefixes)
+        self._prefixes = set(rules)
         aged = dict(kept.rules.aged_out)
         usages = await self._own_usages(sorted(rules))
         series = {}
@@ -160,6 +166,14 @@ class GrowthWatch:
             await trio.lowlevel.checkpoint()
         self._series = series
         self.forecasts = self._reported(forecasts)
+
+    def _forget_parents_of(self, new_prefixes: Iterable[Name]) -> None:
+        """Observe the rules anew from which others have taken a folder, since that may have caused the growth."""
+        if not self._series:
+            return
+        for prefix in new_prefixes:
+            if parent := self._store.kept.rules.in_force(prefix[:-1]):
+                self._series.pop(parent.prefix, None)
 
     async def _own_usages(self, prefixes: Sequence[Name]) -> dict[Name, tuple[int, int]]:
         """Return the versions and bytes under each of the sorted prefixes, without those under the longer ones."""
@@ -185,7 +199,10 @@ class GrowthWatch:
             if not rate.versions:
                 continue
             age_seconds = self._age_seconds(rule)
-            seconds = min(scale.horizon_seconds, (self._versions_max(rule) - held.versions) / rate.versions)
+            seconds = scale.horizon_seconds
+            # The limit is per name, so it doesn't bound files that come and go under ever new names.
+            versions_max = self._versions_max(rule) + rule.versions * rate.deletions * seconds
+            seconds = min(seconds, (versions_max - held.versions) / rate.versions)
             growing_seconds = min(seconds, age_seconds - held.versions / rate.versions)
             memory_bytes = max(memory_bytes, rate.memory_bytes * growing_seconds)
             if rate.content_bytes:

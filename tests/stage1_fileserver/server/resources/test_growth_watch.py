@@ -5,7 +5,7 @@ import pytest
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.server.resources.growth_watch import CHECK_SECONDS, GrowthWatch
 from fileserver.server.resources.memory_watch import ROW_BYTES
-from tests.stage1_fileserver.store.store_commands import SECOND_US, new_store, run, write
+from tests.stage1_fileserver.store.store_commands import SECOND_US, delete, new_store, run, write
 from tests.stage1_fileserver.store.test_kept_versions import SUSPENDED, keep, large, lifecycle, prune
 
 DAY = 86_400
@@ -89,3 +89,32 @@ async def test_only_the_rule_in_force_is_named():
     assert [each.prefix for each in await server.work(14)] == ["s/busy/"]
     run(server.store, keep(b"s/busy/", state=SUSPENDED))
     assert not await server.work(1)
+
+
+async def test_leaving_out_the_busy_folder_clears_the_forecast_at_once():
+    server = Server(keep())
+    run(server.store, write(b"s/quiet"), write(b"s/quiet"))
+    assert await server.work(9, seconds=13 * 3600)
+    run(server.store, keep(b"t/"))
+    assert await server.work(1)
+    run(server.store, keep(b"s/busy/", state=SUSPENDED))
+    assert not await server.work(1)
+
+
+async def test_a_limit_of_versions_doesnt_bound_files_with_ever_new_names():
+    server = Server(keep(versions=1))
+    for number in range(14):
+        run(server.store, write(b"s/%d" % number, SESSION), delete(b"s/%d" % number))
+        await server.work(1, writes=0)
+    (forecast,) = server.watch.forecasts
+    assert forecast.memory_bytes == pytest.approx(30 * DAY / CHECK_SECONDS * (VERSION_BYTES + ROW_BYTES), rel=0.01)
+
+
+async def test_a_weekly_job_counts_once_it_has_repeated():
+    server = Server(keep())
+    for _ in range(4):
+        assert not server.watch.forecasts
+        await server.work(1, writes=50, seconds=DAY)
+        await server.work(6, writes=0, seconds=DAY)
+    (forecast,) = server.watch.forecasts
+    assert forecast.memory_bytes == pytest.approx(30 / 7 * 50 * VERSION_BYTES, rel=0.15)
