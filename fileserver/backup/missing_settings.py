@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Final
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
 
 from fileserver.client.session import Session, expect, files_in, rule_set_in
 from fileserver.model.answers import Quotas, Status, Users
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import KeepRule, RuleState
-from fileserver.model.queries import GetBucket, GetRights, ListFiles, ListQuotas, ListRules, ListUsers
+from fileserver.model.queries import GetBucket, GetRights, ListFiles, ListQuotas, ListRules, ListSecrets, ListUsers
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import TLS_ONLY, BucketSettings, bucket_of, is_bucket
-from fileserver.model.users import ANYONE
+from fileserver.model.users import ANYONE, Permission, Rights
 
 _NAMED_USERS_MAX: Final = 10
 _THROUGH_S3: Final = "set that in the standby through S3"
@@ -100,16 +100,49 @@ async def _buckets(session: Session, prefix: Name) -> list[Name]:
 
 
 async def _users(source: Session, target: Session, prefix: Name) -> list[str]:
-    ours = expect(Users, await source.call(ListUsers(is_complete=True))).users
-    theirs = expect(Users, await target.call(ListUsers(is_complete=True))).users
-    concerned = {user.name for user in ours if any(_overlaps(each, prefix) for _, each in user.permissions)}
-    missing = sorted(concerned - {user.name for user in theirs} - {ANYONE})
-    if not missing:
-        return []
-    names = b", ".join(missing[:_NAMED_USERS_MAX]).decode(errors="replace")
-    if len(missing) > _NAMED_USERS_MAX:
-        names += f" and {len(missing) - _NAMED_USERS_MAX:,} more"
-    return [f"these users: {names}; add those that your applications need with bin/fs users in the standby"]
+    ours = await _permissions(source, prefix)
+    theirs = await _permissions(target, prefix)
+    concerned = {name for name, permissions in ours.items() if permissions}
+    absent = concerned - theirs.keys() - {ANYONE}
+    present = concerned - absent
+    public = theirs.get(ANYONE, [])
+    restricted = {name for name in present if not _includes(theirs.get(name, []) + public, ours[name])}
+    keyless = await _key_holders(source, present) - await _key_holders(target, present)
+    findings = (
+        ("these users", absent, "users"),
+        ("permissions of these users", restricted, "users"),
+        ("the S3 keys of these users", keyless, "users key"),
+    )
+    return [
+        f"{what}: {_listed(names)}; add those that your applications need with bin/fs {command} in the standby"
+        for what, names, command in findings
+        if names
+    ]
+
+
+async def _permissions(session: Session, prefix: Name) -> dict[Name, list[Permission]]:
+    """Return each user's permissions, narrowed to a prefix."""
+    users = expect(Users, await session.call(ListUsers(is_complete=True))).users
+    return {
+        user.name: [(level, max(each, prefix, key=len)) for level, each in user.permissions if _overlaps(each, prefix)]
+        for user in users
+    }
+
+
+def _includes(granted: list[Permission], needed: list[Permission]) -> bool:
+    return Rights.of(granted + needed) == Rights.of(granted)
+
+
+async def _key_holders(session: Session, names: set[Name]) -> set[Name]:
+    secrets: Mapping[str, Any] = expect(Status, await session.call(ListSecrets())).values
+    return {name for name in names if secrets.get(name.decode(errors="replace"), {}).get("has_key")}
+
+
+def _listed(names: set[Name]) -> str:
+    text = b", ".join(sorted(names)[:_NAMED_USERS_MAX]).decode(errors="replace")
+    if len(names) > _NAMED_USERS_MAX:
+        text += f" and {len(names) - _NAMED_USERS_MAX:,} more"
+    return text
 
 
 def _overlaps(prefix: Name, other: Name) -> bool:

@@ -53,3 +53,32 @@ def test_settings_are_named_until_the_standby_has_them():
         configure(spare)
         (remaining,) = missing().splitlines()
         assert "legal holds" in remaining
+
+
+def test_a_user_of_the_same_name_also_needs_the_permissions_and_a_key():
+    with (
+        server_without_raft() as main,
+        server_without_raft() as spare,
+        Client(main.servers, auth=main.operator) as source,
+        Client(spare.servers, auth=spare.operator) as target,
+    ):
+
+        def missing(prefix=b""):
+            return run(missing_settings(source.session, target.session, prefix))
+
+        for client in source, target:
+            client.users.add("root", admin=[""])
+            client.users.add("restic", read=["backups/"])
+        source.users.change("restic", write=["backups/"])
+        source.users.new_key("restic")
+        source.users.change("anyone", read=["site/"])
+        target.users.remove("anyone")
+        permissions, keys = missing()
+        assert "permissions of these users: anyone, restic;" in permissions
+        assert "S3 keys of these users: restic;" in keys
+        assert not missing(b"other/")
+
+        target.users.change("restic", write=["backups/daily/"])
+        target.users.new_key("restic")
+        assert missing(b"backups/")
+        assert not missing(b"backups/daily/")
