@@ -68,7 +68,8 @@ async def _quotas(source: Session, target: Session, prefix: Name) -> list[str]:
     ours = {quota.prefix for quota in expect(Quotas, await source.call(ListQuotas())).quotas}
     theirs = {quota.prefix for quota in expect(Quotas, await target.call(ListQuotas())).quotas}
     missing = (each for each in sorted(ours - theirs) if _overlaps(each, prefix))
-    return [f"the quota of {_shown(each)}: run bin/fs quota in the standby" for each in missing]
+    advice = "run bin/fs quota in the standby, with a higher limit, since a full quota there blocks the copy"
+    return [f"the quota of {_shown(each)}: {advice}" for each in missing]
 
 
 async def _is_admin(session: Session) -> bool:
