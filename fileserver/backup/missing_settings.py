@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from fileserver.client.errors import ClientError
 from fileserver.client.session import Session, expect, files_in, rule_set_in
 from fileserver.model.answers import Quotas, Status, Users
 from fileserver.model.files import Name
@@ -80,6 +81,8 @@ async def _bucket_documents(source: Session, target: Session, prefix: Name) -> l
     queries = [*map(GetBucket, await _buckets(source, prefix))]
     missing = []
     for query, reply in zip(queries, await source.ask_all(queries), strict=True):
+        if isinstance(reply, ClientError):
+            raise reply
         ours = expect(BucketSettings, reply)
         if not ours.documents:
             continue
