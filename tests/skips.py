@@ -15,6 +15,7 @@ _DEBIAN_PACKAGES = {
     "aws": "awscli",
     "barman-cloud-backup": "barman-cli-cloud",
     "fusermount3": "fuse3",
+    "go": "golang-go",
     "initdb": "postgresql",
     "ld": "binutils",
     "losetup": "mount",

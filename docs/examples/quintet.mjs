@@ -1,14 +1,14 @@
-// A small Quintet client for Node.js 20 or later, without dependencies. Copy it, or port it to your language.
+// A small Quintet client for Node.js 20.3 or later, without dependencies. Copy it, or port it to your language.
 // It handles small text files. The manual's guide "Other languages" explains the rules that it follows.
 
-import { randomBytes, randomUUID } from "node:crypto";
+import { randomUUID } from "node:crypto";
 
 const RETRIED_STATUSES = [307, 408, 502, 503, 504];
 const FIRST_ATTEMPT_MS = 2_000;
 const RETRY_PAUSE_MS = 200;
 const TIMEOUT_MS_MAX = 1_800_000; // The cluster forgets a key after an hour, so retries must stop well before.
 const RENEWALS_PER_LEASE = 5;
-const QUEUED_PATH_BYTES_MAX = 999; // A waiter's path is 25 bytes longer than the lock's.
+const LOCK_WAIT_SECONDS = 50; // Many proxies give up after a minute.
 const WATCH_SILENCE_MS = 35_000; // A working server sends something every 15 seconds.
 
 /** The cluster refused a request. `problem` is the JSON body of the response. */
@@ -43,28 +43,34 @@ export class Quintet {
 
   // Failover
 
-  /** Send a request that is safe to repeat, until a server answers. Errors throw, unless they are `expected`. */
-  async request(method, target, { headers, text, expected = [], timeoutMs = this.#timeoutMs, ...unknown } = {}) {
+  /**
+   * Send a request that is safe to repeat, until a server answers. Errors throw, unless they are `expected`.
+   * `waitMs` is how long the server may hold the request on purpose.
+   */
+  async request(method, target, given = {}) {
+    const { headers, text, expected = [], timeoutMs = this.#timeoutMs, waitMs = 0, signal, ...unknown } = given;
     const [mistake] = Object.keys(unknown); // Ignoring `body`, for example, would write an empty file.
-    if (mistake) throw new TypeError(`unknown option ${mistake}; use headers, text, expected or timeoutMs`);
+    if (mistake) throw new TypeError(`unknown option ${mistake}; use headers, text, expected, timeoutMs or signal`);
     const body = text === undefined ? undefined : Buffer.from(text); // A string would set the file's Content-Type.
     // Fail over instead of following a redirect, for which `fetch` would drop the credentials.
     const options = { method, body, headers: withDefaults(headers, this.#credentials), redirect: "manual" };
     new Request(this.#servers[0] + target, options); // Throw now for a bad argument, which no retry can fix.
-    const deadline = performance.now() + timeoutMs;
+    const deadline = performance.now() + timeoutMs + waitMs;
     let attemptMs = Math.min(FIRST_ATTEMPT_MS, timeoutMs / 4);
     let cause;
     while (performance.now() < deadline) {
       const server = this.#servers[0];
-      const limitMs = Math.max(1, Math.min(attemptMs, deadline - performance.now()));
+      const limitMs = waitMs + Math.max(1, Math.min(attemptMs, deadline - performance.now()));
+      const timeout = AbortSignal.timeout(Math.ceil(limitMs));
       try {
-        const response = await fetch(server + target, { ...options, signal: AbortSignal.timeout(Math.ceil(limitMs)) });
+        const response = await fetch(server + target, { ...options, signal: AbortSignal.any([timeout, signal ?? timeout]) });
         await throwIfRefused(response, expected);
         const bytes = Buffer.from(await response.arrayBuffer());
         return { status: response.status, headers: response.headers, version: versionOf(response), bytes };
       } catch (error) {
+        signal?.throwIfAborted();
         if (isFinal(error)) throw error;
-        if (error.name === "TimeoutError") attemptMs *= 2; // The whole cluster may just be slow.
+        if (timeout.aborted) attemptMs *= 2; // The whole cluster may just be slow.
         cause = error;
       }
       await this.#failOver(server);
@@ -88,7 +94,7 @@ export class Quintet {
 
   /** Return `{text, version}`, or null for a missing file. Content that isn't UTF-8 throws a TypeError. */
   async read(path) {
-    const reply = await this.request("GET", fileUrl(path), { expected: [404] });
+    const reply = await this.request("GET", urlOf("files", path), { expected: [404] });
     if (reply.status === 404) return null;
     const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(reply.bytes);
     return { text, version: reply.version };
@@ -98,10 +104,10 @@ export class Quintet {
   async list(prefix) {
     const target = `/files?prefix=${encodeURIComponent(prefix)}`;
     let page = await this.#getJson(target);
-    const listing = { files: page.files, version: page.version };
+    const listing = { files: page.files.map(withoutName), version: page.version };
     while (page.next !== null) {
       page = await this.#getJson(`${target}&after=${encodeURIComponent(page.next)}`);
-      for (const file of page.files) listing.files.push(file);
+      for (const file of page.files) listing.files.push(withoutName(file));
     }
     return listing;
   }
@@ -113,9 +119,9 @@ export class Quintet {
 
   /** Apply all steps or none, and return the last version. A failed condition throws a RefusedError with 412. */
   async transaction(steps) {
-    // JSON omits an undefined field, which would make the step unconditional.
-    if (steps.some((step) => "version" in step && step.version === undefined)) {
-      throw new TypeError("a step's version is undefined; use 0 for a file that must not exist");
+    for (const [field, value] of steps.flatMap(Object.entries)) {
+      // JSON omits such a field, so a step would lose its condition, or add 1 instead of its amount.
+      if (value === undefined) throw new TypeError(`a step's ${field} is undefined; give it a value, or leave it out`);
     }
     const headers = { "Content-Type": "application/json" };
     const reply = await this.change("POST", "/transaction", { headers, text: JSON.stringify({ steps }) });
@@ -129,10 +135,10 @@ export class Quintet {
       const old = await this.read(path);
       const text = await edit(old === null ? null : old.text);
       if (typeof text !== "string") throw new TypeError(`the new text of ${path} must be a string, not ${typeof text}`);
-      const condition = old === null ? { "If-None-Match": "*" } : ifMatch(old.version);
+      const condition = old === null ? { "If-None-Match": "*" } : { "If-Match": `"${old.version}"` };
       const headers = { ...condition, "Expires-In": "keep", "Keep-Attributes": "true" };
       try {
-        await this.change("PUT", fileUrl(path), { headers, text });
+        await this.change("PUT", urlOf("files", path), { headers, text });
         return text;
       } catch (error) {
         // Thanks to the key, 412 means that another writer won, and never that our own first attempt did.
@@ -160,62 +166,21 @@ export class Quintet {
   }
 
   async #acquire(path, leaseSeconds, signal) {
-    try {
-      return await this.#wait(path, leaseSeconds, signal, { queues: Buffer.byteLength(path) <= QUEUED_PATH_BYTES_MAX });
-    } catch (error) {
-      if (error.status !== 507) throw error;
-      return this.#wait(path, leaseSeconds, signal, { queues: false }); // A quota may leave room for the lock alone.
-    }
-  }
-
-  /** Wait in the lock's queue. Busy clients hand a lock on so quickly that an outsider would hardly ever find it free. */
-  async #wait(path, leaseSeconds, signal, { queues }) {
-    let place = null;
-    try {
-      while (true) {
-        signal?.throwIfAborted();
-        // Poll with reads, because the cluster has to log each change and remember its key.
-        const isNext = !queues || (await this.#isNext(path, place));
-        if (isNext && (await this.#isFree(path))) {
-          const lock = await this.#take(path, leaseSeconds);
-          if (lock !== null) return lock;
-        }
-        if (queues && !place?.isHeld) {
-          await place?.release();
-          place = await this.#take(`${path}.waiting-${randomBytes(8).toString("hex")}`, leaseSeconds);
-        }
-        await sleepUpTo(RETRY_PAUSE_MS);
+    // The first request doesn't wait, so that a silent server is skipped quickly.
+    for (let wait = 0; ; wait = LOCK_WAIT_SECONDS) {
+      const target = `${urlOf("locks", path)}&expires_in=${leaseSeconds}&wait=${wait}`;
+      const options = { text: `Node.js process ${process.pid}`, waitMs: wait * 1000, signal };
+      try {
+        const reply = await this.change("POST", target, options);
+        const lock = new Lock(this, path, JSON.parse(reply.bytes).token, leaseSeconds);
+        await lock.renew(); // The lease began at an unknown moment of the wait, so start it again.
+        if (lock.isHeld) return lock;
+        await lock.release();
+      } catch (error) {
+        const isOutage = wait > 0 && error instanceof OutcomeUnknownError;
+        if (error.status !== 409 && !isOutage) throw error;
       }
-    } finally {
-      await place?.release();
     }
-  }
-
-  /** Return whether nobody is ahead of a place in the queue. Without a place, every waiter is. */
-  async #isNext(path, place) {
-    const prefix = `${path}.waiting-`;
-    const { files } = await this.list(prefix);
-    const waiters = files.filter((file) => file.expires_in && /^[0-9a-f]{16}$/.test(file.path.slice(prefix.length)));
-    return waiters.every((waiter) => place !== null && waiter.version >= place.token);
-  }
-
-  async #isFree(path) {
-    const holder = await this.request("GET", fileUrl(path), { expected: [404] });
-    if (holder.status === 404) return true;
-    if (holder.headers.has("Expires-In")) return false;
-    throw new Error(`${path} isn't a lock but a permanent file; give the lock a path of its own`);
-  }
-
-  /** Return a lock, or null if somebody else may hold it. */
-  async #take(path, leaseSeconds) {
-    const options = { headers: { "Expires-In": leaseSeconds }, text: `Node.js process ${process.pid}`, expected: [412] };
-    const sentAt = performance.now();
-    const reply = await this.change("PUT", `${fileUrl(path)}&lock`, options);
-    if (reply.status !== 201) return null;
-    const lock = new Lock(this, path, reply.version, leaseSeconds, sentAt);
-    if (lock.isHeld) return lock;
-    await lock.release(); // The retries took longer than the lease.
-    return null;
   }
 
   // Watches
@@ -232,7 +197,7 @@ export class Quintet {
       try {
         for await (const event of serverSentEvents(url, headers, signal)) {
           after = event.id ?? after; // The id advances even while the prefix is quiet.
-          if (event.data !== undefined) yield JSON.parse(event.data);
+          if (event.data !== undefined) yield withoutName(JSON.parse(event.data));
         }
       } catch (error) {
         if (isFinal(error)) throw error;
@@ -246,15 +211,14 @@ export class Quintet {
 class Lock {
   #client;
   #leaseMs;
-  #safeUntil;
+  #safeUntil = Infinity; // The first renewal sets this, before anybody gets the lock.
   #timer;
 
-  constructor(client, path, token, leaseSeconds, sentAt) {
+  constructor(client, path, token, leaseSeconds) {
     this.path = path;
     this.token = token;
     this.#client = client;
     this.#leaseMs = leaseSeconds * 1000;
-    this.#extend(sentAt);
   }
 
   get isHeld() {
@@ -281,28 +245,24 @@ class Lock {
   async release() {
     this.#safeUntil = 0;
     clearTimeout(this.#timer);
-    await this.#askAsHolder("DELETE", {}); // If this fails, the lock expires by itself.
+    await this.#askAsHolder("DELETE", ""); // If this fails, the lock expires by itself.
   }
 
-  /** Count the lease from the first attempt, since the cluster may have applied that one. */
-  #extend(sentAt) {
-    this.#safeUntil = sentAt + this.#leaseMs;
-    const renewAt = sentAt + this.#leaseMs / RENEWALS_PER_LEASE;
-    this.#timer = setTimeout(() => this.#renew(), Math.max(0, renewAt - performance.now()));
-  }
-
-  async #renew() {
-    const sentAt = performance.now();
-    const isRenewed = await this.#askAsHolder("PATCH", { "Expires-In": this.#leaseMs / 1000 });
-    if (isRenewed && this.isHeld) this.#extend(sentAt);
-    else this.#safeUntil = 0;
+  /** Extend the lease, and schedule the next renewal. */
+  async renew() {
+    const sentAt = performance.now(); // Count from the first attempt, since the cluster may have applied that one.
+    const isRenewed = await this.#askAsHolder("PATCH", `&expires_in=${this.#leaseMs / 1000}`);
+    this.#safeUntil = isRenewed && this.isHeld ? sentAt + this.#leaseMs : 0;
+    const pauseMs = sentAt + this.#leaseMs / RENEWALS_PER_LEASE - performance.now();
+    clearTimeout(this.#timer);
+    if (this.isHeld) this.#timer = setTimeout(() => this.renew(), Math.max(0, pauseMs));
   }
 
   /** Return whether a request succeeded. It needs no key, because it can't affect a later holder. */
-  async #askAsHolder(method, headers) {
-    const options = { headers: { ...ifMatch(this.token), ...headers }, timeoutMs: this.#leaseMs };
+  async #askAsHolder(method, query) {
+    const target = `${urlOf("locks", this.path)}&token=${this.token}${query}`;
     try {
-      await this.#client.request(method, fileUrl(this.path), options);
+      await this.#client.request(method, target, { timeoutMs: this.#leaseMs });
       return true;
     } catch {
       return false;
@@ -351,8 +311,14 @@ function isFinal(error) {
 }
 
 /** Put the path into the query, where neither `fetch` nor a proxy rewrites `..` or `//`. */
-function fileUrl(path) {
-  return `/files/?name=${encodeURIComponent(path)}`;
+function urlOf(route, path) {
+  if (typeof path !== "string") throw new TypeError(`a path must be a string, such as a listed file's path, not ${path}`);
+  return `/${route}/?name=${encodeURIComponent(path)}`;
+}
+
+/** Drop `name`, which is escaped for the line protocol and would lead to another file here. */
+function withoutName({ name, ...entry }) {
+  return entry;
 }
 
 /** Return the number in the ETag, which is `"7"`, or `W/"7"` behind a compressing proxy. */
@@ -368,10 +334,6 @@ function withDefaults(given, defaults) {
     if (!headers.has(name)) headers.set(name, value);
   }
   return headers;
-}
-
-function ifMatch(version) {
-  return { "If-Match": `"${version}"` };
 }
 
 /** Sleep for a random time, so that clients don't retry in step. */

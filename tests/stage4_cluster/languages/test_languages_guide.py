@@ -1,4 +1,4 @@
-"""Run the examples of docs/other-languages.md, and the corner cases of its JavaScript module."""
+"""Run the examples of docs/other-languages.md, and the corner cases of its JavaScript and Go clients."""
 
 import json
 import re
@@ -6,14 +6,16 @@ import shutil
 import socket
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 
 import pytest
 
 from fileserver import testing
 from fileserver.client import Client
 from fileserver.lab.bench.local import local_servers
+from tests.stage4_cluster.languages.go_programs import build_go, needs_go
 from tests.support.clusters import ROOT
+from tests.support.contention import run_behind_holder
 
 pytestmark = [
     pytest.mark.full,
@@ -45,8 +47,12 @@ def client(cluster):
         yield connected
 
 
+def addressed_to(cluster, code):
+    return re.sub(r"localhost:818\d", str(cluster.config.servers[0].http), code)
+
+
 def run(cluster, *program, code, check=True):
-    code = re.sub(r"localhost:818\d", str(cluster.config.servers[0].http), code)
+    code = addressed_to(cluster, code)
     options = {"cwd": ROOT / "docs/examples", "stdout": subprocess.PIPE, "text": True, "timeout": 60}
     return subprocess.run([*program, code], check=check, **options).stdout
 
@@ -62,18 +68,55 @@ def test_the_javascript_example_can_be_repeated(cluster, client):
         assert client.read("shop/visits").text == visits
 
 
+def test_the_javascript_example_waits_for_the_holder(cluster, client):
+    (example,) = examples("js")
+    without_update = re.sub(r"await client.update.*", "", example)  # That line doesn't need the lock.
+    run_behind_holder(client, "shop-lock", [*NODE, addressed_to(cluster, without_update)], cwd=ROOT / "docs/examples")
+    assert client.read("shop/report").text == "42 orders"
+
+
+@needs_go
+def test_the_go_example_waits_for_the_holder(cluster, client, tmp_path):
+    (example,) = examples("go")
+    source = f"""
+        package main
+        import ("context"; "time"; "shop/quintet")
+        func run(ctx context.Context) error {{ {addressed_to(cluster, example)} }}
+        func main() {{ if err := run(context.Background()); err != nil {{ panic(err) }} }}
+    """
+    run_behind_holder(client, "shop-lock", [build_go(tmp_path / "module", source)])
+    assert client.read("shop/report").text == "42 orders"
+
+
+@needs_go
+@pytest.mark.slow
+def test_the_corner_cases_of_the_go_client(cluster, client, tmp_path):
+    program = build_go(tmp_path / "module", Path(__file__).with_name("corner_cases.go").read_text())
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        run(cluster, program, f"http://127.0.0.1:{silent.getsockname()[1]}", code="http://localhost:8180/")
+    assert not client.exists("stale")
+
+
+def test_the_conversation_leaves_a_held_lock_alone(cluster, client):
+    (address,) = cluster.addresses
+    (conversation,) = (each for each in examples("") if "quintet-lock" in each)
+    lines = (examples("")[0] + conversation).splitlines(keepends=True)
+    requests = "".join(line for line in lines if not line[0].isupper())
+    with client.lock("shop-lock") as lock, socket.create_connection((address.host, address.port), 30) as link:
+        link.sendall(f"{requests}quit\n".encode())
+        with link.makefile() as replies:
+            assert replies.read().count("ERR_VERSION") == 4
+        assert client.stat("shop-lock").version == lock.version
+    assert not client.exists("report")
+
+
 def test_the_shell_examples(cluster, client):
-    retry, lock, watch = examples("sh")
+    retry, watch = examples("sh")
     run(cluster, "sh", "-c", code=retry)
     assert client.read("orders").text == "one pizza;"
 
-    with client.lock("locks/report"):
-        run(cluster, "sh", "-c", code=lock, check=False)
-        assert not client.exists("report")
-    run(cluster, "sh", "-c", code=lock)
-    assert client.read("report").text == "42 orders"
-    assert not client.exists("locks/report")
-
+    client.write("report", "41 orders")
+    client.write("report", "42 orders")
     assert "event: write" in run(cluster, "sh", "-c", code=watch, check=False)
 
 
@@ -98,6 +141,11 @@ def test_an_update_changes_only_the_text_of_the_named_file(cluster, client):
         await assert.rejects(client.update(path, () => undefined), TypeError);
         await assert.rejects(client.update("binary", (text) => text), TypeError);
         const listing = await client.list("a/");
+        await assert.rejects(client.update(listing.files[0].name, () => ""), /a path must be a string/);
+        for await (const change of client.watch("a/", 0)) {{
+          assert.deepEqual([change.path, change.name], [path, undefined]);
+          break;
+        }}
         await client.update(listing.files[0].path, (text) => text + "er");
     """
     run_node(cluster, PRELUDE + code)
@@ -134,7 +182,9 @@ def test_a_former_holder_leaves_its_successors_lock_alone(cluster, client):
     run_node(cluster, PRELUDE + code)
     assert client.read("lock").text == "successor"
     assert not client.exists("result")
-    assert not client.list("lock.waiting-")
+    with client.watch("lock.waiting-") as departures:  # The gateway removes the entry after the disconnect.
+        while client.list("lock.waiting-"):
+            assert departures.wait(30).what != "expire"
 
 
 def test_node_and_python_get_a_lock_in_order_of_arrival(cluster, client):
@@ -187,6 +237,7 @@ def test_first_guesses_either_work_or_throw(cluster, client):
         await assert.rejects(client.change("PUT", "/files/file", { body: "new" }), /unknown option body/);
         const step = { do: "write", path: "file", text: "new", version: undefined };
         await assert.rejects(client.transaction([step]), /version is undefined/);
+        await assert.rejects(client.transaction([{ do: "incr", path: "orders", by: undefined }]), /by is undefined/);
         await assert.rejects(client.withLock("file", assert.fail), /isn't a lock/);
         const headers = new Headers({ "If-None-Match": "*" });
         await assert.rejects(client.change("PUT", "/files/file", { headers, text: "new" }), { status: 412 });
@@ -208,6 +259,7 @@ def test_a_user_stays_signed_in_if_followers_redirect():
             for (const order of [servers, servers.toReversed()]) {{
               const connect = () => new Quintet(order, {{ user: "root", token: "{token}" }});
               await connect().change("POST", "/files/file?append", {{ text: "x" }});
+              await connect().withLock("lock", (lock) => lock.check());
               for await (const change of connect().watch("file", 0)) break;
             }}
         """

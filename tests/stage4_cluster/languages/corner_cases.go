@@ -1,0 +1,60 @@
+// Checks the corner cases of the Go file against the servers in its arguments.
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"shop/quintet"
+)
+
+func require(holds bool, err error) {
+	if !holds {
+		panic(fmt.Sprint("unexpected result; the error is ", err))
+	}
+}
+
+func main() {
+	ctx := context.Background()
+	_, err := quintet.New("localhost")
+	require(err != nil, err)
+	client, _ := quintet.New(os.Args[1:]...)
+
+	path := "a/../50%25 +&?#é"
+	content := make([]byte, 256)
+	for i := range content {
+		content[i] = byte(i)
+	}
+	_, err = client.Transaction(ctx, quintet.Check(path, 0), quintet.Write(path, content))
+	require(err == nil, err)
+	_, err = client.Transaction(ctx, quintet.Check(path, 0), quintet.Write(path, nil))
+	require(quintet.Status(err) == 412, err)
+	files, version, err := client.List(ctx, "a/")
+	require(len(files) == 1, err)
+	stored, _, err := client.Read(ctx, files[0].Path)
+	require(bytes.Equal(stored, content), err)
+	err = client.Watch(ctx, "", version+1, nil)
+	require(quintet.Status(err) == 410, err)
+
+	err = client.WithLock(ctx, "lock", 10, nil)
+	require(err != nil, err)
+	err = client.WithLock(ctx, path, time.Second, nil)
+	require(quintet.Status(err) == 400, err)
+	err = client.WithLock(ctx, "a lock", 5*time.Second, func(held context.Context, lock *quintet.Lock) error {
+		impatient, cancel := context.WithTimeout(ctx, 6*time.Second) // Only renewals keep the lock this long.
+		defer cancel()
+		err := client.WithLock(impatient, lock.Path, time.Second, nil)
+		require(errors.Is(err, context.DeadlineExceeded), err)
+		_, err = lock.Transaction(held, quintet.Step{"do": "delete", "path": lock.Path})
+		require(err == nil || held.Err() != nil, err)
+		<-held.Done()
+		_, err = lock.Transaction(ctx, quintet.Write("stale", nil))
+		require(errors.Is(err, quintet.ErrLockLost), err)
+		return held.Err()
+	})
+	require(errors.Is(err, quintet.ErrLockLost), err)
+}
