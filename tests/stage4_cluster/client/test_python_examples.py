@@ -19,12 +19,14 @@ import pytest
 from fileserver import testing
 from fileserver.client import Client
 from tests.support.clusters import ROOT
+from tests.support.contention import run_behind_holder
 from tests.support.effort import effort
 from tests.support.forks import FORKED
 from tests.support.processes import Process
 
 BLOCK = re.compile(r"^( *)(```|~~~) *py\w*.*\n((?s:.*?))^\1\2", re.MULTILINE | re.IGNORECASE)
 CLIENT_ADDRESS = re.compile(r"(127\.0\.0\.1|10\.0\.0\.\d+|localhost):808\d")
+TAKES_LOCK = re.compile(r"\.(?:lock|election|campaign)\(([^,)]+)")
 ANY_ADDRESS = re.compile(r"""[\w.]+:\d{4,5}\b""")
 
 
@@ -211,6 +213,25 @@ def test_example(page, code, request, tmp_path):
         assert names <= {file.name for file in client.list()}
         expected = scenario.again or scenario.after
         assert {name: client.read(name).text for name in expected} == expected
+
+
+@pytest.mark.parametrize(
+    ("page", "code"),
+    [(page, code) for page, code in EXAMPLES if TAKES_LOCK.search(code)],
+    ids=lambda value: value if value.endswith(".md") else "",
+)
+def test_an_example_waits_while_somebody_else_holds_its_lock(page, code, shared_cluster, tmp_path):
+    scenario = next((value for key, value in SCENARIOS.items() if matches(key, page, code)), Scenario())
+    lock = ast.literal_eval(TAKES_LOCK.search(code)[1])
+    (tmp_path / "example.py").write_text(program_of(code, scenario, shared_cluster))
+    with Client(shared_cluster.servers) as client:
+        for file in client.list():
+            client.delete(file.name)
+        for name, content in scenario.before.items():
+            client.write(name, content)
+        command = [sys.executable, "-m", "example"]
+        assert scenario.prints in run_behind_holder(client, lock, command, cwd=tmp_path, env=os.environ | FORKED)
+        assert {name: client.read(name).text for name in scenario.after} == scenario.after
 
 
 @pytest.mark.parametrize("key", [*SCENARIOS, *ELSEWHERE], ids=" ".join)
