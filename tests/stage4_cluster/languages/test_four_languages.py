@@ -1,15 +1,17 @@
-"""Node and Python processes share a counter, a list and a lock, while servers are killed and replies are dropped."""
+"""Shell, Node, Go and Python share a counter, a list and a lock, while servers are killed and replies are dropped."""
 
 import shutil
 import signal
 import sys
 from contextlib import ExitStack
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
 
 from fileserver.client import Client
 from fileserver.lab.bench.local import local_servers
+from tests.stage4_cluster.languages.go_programs import build_go, needs_go
 from tests.stage4_cluster.languages.lossy_proxy import lossy_proxy
 from tests.support.clusters import READY_SECONDS, program_environment
 from tests.support.processes import Process, state_of
@@ -18,7 +20,8 @@ from tests.support.programs import awaited
 pytestmark = [
     pytest.mark.full,
     pytest.mark.timeout(240),
-    pytest.mark.skipif(not shutil.which("node"), reason="node isn't installed"),
+    needs_go,
+    *(pytest.mark.skipif(not shutil.which(it), reason=f"{it} isn't installed") for it in ("node", "curl")),
 ]
 
 HERE = Path(__file__).parent
@@ -44,8 +47,8 @@ class Worker:
 
 
 def depose(client, holder, successor):
-    """Freeze a holder between its read and its write, until a worker in the other language has written."""
-    client.write(f"freeze/{holder.name}", "")
+    """Freeze a holder between its read and its write, until a worker in another language has written."""
+    client.write(f"freeze/{holder.name}", "now")
     awaited(lambda: state_of(holder.process.pid) == "T", holder.process)
     client.delete(f"freeze/{holder.name}")
     fenced = holder.reported("fenced")
@@ -57,6 +60,7 @@ def depose(client, holder, successor):
 
 
 def test_no_update_is_lost_or_doubled_and_no_stale_holder_writes(tmp_path):
+    go = [build_go(tmp_path / "module", (HERE / "worker.go").read_text())]
     with ExitStack() as stack:
         cluster = stack.enter_context(local_servers(3, tmp_path / "cluster"))
         client = stack.enter_context(Client(cluster.addresses, timeout_seconds=READY_SECONDS))
@@ -66,12 +70,14 @@ def test_no_update_is_lost_or_doubled_and_no_stale_holder_writes(tmp_path):
         addresses = [*map(str, cluster.addresses)]
         node = ["node", HERE / "worker.mjs"]
         python = [sys.executable, "-u", HERE / "worker.py"]
-        in_node = [Worker(stack, tmp_path, node, f"node-{number}", urls) for number in range(2)]
-        in_python = [Worker(stack, tmp_path, python, f"python-{number}", addresses) for number in range(2)]
-        workers = in_node + in_python
+        in_shell = Worker(stack, tmp_path, ["bash", HERE / "worker.sh"], "shell", urls)
+        in_node = Worker(stack, tmp_path, node, "node", urls[1:] + urls[:1])
+        in_go = Worker(stack, tmp_path, go, "go", urls[::-1])
+        in_python = Worker(stack, tmp_path, python, "python", addresses)
+        workers = [in_shell, in_node, in_go, in_python]
 
-        depose(client, in_node[0], in_python[0])
-        depose(client, in_python[0], in_node[0])
+        for holder, successor in pairwise([*workers, in_shell]):
+            depose(client, holder, successor)
         leader = cluster.leader()
         cluster.kill(leader)
         for worker in workers:
@@ -81,7 +87,7 @@ def test_no_update_is_lost_or_doubled_and_no_stale_holder_writes(tmp_path):
         cluster.launch(*cluster.ids)
         for worker in workers * 2:
             worker.await_more("deposited")
-        last_watched = client.write("stop", "")
+        last_watched = client.write("stop", "now")
         assert [worker.process.wait() for worker in workers] == [0] * len(workers)
 
         def reported(what):
@@ -92,5 +98,5 @@ def test_no_update_is_lost_or_doubled_and_no_stale_holder_writes(tmp_path):
         assert sorted(client.read("list").text.split()) == sorted(reported("listed"))
         assert client.read("tokens").text.split() == sorted(reported("deposited"), key=int)
         assert int(client.read("balance").text) == len(reported("deposited"))
-        for worker in in_node:
+        for worker in (in_node, in_go):
             assert [*map(int, worker.reported("saw"))] == [*range(1, last_watched + 1)]
