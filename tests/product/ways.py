@@ -13,7 +13,7 @@ from contextlib import ExitStack, closing, suppress
 from http.client import HTTPSConnection
 from io import BytesIO
 from itertools import product
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from urllib.parse import quote, urlsplit
 
 import trio
@@ -26,7 +26,7 @@ from fileserver.client.session import run
 from fileserver.model.commands import DeleteVersion, Proposal
 from tests.product.clusters import PATIENCE_SECONDS, Login, eventually
 from tests.product.limits import small_limits
-from tests.product.model import DAY_SECONDS
+from tests.product.model import DAY_SECONDS, require
 from tests.product.recipes import RECIPES
 from tests.support import forms
 from tests.support.s3_clients import s3_client
@@ -294,6 +294,34 @@ class Http(Gateway):
                 return False
 
         eventually(answers, "HTTP doesn't work")
+
+    def create_lock_file(self, path, content):
+        self._ask("POST", f"/locks/{quote(path)}?expires_in={DAY_SECONDS}", content)
+
+    def queue_for_lock(self, path):
+        """Wait behind a Python client, and check that only the new token works afterwards."""
+        lock = f"/locks/{quote(path)}"
+        lease = f"expires_in={DAY_SECONDS}"
+        credentials = self._credentials(self.login)
+
+        with self.login.client() as client, closing(self._connect(0)) as connection:
+
+            def require_status(wanted, method, query):
+                connection.request(method, f"{lock}?{query}", headers=credentials)
+                status, etag, body = self._answer(connection)
+                require((status, etag) == (wanted, None), f"{method} {query} got {status}, the ETag {etag} and {body}")
+
+            with client.lock(PurePosixPath(path), lease_seconds=DAY_SECONDS) as former:
+                require_status(409, "POST", lease)
+                connection.request("POST", f"{lock}?{lease}&wait=60", headers=credentials)
+                eventually(lambda: client.list(name_of(f"{path}.waiting-".encode())), "the request doesn't queue")
+            status, _, body = self._answer(connection)
+            require(status == 201, f"the waiter got {body}")
+            token = json.loads(body)["token"]
+            require_status(409, "PATCH", f"token={former.version}&{lease}")
+            require_status(409, "DELETE", f"token={former.version}")
+            require_status(204, "PATCH", f"token={token}&{lease}")
+            require_status(204, "DELETE", f"token={token}")
 
     def read(self, path):
         return self._ask("GET", f"/files/{quote(path)}")

@@ -49,15 +49,15 @@ def take_lock(world, name, makes_room):
         note_lock(world, world.here, name)
 
 
-@step(opens=True, name=NAMES)
-def create_lock_file(world, name):
+@step(opens=True, way=("client", "http"), name=NAMES)
+def create_lock_file(world, way, name):
     """Create the file that a holder would, in a twentieth of the time that it takes to start and stop one."""
     path = world.top + name
     if name in world.model.tree.files:
         world.expect(world.via("client", "delete", path), Intent({name: None}))
     assume(name not in world.model.tree.files)
     data = world.data(9)
-    result = world.via("client", "create_lock_file", path, data=data)
+    result = world.via(way, "create_lock_file", path, data=data)
     world.expect(result, Intent({name: File(data.content, expires=True, has_lock_mark=True)}))
     if not result.status:
         note_lock(world, world.here, name)
@@ -193,14 +193,18 @@ def hold_election(world, name):
         eventually(is_named, f"the watch of {name} doesn't name the new leader")
 
 
-@step(how=tuple(RECIPES), name=NAMES)
+@step(how=(*RECIPES, "queue_over_http"), name=NAMES)
 def follow_recipe(world, how, name):
     assume(not world.model.may_refuse_content and not world.unchecked)  # A standby might keep a passing file.
     with world.using(world.here):
         if name in world.model.tree.files:
             world.expect(world.via("client", "delete", world.top + name), Intent({name: None}))
         world.model.passing_names.add(name)
-        world.expect(world.via("client", "follow_recipe", world.top + name, how), Intent())
+        if how in RECIPES:
+            result = world.via("client", "follow_recipe", world.top + name, how)
+        else:
+            result = world.via("http", "queue_for_lock", world.top + name)
+        world.expect(result, Intent())
 
 
 def _watch_leader(world, path):
