@@ -57,6 +57,8 @@ class Budget:
 
     def hold(self, holder: object, user: str, size_bytes: int) -> None:
         """Note how much memory a connection takes now."""
+        if size_bytes and self._held.get(holder) == (user, max(size_bytes, self._least_bytes)):
+            return  # Idle watches and lock waiters report the same amount several times a second.
         former_user, former_bytes = self._held.pop(holder, (user, 0))
         self._add(former_user, -former_bytes)
         if size_bytes:

@@ -7,7 +7,6 @@ disconnect, and renew their leases themselves. An idempotency key covers only th
 from __future__ import annotations
 
 import asyncio
-import itertools
 import math
 from contextlib import suppress
 from http import HTTPStatus
@@ -33,7 +32,6 @@ from fileserver.model.queries import Watch
 ACQUIRED: Final = Outcome(Shape.TOKEN, HTTPStatus.CREATED)
 _POLL_SECONDS: Final = 0.2
 _WAITER_BYTES: Final = 32 * 1024
-_arrivals: Final = itertools.count(1)
 
 
 class _LineKey(NamedTuple):
@@ -106,7 +104,6 @@ class LockAttempt:
     async def _wait_in_line(self) -> int | None:
         """Return the token; None if the time is up, or the entry in the queue is lost."""
         waiter = self._waiter
-        waiter.rank = self._place.version or next(_arrivals)
         key = _LineKey(self._name, self._place.is_possible)
         if key not in self._lines:
             self._lines[key] = Line()

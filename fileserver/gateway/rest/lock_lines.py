@@ -2,17 +2,22 @@
 
 Each has its own entry in the lock's :mod:`~fileserver.client.locks.queue`, like any other client. But only the first in
 the line works: it follows the queue, and renews everybody's entries in a few transactions. The others sleep.
+
+The requests of a burst write their entries concurrently, so the versions can differ from the order of arrival. A line
+therefore serves its earliest arrival whenever any of its entries reaches the front. That overtakes nobody, since this
+request arrived before that entry was written.
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Sequence
 from copy import copy
 from time import monotonic
 from typing import Final
 
-from sortedcontainers import SortedDict
+from sortedcontainers import SortedDict, SortedList
 
 from fileserver.client.errors import ClientError, NoSuchFileError, NotAppliedError, OutcomeUnknownError, VersionError
 from fileserver.client.locks.queue import Entry, Place
@@ -20,10 +25,11 @@ from fileserver.client.plain_asyncio import wake
 from fileserver.gateway.upstreams import Upstream
 from fileserver.model.commands import TouchVersion
 
-ENTRY_SECONDS: Final = 6
+ENTRY_SECONDS: Final = 8
 """How long the entries of a crashed gateway block the queue, however long the leases that they asked for."""
-_RENEWAL_SECONDS: Final = ENTRY_SECONDS / 3
+_RENEWAL_SECONDS: Final = ENTRY_SECONDS / 2
 _BATCH_ENTRIES: Final = 100
+_arrivals: Final = itertools.count()
 
 
 class Waiter:
@@ -31,8 +37,9 @@ class Waiter:
 
     def __init__(self, place: Place) -> None:
         self.place: Final = place
-        self.rank = 0
-        """The version of its entry, or without a queue the number of its arrival. The lowest is first."""
+        self.arrival: Final = next(_arrivals)
+        self.joined_version = 0
+        """The version that its entry had when it joined the line; 0 without a queue."""
         self.failure: ClientError | None = None
         """Why its entry couldn't be renewed."""
         self.woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -48,6 +55,7 @@ class Line:
     def __init__(self) -> None:
         self.renew_at = monotonic() + _RENEWAL_SECONDS
         self._waiters: Final[SortedDict[int, Waiter]] = SortedDict()
+        self._versions: Final[SortedList[int]] = SortedList()
         self._listed: SortedDict[int, Entry] = SortedDict()
         """The entries of the last listing by version, except for those that are known to be gone."""
         self._listed_through = 0
@@ -58,27 +66,31 @@ class Line:
         return next(iter(self._waiters.values()), None)
 
     def add(self, waiter: Waiter) -> None:
-        """Insert a waiter according to its rank."""
-        self._waiters[waiter.rank] = waiter
+        """Insert a waiter in order of arrival."""
+        self._waiters[waiter.arrival] = waiter
+        waiter.joined_version = waiter.place.version
+        self._versions.add(waiter.joined_version)
 
     def remove(self, waiter: Waiter) -> None:
         """Remove a waiter, and hand its work to the next one."""
         was_first = self.first is waiter
-        del self._waiters[waiter.rank]
-        self.forget(waiter.rank)
+        del self._waiters[waiter.arrival]
+        self._versions.remove(waiter.joined_version)
+        self.forget(waiter.joined_version)
         if was_first and self.first is not None:
             self.first.wake()
 
     async def predecessor(self, place: Place) -> Entry | None:
-        """Return the nearest entry ahead of a place that may still exist.
+        """Return the nearest entry ahead of the whole line that may still exist. ``place`` lists the queue.
 
         Nobody can join ahead of an existing entry, so one listing serves all the waiters that it includes.
         """
-        if place.version > self._listed_through:
+        front = self._versions[0]
+        if front > self._listed_through:
             entries = await place.entries()
             self._listed = SortedDict({entry.version: entry for entry in entries})
             self._listed_through = max(self._listed, default=0)
-        ahead = self._listed.irange(maximum=place.version - 1, reverse=True)
+        ahead = self._listed.irange(maximum=front - 1, reverse=True)
         return next((self._listed[version] for version in ahead), None)
 
     def forget(self, version: int) -> None:

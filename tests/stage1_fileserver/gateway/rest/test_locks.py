@@ -1,19 +1,23 @@
 """``/locks``."""
 
+import asyncio
 import json
 import resource
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
+from threading import Event
 from time import monotonic, sleep
 from uuid import uuid4
 
 import pytest
 
 from fileserver.client import Client, LockHeldError
+from fileserver.client.locks.queue import Place
 from fileserver.gateway.http import budget
 from fileserver.gateway.rest.lock_lines import ENTRY_SECONDS
+from fileserver.gateway.rest.routes import locks
 from fileserver.gateway.upstreams import Upstream
 from fileserver.model.commands import TouchVersion
 from tests.support.gateway import web_next_to
@@ -36,11 +40,11 @@ def client(web):
 def queue_up(client, name):
     """A function that sends a waiting request, and returns its connection once it is in the queue."""
 
-    def send(web, **headers):
+    def send(web, wait=60, **headers):
         connection = stack.enter_context(closing(HTTPConnection("127.0.0.1", web.port, timeout=60)))
         while arrivals.wait(0):
             pass
-        connection.request("POST", f"/locks/{name}?expires_in=600&wait=60", headers=headers)
+        connection.request("POST", f"/locks/{name}?expires_in=600&wait={wait}", headers=headers)
         while arrivals.wait(30).what != "write":
             pass
         return connection
@@ -147,6 +151,28 @@ def test_python_and_two_gateways_share_one_queue(web, client, name, queue_up):
     assert tokens[2] < third.result() < tokens[3]
 
 
+def test_the_order_of_arrival_holds_if_an_entry_is_written_late(web, client, name, queue_up, monkeypatch):
+    has_arrived, may_join = Event(), Event()
+
+    async def join_late(place):
+        monkeypatch.undo()
+        has_arrived.set()
+        await asyncio.to_thread(may_join.wait, 30)
+        await place.join()
+
+    token = take(web, name)
+    monkeypatch.setattr(Place, "join", join_late)
+    with web_next_to(web.client_port) as other, closing(HTTPConnection("127.0.0.1", web.port, timeout=30)) as first:
+        first.request("POST", f"/locks/{name}?expires_in=600&wait=60")
+        assert has_arrived.wait(30)
+        connections = [first, queue_up(web), queue_up(other)]
+        may_join.set()
+        await_queue(client, name, 3)
+        for connection in connections:
+            release(web, name, token)
+            token = token_from(connection)
+
+
 def test_clients_that_disconnect_leave_the_queue(web, client, name, queue_up):
     token = take(web, name)
     first, second, third = (queue_up(web) for _ in range(3))
@@ -190,20 +216,21 @@ def test_waiters_count_towards_the_memory_budget(web, name, queue_up, monkeypatc
 
 
 @pytest.mark.slow
-def test_entries_are_renewed_and_a_deleted_one_goes_to_the_back(web, client, name, queue_up):
+def test_entries_are_renewed_and_a_deleted_one_is_replaced(web, client, name, queue_up):
     token = take(web, name)
     first, second, third = (queue_up(web) for _ in range(3))
     entries = sorted(client.list(f"{name}.waiting-"), key=lambda file: file.version)
     client.delete(entries[1].name)
     assert web("POST", f"/locks/{name}?expires_in=1&wait={ENTRY_SECONDS + 1}").status == 409
     assert client.exists(entries[2].name)
-    for connection in (first, third, second):
+    await_queue(client, name, 3)
+    for connection in (first, second, third):
         release(web, name, token)
         token = token_from(connection)
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(180)
+@pytest.mark.timeout(280)
 @pytest.mark.skipif(resource.getrlimit(resource.RLIMIT_NOFILE)[0] < 4096, reason="needs ulimit -n 4096")
 def test_a_thousand_waiters_cost_little_and_are_served_in_order(web, name, queue_up, monkeypatch):
     work = Counter()
@@ -216,18 +243,19 @@ def test_a_thousand_waiters_cost_little_and_are_served_in_order(web, name, queue
 
         return count
 
+    monkeypatch.setattr(locks, "WAIT_SECONDS_MAX", 280)  # A busy machine needs a minute for all of them.
     monkeypatch.setattr(Upstream, "call", counting(Upstream.call))
     monkeypatch.setattr(Upstream, "download", counting(Upstream.download))
     token = take(web, name)
     with web_next_to(web.client_port) as other:
-        connections = [queue_up(gateway) for gateway in (web, other) * 500]
+        connections = [queue_up(gateway, wait=280) for gateway in (web, other) * 500]
         assert work["Watch"] == 2
 
         work.clear()
         began_at = monotonic()
-        assert web("POST", f"/locks/{name}?expires_in=1&wait=4").status == 409
+        assert web("POST", f"/locks/{name}?expires_in=1&wait={ENTRY_SECONDS}").status == 409
         assert work["renewal"]
-        assert work.total() <= 12 * (monotonic() - began_at), work
+        assert work.total() <= 6 * (monotonic() - began_at), work
 
         work.clear()
         for connection in connections:  # If anybody overtook this waiter, it would never get the lock.
