@@ -92,12 +92,12 @@ class StandbyProgram(Program):
         self._samples.clear()
         self._work: dict[bytes, _Work] = {}
         self._snapshot: list[bytes] = []
-        self._earlier_copies: dict[bytes, File] = {}
         self._disturbed_at = 0.0
         """Reports about earlier times can't know of the latest failover or rollback."""
 
     def _use_target(self, target: SpareServer) -> None:
         self._target = target
+        self._earlier_copies: dict[bytes, File] = {}
         self._driver.add_route(_ADDRESS, cast("SimulatedServer", target))
 
     @property
@@ -190,7 +190,8 @@ class StandbyProgram(Program):
             version = self._copies()[name].version
             changes += subtle_changes(name, version, unused_name, size_max)
             earlier = self._earlier_copies.get(name)
-            if earlier and not earlier.deadline_us:
+            first_version = self._target.store.history.first_version
+            if earlier and not earlier.deadline_us and first_version <= earlier.version < version:
                 changes.append(Revert(name, earlier.version))
         return changes
 

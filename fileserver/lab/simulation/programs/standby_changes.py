@@ -12,7 +12,7 @@ from fileserver.model.lock_marks import LOCK_MARK
 _CONTENT: Final = b"written after the failover"
 _TTL_SECONDS: Final = 100_000
 
-FileChange: TypeAlias = commands.TransactionCommand | commands.DeleteVersion
+FileChange: TypeAlias = commands.TransactionCommand | commands.SetTags | commands.DeleteVersion
 
 
 def changed_names(change: FileChange) -> list[Name]:
@@ -21,6 +21,7 @@ def changed_names(change: FileChange) -> list[Name]:
         return [change.target]
     if isinstance(change, commands.Rename | commands.RenameAll):
         return [change.name, change.target]
+    assert not isinstance(change, commands.CheckLease), "a check changes nothing"
     return [change.name]
 
 
@@ -42,7 +43,7 @@ def subtle_changes(name: Name, version: int, unused_name: Name, size_max: int) -
         commands.Truncate(name, 1, size_max),
         commands.SetAttributes(name, (("after", "failover"),)),
         commands.Touch(name, _TTL_SECONDS),
-        commands.Increment(unused_name, b"1"),
+        commands.AddToCounter(unused_name, 1),
         commands.Copy(name, unused_name),
         commands.Rename(name, unused_name),
         commands.RenameAll(name, unused_name),
