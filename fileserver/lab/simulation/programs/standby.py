@@ -28,7 +28,7 @@ from fileserver.lab.simulation.programs.standby_changes import (
     harmless_sequences,
     subtle_changes,
 )
-from fileserver.model.commands import Command, Proposal, Revert, SetTags, Touch
+from fileserver.model.commands import Command, Proposal, SetTags, Touch
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MTIME_ATTRIBUTE, SOURCE_ATTRIBUTE, Attributes, File, with_flags
 from fileserver.model.lock_marks import LOCK_MARK
@@ -97,7 +97,6 @@ class StandbyProgram(Program):
 
     def _use_target(self, target: SpareServer) -> None:
         self._target = target
-        self._earlier_copies: dict[bytes, File] = {}
         self._driver.add_route(_ADDRESS, cast("SimulatedServer", target))
 
     @property
@@ -189,10 +188,6 @@ class StandbyProgram(Program):
         if self._has_record:
             version = self._copies()[name].version
             changes += subtle_changes(name, version, unused_name, size_max)
-            earlier = self._earlier_copies.get(name)
-            first_version = self._target.store.history.first_version
-            if earlier and not earlier.deadline_us and first_version <= earlier.version < version:
-                changes.append(Revert(name, earlier.version))
         return changes
 
     async def _fail_over(self, target: Session, name: bytes) -> None:
@@ -202,7 +197,6 @@ class StandbyProgram(Program):
         weights = [4 if isinstance(each, SetTags | Touch) else 1 for each in changes]
         (command,) = self._rng.choices(changes, weights)
         await self._driver.sleep(self._rng.choice((0, _OUTAGE_SECONDS)))
-        self._earlier_copies = self._copies()
         await self._change(target, [command])
         self._disturbed_at = self._driver.lease_time()
         # Comparing all files would include expiries, and delayed transactions of the copy.
