@@ -24,6 +24,12 @@ match_range: Final = re.compile(
 """Finds the first byte, the last byte and the length of the suffix in a ``Range``, as far as it has these."""
 _is_date: Final = re.compile(r"[A-Za-z]{3,9},? [^,]{20,30}").fullmatch
 """Whether a header can be one date. Python's parser would ignore what follows the first of several."""
+_PROXY_SUFFIX: Final = re.compile(r"(?:(?:--?|;)(?:gzip|br|zstd|deflate)){1,3}$")
+
+
+def without_proxy_suffix(tag: str) -> str:
+    """Return the tag to which a compressing proxy, such as Caddy or Apache, may have added its encoding."""
+    return _PROXY_SUFFIX.sub("", tag)
 
 
 def parse_date(text: str) -> int | None:

@@ -13,8 +13,8 @@ from fileserver.client.errors import DeniedError, NotAppliedError
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest import cors, idempotency, problems
-from fileserver.gateway.rest.arguments import file_and_parameters, path_of_url
+from fileserver.gateway.rest import cors, idempotency, problems, request_rules
+from fileserver.gateway.rest.arguments import file_and_parameters, path_of_url, switch
 from fileserver.gateway.rest.authentication import Authenticator, principal_of
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes import (
@@ -42,10 +42,6 @@ from fileserver.model.errors import Redirect
 
 Handler: TypeAlias = Callable[[Request, Upstream], Awaitable[Response]]
 _OTHER_HOST: Final = "Destination has the host of another cluster or an unknown proxy; send only /files/<path>"
-_TAKING_EXPIRY: Final = frozenset(
-    ("PUT /files/*", "POST /files/*", "PATCH /files/*", "GET /set", "POST /share/*", "POST /locks/*", "PATCH /locks/*")
-)
-"""All other routes reject ``Expires-In``. Ignoring it would leave a file that the client expects to expire."""
 _EXTRA_SECONDS: Final = 5.0
 """How much longer than `request_timeout` a reply may take. Normally the server says itself that time is up."""
 
@@ -158,16 +154,19 @@ class RestApi:
                 return Response(HTTPStatus.NO_CONTENT, allow)
             why = f"{method} isn't possible here; the methods are {allow['Allow']}"
             raise Problem(HTTPStatus.METHOD_NOT_ALLOWED, why, allow)
-        if "expires-in" in request.headers and f"{method} {route}" not in _TAKING_EXPIRY:
-            why = f"{method} {path} can't set an expiry; leave out Expires-In, and use PATCH /files/<path> to set one"
-            raise Problem(HTTPStatus.BAD_REQUEST, why)
+        handler = handlers[method]
+        operation = f"{method} {route}"
+        if not request_rules.HEADERS.isdisjoint(request.headers):
+            request_rules.check_headers(request, operation)
+        if request_rules.needs_body_check(request, operation):
+            handler = partial(_with_checked_body, handler, operation)
         upstream = self._upstreams.open(principal_of(request))
         request.cleanups.append(upstream.close)
         request.user = upstream.user
         try:
             if idempotency.HEADER in request.headers and idempotency.applies_to(method, route):
-                return await idempotency.respond(handlers[method], request, upstream, self._body_bytes_max)
-            return await handlers[method](request, upstream)
+                return await idempotency.respond(handler, request, upstream, self._body_bytes_max)
+            return await handler(request, upstream)
         except DeniedError as error:
             raise await self._authenticator.problem_for(error, request) from None
         except NotAppliedError as error:
@@ -208,9 +207,15 @@ def _readable(handler: Handler) -> dict[str, Handler]:
     return {"GET": handler, "HEAD": handler}
 
 
+async def _with_checked_body(handler: Handler, operation: str, request: Request, upstream: Upstream) -> Response:
+    """Check the body as a part of the handler, so that the fingerprint of an idempotent request covers it."""
+    await request_rules.check_body(request, operation)
+    return await handler(request, upstream)
+
+
 async def _post_to_file(request: Request, upstream: Upstream, size_max: int) -> Response:
     _, given = file_and_parameters(request, "append", "incr", "expires_in")
-    if ("append" in given) == ("incr" in given):
+    if switch(given, "append") == ("incr" in given):
         why = "POST needs ?append or ?incr=N after the name, but not both; use PUT to write a whole file"
         raise Problem(HTTPStatus.BAD_REQUEST, why)
     if "incr" in given:

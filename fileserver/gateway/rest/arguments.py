@@ -20,6 +20,11 @@ _DIGITS_MAX: Final = 18
 _FILES: Final = b"/files/"
 _COMPARED_BYTES_MAX: Final = PATH_BYTES_MAX + 4
 """Longer than any path, even without an incomplete character at its end."""
+_NEVER_EMPTY: Final = frozenset(("expires_in", "version", "days", "versions", "incr"))
+"""An empty value usually stems from an unset variable. The default would silently do something else."""
+_ON: Final = (b"", b"true", b"1", b"yes", b"on")
+_OFF: Final = (b"false", b"0", b"no", b"off")
+FOLDER_WITH_CONTENT: Final = "a path that ends in a slash is a folder, which has no content; add the file's name"
 
 
 def path_of_url(request: Request) -> str:
@@ -44,6 +49,10 @@ def _parse_query(query: bytes, known: tuple[str, ...]) -> Mapping[str, bytes]:
             raise Problem(HTTPStatus.BAD_REQUEST, f"unknown parameter {name!r}; the parameters here are: {these}")
         if name in found:
             raise Problem(HTTPStatus.BAD_REQUEST, f"the parameter {name} is there twice")
+        if not value and name in _NEVER_EMPTY:
+            is_bare_increment = name == "incr" and b"incr" in query.split(b"&")
+            if not is_bare_increment:
+                raise Problem(HTTPStatus.BAD_REQUEST, f"the parameter {name} is empty; give it a value")
         found[name] = value.encode("latin-1")
     return found
 
@@ -147,14 +156,29 @@ def flag(given: Mapping[str, bytes], name: str) -> bool:
     return given.get(name) == b"true"
 
 
+def switch(given: Mapping[str, bytes], name: str) -> bool:
+    """Return a parameter that is true without a value, and false if it is missing. Raises Problem."""
+    text = given.get(name, b"false").lower()
+    if text not in _ON + _OFF:
+        raise Problem(HTTPStatus.BAD_REQUEST, f"{name} must be true or false; it is {text.decode(errors='replace')!r}")
+    return text in _ON
+
+
 def stated_size(headers: Mapping[str, str]) -> int:
     """Return ``Content-Length``; 0 if there is none."""
     return int(headers.get("content-length", "").lstrip("0") or 0)
 
 
-def refuse_body(request: Request, why: str) -> None:
+async def has_content(request: Request) -> bool:
+    """Return whether the body isn't empty. If so, its beginning may have been consumed, so refuse the request."""
+    if "transfer-encoding" in request.headers:
+        return bool(await request.receive())
+    return stated_size(request.headers) > 0
+
+
+async def refuse_body(request: Request, why: str) -> None:
     """Raise Problem if a request has content, which would be ignored."""
-    if "transfer-encoding" in request.headers or request.headers.get("content-length", "0") != "0":
+    if await has_content(request):
         raise Problem(HTTPStatus.BAD_REQUEST, why)
 
 

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final
 
+from fileserver.gateway.rest import encodings
 from fileserver.host.http.errors import Problem
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, MODE_ATTRIBUTE, Attributes, attributes_bytes
 from fileserver.model.lock_marks import without_mark
@@ -30,6 +31,7 @@ def after_replacing(name: bytes, old: Attributes, new: Attributes, headers: Mapp
     if keeps_all not in ("true", "false"):
         raise Problem(HTTPStatus.BAD_REQUEST, f"{KEEP_HEADER} must be true or false; it is {keeps_all!r}")
     kept = dict(without_mark(after_edit(old))) if keeps_all == "true" else {}
+    kept.pop(encodings.NAME, None)  # Most clients decode what they read, and write it back plain.
     if (text := headers.get(MODE_HEADER.lower())) is not None:
         mode = None
         if re.fullmatch(MODE_PATTERN, text):

@@ -79,8 +79,6 @@ async def receive(request: Request, size_max: int, present_bytes: int = 0) -> Bo
             yield piece
 
     pieces = verified(arriving(), request)
-    if "content-range" in request.headers:  # RFC 9110, 14.5. Otherwise a part would replace the whole file.
-        raise Problem(HTTPStatus.BAD_REQUEST, "a part of a file can't be written; leave out Content-Range")
     announced_bytes = stated_size(request.headers)
     check(announced_bytes)
     if announced_bytes > SMALL_BYTES_MAX:

@@ -35,6 +35,17 @@ def verified(content: AsyncIterator[bytes], request: Request) -> AsyncIterator[b
     return _hashed(content, stated) if stated else content
 
 
+async def verify_empty(request: Request) -> None:
+    """Raise Problem if a request without content has the checksum of something else, such as the source of a copy."""
+
+    async def nothing() -> AsyncIterator[bytes]:
+        yield b""
+
+    if not request.headers.keys().isdisjoint(("content-md5", *_HEADERS)):
+        async for _ in verified(nothing(), request):
+            pass
+
+
 def _members(headers: Mapping[str, str], name: str) -> list[str]:
     return [each.strip() for each in headers[name].split(",")] if name in headers else []
 

@@ -49,7 +49,10 @@ _FINGERPRINT_BYTES: Final = 16
 _OUTCOME_BYTES_MAX: Final = NOTE_BYTES_MAX - _FINGERPRINT_BYTES
 _SHORT_DETAIL_LENGTH: Final = 500
 _MEANINGFUL_HEADERS: Final = frozenset(
-    ("if-match", "if-none-match", "if-unmodified-since", "expires-in", "overwrite", "file-mode", "keep-attributes")
+    (
+        *("if-match", "if-none-match", "if-unmodified-since", "overwrite"),
+        *("expires-in", "file-mode", "keep-attributes", "content-encoding"),
+    )
 )
 _TEMPORARY: Final = (HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
 

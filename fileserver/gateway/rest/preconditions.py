@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final
 
-from fileserver.gateway.http.conditions import ANY, HEADERS, Conditions, parse_date
+from fileserver.gateway.http.conditions import ANY, HEADERS, Conditions, parse_date, without_proxy_suffix
 from fileserver.host.http.errors import Problem
 from fileserver.model.commands import ANY_VERSION
 from fileserver.model.files import File
@@ -25,8 +25,29 @@ def has_conditions(headers: Mapping[str, str]) -> bool:
 
 
 def conditions_in(headers: Mapping[str, str]) -> Conditions:
-    """Parse the headers of a request. A malformed date is ignored, as RFC 9110 says. Raises Problem."""
+    """Parse the headers of a read. A malformed date is ignored, as RFC 9110 says. Raises Problem."""
     return Conditions.parse(headers, _tags_in, lambda _, text: parse_date(text)) or _NONE
+
+
+def conditions_of_change(headers: Mapping[str, str]) -> Conditions:
+    """Parse the headers of a change, and refuse the slips that would make it unconditional. Raises Problem."""
+    return Conditions.parse(headers, _tags_of_change, _date_of_change) or _NONE
+
+
+def _tags_of_change(name: str, value: str) -> frozenset[str]:
+    tags = _tags_in(name, value)
+    if name == "if-none-match" and ("" in tags or '"*"' in value):
+        why = f"If-None-Match: {value:.50} would protect nothing; to only create a file, send * without quotation marks"
+        raise Problem(HTTPStatus.BAD_REQUEST, why)
+    return tags
+
+
+def _date_of_change(name: str, value: str) -> int | None:
+    date = parse_date(value)
+    if date is None and name == "if-unmodified-since":
+        why = f"If-Unmodified-Since must be a date such as Sun, 06 Nov 1994 08:49:37 GMT; it is {value[:50]!r}"
+        raise Problem(HTTPStatus.BAD_REQUEST, why)
+    return date
 
 
 def _tags_in(name: str, value: str) -> frozenset[str]:
@@ -39,7 +60,7 @@ def _tags_in(name: str, value: str) -> frozenset[str]:
         return ANY
     if not _is_list(value):
         raise Problem(HTTPStatus.BAD_REQUEST, f'{name} is neither * nor a list of ETags such as "5"; it is {value!r}')
-    return frozenset(quoted or plain for quoted, plain in _find_tags(value)) - ANY
+    return frozenset(plain or without_proxy_suffix(quoted) for quoted, plain in _find_tags(value)) - ANY
 
 
 def required_version(conditions: Conditions, file: File | None) -> int | None:

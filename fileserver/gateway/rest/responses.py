@@ -9,6 +9,7 @@ from typing import Final
 from fileserver.client.session import Download
 from fileserver.gateway.http import content_types
 from fileserver.gateway.http.messages import Response
+from fileserver.gateway.rest import encodings
 from fileserver.gateway.upstreams import content_of
 from fileserver.host.http.responses import http_date
 from fileserver.model.files import MICROSECONDS, Attributes
@@ -32,10 +33,12 @@ def headers_of(version: int, expires_in: int = 0, modified_us: int = 0) -> dict[
 
 
 def add_type(headers: dict[str, str], beginning: bytes, attributes: Attributes = ()) -> dict[str, str]:
-    """Add the headers for the type of content that begins like this, and return all of them."""
+    """Add the headers for the type and encoding of content that begins like this, and return all of them."""
     headers["Content-Type"] = media_type = content_types.type_of(beginning[: content_types.BEGINNING_BYTES], attributes)
     if media_type.startswith(content_types.DOWNLOADED):
         headers["Content-Disposition"] = "attachment"
+    if attributes:
+        encodings.add_header(headers, attributes)
     return headers
 
 

@@ -118,7 +118,8 @@ class _Step:
     def command(self, size_max: int) -> Command:
         """Return what the step does."""
         action = self._checked_action()
-        name = self._name("path")
+        has_content = action == "incr" or self._values.get("text") or self._values.get("base64")
+        name = self._file_name("path") if has_content else self._name("path")
         version = self._integer("version", 0, VERSION_MAX, default=ANY_VERSION)
         match action:
             case "check":

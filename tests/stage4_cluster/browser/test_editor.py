@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 from collections.abc import Iterator
 
 import pytest
@@ -428,3 +429,9 @@ def test_searching_with_shell_patterns(page: Page, client: Client) -> None:
         page.get_by_role("searchbox").clear()
         page.get_by_role("searchbox").press_sequentially(pattern)
         expect(page.get_by_role("grid").get_by_role("link")).to_have_text([f"shell/{name}" for name in names])
+
+
+def test_an_encoded_file_is_shown_as_it_is_stored(page: Page, client: Client) -> None:
+    client.write("packed", gzip.compress(b"text"), attributes={"content-encoding": "gzip"})
+    page.goto("/#/file/packed")
+    expect(page.get_by_label("Content as numbers")).to_contain_text("1f 8b")

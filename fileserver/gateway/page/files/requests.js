@@ -2,6 +2,8 @@
 
 /** The most that is loaded to be shown. Downloads and uploads have no such limit. */
 export const SHOWN_BYTES_MAX = 64 << 20;
+/** Asks the server to omit Content-Encoding, since the browser can't decode a part of a file. */
+const STORED_BYTES = { Accept: "application/x-quintet-stored" };
 const COMPARED_BYTES = 8 << 20;
 
 /**
@@ -75,7 +77,8 @@ export class Files {
    *   that version is no longer kept
    */
   async read(path, { version = null, start = 0, bytesMax = null, signal = null } = {}) {
-    const headers = bytesMax === null ? {} : { Range: `bytes=${start}-${start + bytesMax - 1}` };
+    const range = bytesMax === null ? {} : { Range: `bytes=${start}-${start + bytesMax - 1}` };
+    const headers = { ...STORED_BYTES, ...range };
     const accept = [404, 410, 416];
     const target = fileTarget(path, { version });
     const answer = await this.#servers.request(target, { headers, as: "arrayBuffer", accept, signal });

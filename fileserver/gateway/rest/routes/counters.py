@@ -9,7 +9,7 @@ from typing import Final
 
 from fileserver.client.errors import GoneError, NoSuchFileError, VersionError
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest.arguments import author, exptime, file_and_parameters, refuse_body
+from fileserver.gateway.rest.arguments import FOLDER_WITH_CONTENT, author, exptime, file_and_parameters, refuse_body
 from fileserver.gateway.rest.idempotency import announce
 from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.rest.preconditions import has_conditions
@@ -28,8 +28,10 @@ _ATTEMPTS_MAX: Final = 100
 
 async def increment(request: Request, upstream: Upstream) -> Response:
     """Add to a counter, and return the new number as text."""
-    name, given = file_and_parameters(request, "incr", "expires_in")
-    refuse_body(request, "an increment takes no content; put the amount into the URL, as in ?incr=5")
+    name, given = file_and_parameters(request, "incr", "append", "expires_in")
+    if name.endswith(b"/"):
+        raise Problem(HTTPStatus.BAD_REQUEST, FOLDER_WITH_CONTENT)
+    await refuse_body(request, "an increment takes no content; put the amount into the URL, as in ?incr=5")
     seconds = exptime(request, given)
     if seconds is None or seconds == KEEP_EXPTIME:  # An existing counter always keeps its deadline.
         seconds = 0

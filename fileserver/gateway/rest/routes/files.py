@@ -16,11 +16,25 @@ from fileserver.gateway.direct_reads import open_range
 from fileserver.gateway.http import content_types
 from fileserver.gateway.http.conditions import requested_range
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest import attribute_headers, bodies, instants
-from fileserver.gateway.rest.arguments import author, expires_in, exptime, file_and_parameters, number, refuse_body
+from fileserver.gateway.rest import attribute_headers, bodies, encodings, instants
+from fileserver.gateway.rest.arguments import (
+    FOLDER_WITH_CONTENT,
+    author,
+    expires_in,
+    exptime,
+    file_and_parameters,
+    number,
+    refuse_body,
+)
 from fileserver.gateway.rest.idempotency import announce
 from fileserver.gateway.rest.outcomes import Outcome, Shape
-from fileserver.gateway.rest.preconditions import check_unchanged, conditions_in, has_conditions, required_version
+from fileserver.gateway.rest.preconditions import (
+    check_unchanged,
+    conditions_in,
+    conditions_of_change,
+    has_conditions,
+    required_version,
+)
 from fileserver.gateway.rest.responses import add_type, content_response, headers_of
 from fileserver.gateway.rest.routes import lock_parameter
 from fileserver.gateway.upstreams import Upstream
@@ -56,6 +70,8 @@ async def read(request: Request, upstream: Upstream) -> Response:
                 raise
             why = f"{absence.cause}; /versions/<path> lists the versions that can be read"
             raise Problem(HTTPStatus.GONE, why) from None
+    if "Content-Encoding" in response.headers:
+        encodings.hide_from_page(request, response)
     if "preview" in given:
         # Whatever the content is, only the browser's viewer for PDFs gets it.
         response.headers.pop("Content-Disposition", None)
@@ -156,7 +172,7 @@ async def look(
     request: Request, upstream: Upstream, name: bytes, *, may_create: bool = True
 ) -> tuple[File, int | None]:
     """Return a file that is to be changed, and its `required_version`. Raises Problem if a condition isn't met."""
-    conditions = conditions_in(request.headers)
+    conditions = conditions_of_change(request.headers)
     if may_create:
         details = await upstream.lookup(name)
     else:
@@ -176,10 +192,15 @@ async def write(request: Request, upstream: Upstream, size_max: int) -> Response
     """Answer a PUT."""
     name, given = file_and_parameters(request, "expires_in", "lock")
     if given.get("lock", b"false") != b"false":
+        await encodings.refuse_encoded_body(request)
         return await lock_parameter.acquire(request, upstream, name, given, size_max)
+    if name.endswith(b"/"):
+        await refuse_body(request, FOLDER_WITH_CONTENT)
     seconds = exptime(request, given) or 0
     upstream.author = author(request)
     attributes = content_types.attributes_for(request.headers.get("content-type"))
+    if encodings.NAME in request.headers:
+        attributes += encodings.attributes_for(request.headers)
     attribute_headers.after_replacing(name, (), attributes, request.headers)  # A bad header comes before a condition.
     old, required = await look(request, upstream, name)
     attributes = attribute_headers.after_replacing(name, old.attributes, attributes, request.headers)
@@ -206,6 +227,8 @@ async def write(request: Request, upstream: Upstream, size_max: int) -> Response
 async def append(request: Request, upstream: Upstream, size_max: int) -> Response:
     """Answer a POST with ``?append``."""
     name, given = file_and_parameters(request, "append", "expires_in")
+    if name.endswith(b"/"):
+        await refuse_body(request, FOLDER_WITH_CONTENT)
     seconds = exptime(request, given)
     upstream.author = author(request)
     old, required = await look(request, upstream, name)
@@ -221,7 +244,6 @@ async def touch(request: Request, upstream: Upstream) -> Response:
     seconds = expires_in(request, given)
     if seconds is None:
         raise Problem(HTTPStatus.BAD_REQUEST, "PATCH needs Expires-In: the seconds from now, or 0 for never")
-    refuse_body(request, "PATCH changes only when a file expires; use PUT or POST for content")
     file, required = await look(request, upstream, name, may_create=False)
     if required is None:
         outcome = _written(upstream, existed=True)

@@ -12,7 +12,7 @@ from typing import Final
 from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import bodies
-from fileserver.gateway.rest.arguments import author, expires_in, file_and_parameters, number, refuse_body
+from fileserver.gateway.rest.arguments import author, expires_in, file_and_parameters, number
 from fileserver.gateway.rest.idempotency import announce
 from fileserver.gateway.rest.lock_attempt import ACQUIRED, Lines, LockAttempt
 from fileserver.gateway.rest.outcomes import Outcome
@@ -58,7 +58,6 @@ async def release(request: Request, upstream: Upstream) -> Response:
 
 
 async def _change_as_holder(request: Request, upstream: Upstream, command: TouchVersion | Delete) -> Response:
-    refuse_body(request, "only POST takes a body; put the parameters into the URL")
     upstream.author = author(request)
     details = await upstream.lookup(command.name)
     if details is None or details.file.version != command.if_version or not is_lock(details.file):

@@ -11,9 +11,8 @@ from typing import Any, Final
 from fileserver.client.errors import DeniedError, NoSuchFileError
 from fileserver.client.history import rules as client_rules
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest.arguments import Prefix, author, checked_name, flag, number, parameters, refuse_body
+from fileserver.gateway.rest.arguments import Prefix, author, checked_name, flag, number, parameters
 from fileserver.gateway.rest.instants import describe
-from fileserver.gateway.rest.preconditions import refuse_conditions
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
@@ -68,7 +67,6 @@ async def _is_admin(upstream: Upstream, prefix: Name) -> bool:
 async def set_rule(request: Request, upstream: Upstream) -> Response:
     """Add or replace a rule. A limit that is left out doesn't apply."""
     given = parameters(request, "prefix", "days", "versions", "lock", "dry_run")
-    refuse_body(request, "a rule takes no content; put prefix, days and versions into the URL")
     versions = number(given, "versions") or 0
     if versions > VERSIONS_MAX:
         raise Problem(HTTPStatus.BAD_REQUEST, f"versions is more than {VERSIONS_MAX}; leave it out for no limit")
@@ -77,7 +75,6 @@ async def set_rule(request: Request, upstream: Upstream) -> Response:
     if locks and (versions or not rule.age_us):
         raise Problem(HTTPStatus.BAD_REQUEST, "lock needs days, and can't be combined with versions")
     if flag(given, "dry_run"):
-        refuse_conditions(request.headers)
         removals = await client_rules.preview_rule(upstream, rule, locks=locks)
         return json_response({"removed_versions": removals.versions, "removed_bytes": removals.size_bytes}, "no-store")
     command = LockRule(rule.name, rule.age_us) if locks else rule
@@ -93,7 +90,6 @@ async def end_rule(request: Request, upstream: Upstream) -> Response:
 
 
 async def _change(request: Request, upstream: Upstream, command: SetRule | LockRule) -> Response:
-    refuse_conditions(request.headers)
     upstream.author = author(request)
     await upstream.change(command)
     return Response(HTTPStatus.NO_CONTENT, {})

@@ -13,7 +13,6 @@ from fileserver.gateway.rest.arguments import author, parameters, stated_size
 from fileserver.gateway.rest.digests import verified
 from fileserver.gateway.rest.idempotency import announce
 from fileserver.gateway.rest.outcomes import Outcome, Shape
-from fileserver.gateway.rest.preconditions import has_conditions
 from fileserver.gateway.rest.problems import problem_for
 from fileserver.gateway.rest.transaction_steps import body_limit, parse_steps
 from fileserver.gateway.upstreams import Upstream
@@ -41,8 +40,6 @@ class _FailedCondition(Problem):
 async def execute(request: Request, upstream: Upstream, size_max: int) -> Response:
     """Apply all steps of a transaction, or none."""
     parameters(request)
-    if has_conditions(request.headers):
-        raise Problem(HTTPStatus.BAD_REQUEST, "a transaction has no version; use check steps instead of If- headers")
     upstream.author = author(request)
     commands = parse_steps(await _receive(request, body_limit(size_max)), size_max)
     outcome = announce(upstream, Outcome(Shape.TRANSACTION, HTTPStatus.OK))

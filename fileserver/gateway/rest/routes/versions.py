@@ -29,13 +29,12 @@ from fileserver.gateway.rest.arguments import (
     file_and_parameters,
     number,
     parameters,
-    refuse_body,
 )
 from fileserver.gateway.rest.idempotency import KeyedUpstream, announce
 from fileserver.gateway.rest.instants import Past, date_us_in, describe, describe_unknown, skips_unknown
 from fileserver.gateway.rest.long_work import in_thread
 from fileserver.gateway.rest.outcomes import Outcome, Shape
-from fileserver.gateway.rest.preconditions import has_conditions, refuse_conditions
+from fileserver.gateway.rest.preconditions import has_conditions
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes.files import look
 from fileserver.gateway.upstreams import Upstream
@@ -96,7 +95,6 @@ async def revert_file(request: Request, upstream: Upstream) -> Response:
     name, given = file_and_parameters(request, "version", route=b"/revert/")
     if (version := number(given, "version")) is None:
         raise Problem(HTTPStatus.BAD_REQUEST, "the parameter version is missing; /versions/<path> lists the versions")
-    refuse_body(request, "a revert takes no content; use PUT /files/<path> to write a file")
     upstream.author = author(request)
     required = None
     if has_conditions(request.headers):
@@ -120,8 +118,6 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
     """Make a folder what it was at an instant, except for excluded or skipped files."""
     given = parameters(request, "prefix", "at", "skip_unknown", "exclude")
     folder = b"" if given.get("prefix") == b"" else _folder(given)
-    refuse_conditions(request.headers)
-    refuse_body(request, "a revert takes no content; put prefix and at into the URL")
     upstream.author = author(request)
     past = Past(upstream, folder)
     skips = skips_unknown(given)
@@ -192,8 +188,6 @@ async def purge_folder(request: Request, upstream: Upstream) -> Response:
 
 
 async def _purge(request: Request, upstream: Upstream, command: Purge) -> Response:
-    if has_conditions(request.headers):
-        raise Problem(HTTPStatus.BAD_REQUEST, "purging takes no conditions; leave out the If- headers")
     upstream.author = author(request)
     if isinstance(upstream, KeyedUpstream):
         return await keyed_versions.purge(upstream, command)

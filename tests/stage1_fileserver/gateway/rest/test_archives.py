@@ -95,8 +95,9 @@ def test_no_entry_leads_out_of_the_directory(web: Web) -> None:
         "at 12:30": "at 12:30",
     }
     web.write(*(f"unsafe/{each}" for each in entries))
-    web("PUT", "/files/unsafe/full/", b"content")
-    web("PUT", "/files/unsafe/", b"content")
+    with Client(f"127.0.0.1:{web.client_port}") as client:
+        client.write("unsafe/full/", b"content")
+        client.write("unsafe/", b"content")
     assert sorted(archive(web, "unsafe/").namelist()) == sorted([*entries.values(), "full/%2F", "%2F"])
 
 

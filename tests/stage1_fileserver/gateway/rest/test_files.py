@@ -203,7 +203,7 @@ def test_earlier_versions(web: Web, path: str) -> None:
         ("a+b;c=d&e@f:g", "a+b;c=d&e@f:g"),
         ("a%3Fb%23c", "a?b#c"),
         ("100%25", "100%"),
-        ("../a/./", "../a/./"),
+        ("../a/./b", "../a/./b"),
         pytest.param("x" * 1022, "x" * 1022, id="longest path"),
         pytest.param("%20" * 1022, "%20" * 1022, id="longest name"),
     ],
@@ -306,7 +306,7 @@ def test_conditions_with_dates(web: Web, path: str) -> None:
         assert web("GET", path, **headers).status == status, headers
     for method, query in (("PUT", ""), ("POST", "?append"), ("PATCH", "?expires_in=1"), ("DELETE", "")):
         assert web(method, path + query, If_Unmodified_Since=earlier).status == 412
-    assert web("PUT", path, b"two", If_Unmodified_Since=date, If_Modified_Since=later).status == 200
+    assert web("PUT", path, b"two", If_Unmodified_Since=date).status == 200
     assert web("PUT", f"{path}2", b"new", If_Unmodified_Since=earlier).status == 201
 
 
@@ -340,7 +340,7 @@ def test_caches_may_not_keep_errors(web: Web, target: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "name", [".", "..", "/", "odd//a", "odd/../b", "odd/?#&+;=%", "odd/%2F\\", "*", "odd/\uffff", "odd/x" + "é" * 122]
+    "name", [".", "..", "/.", "odd//a", "odd/../b", "odd/?#&+;=%", "odd/%2F\\", "*", "odd/\uffff", "odd/x" + "é" * 122]
 )
 def test_every_name_works_in_every_route(web: Web, name: str) -> None:
     quoted = quote(name, safe="")

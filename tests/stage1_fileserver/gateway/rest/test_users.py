@@ -72,7 +72,8 @@ def test_without_credentials_nothing_is_allowed(web: Web) -> None:
         ("GET", "/set?key=conf/a&val=1"),
         ("GET", "/delete?key=conf/a"),
     ):
-        answer = web(method, path, b"" if method in ("PUT", "POST") else None, Destination="/files/new")
+        headers = {"Destination": "/files/new"} if method in ("MOVE", "COPY") else {}
+        answer = web(method, path, b"" if method in ("PUT", "POST") else None, **headers)
         assert answer.status == 401, path
         assert answer.headers["www-authenticate"].startswith("Bearer ")
 

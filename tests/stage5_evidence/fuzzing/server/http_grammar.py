@@ -7,6 +7,7 @@ from base64 import b64encode
 from typing import Final
 from urllib.parse import quote_from_bytes
 
+from fileserver.gateway.rest import request_rules
 from tests.stage5_evidence.fuzzing.server import templates
 from tests.stage5_evidence.fuzzing.server.templates import NUMBERS, WORDS, Field, Flood, Grammar, Template
 
@@ -59,7 +60,10 @@ FIELDS: Final = {
         (b"/openapi.json", b"*", b"", b"//", b"//[", b"http://[", b"/page/x/..", b"/%73tatus", b"/status%0A"),
     ),
     "http": Field((b"HTTP/1.1", b"HTTP/1.0"), (b"", b"HTTP/2.0", b"HTTP/0.9", b"HTTP/1.11")),
-    "tags": Field((b"*", b'"1", W/"2"'), (*TEXTS, *(b'"%b"' % number for number in NUMBERS))),
+    "tags": Field(
+        (b"*", b'"1", W/"2"', b'"1-gzip"'),
+        (*TEXTS, b'"*"', b'""', b'"1%bx"' % (b"-gzip" * 6000), *(b'"%b"' % number for number in NUMBERS)),
+    ),
     "range": Field((b"bytes=0-1", b"bytes=-2", b"bytes=0-1,3-4"), [b"bytes=" + each for each in _LISTS]),
     "date": Field((b"Thu, 01 Jan 2026 00:00:00 GMT",), HTTP_DATES),
     "destination": Field(
@@ -77,6 +81,8 @@ FIELDS: Final = {
         ),
     ),
     "overwrite": Field((b"T", b"F"), (b"", b"t", b"\xff", *_LISTS)),
+    "encoding": Field((b"gzip", b"identity"), (*TEXTS, b"aws-chunked")),
+    "ruled_header": Field((b"Range",), [name.encode() for name in sorted(request_rules.HEADERS)]),
     "transfer": Field((b"MOVE", b"COPY"), ()),
     "host": Field((b"localhost", b"127.0.0.1:80"), _HOSTS),
     "origin": Field((b"http://localhost", b"null"), [b"http://" + host for host in _HOSTS]),
@@ -99,6 +105,7 @@ FIELDS: Final = {
         (b'{"steps": [{"do": "incr", "path": "a/counter"}, {"do": "copy", "path": "a/1", "to": "a/2"}]}',),
         (
             *(b'{"steps": [{"do": "write", "path": "%b", "text": "%b"}]}' % (word, word) for word in WORDS),
+            *(b'{"steps": [{"do": "create", "path": "%b", "base64": "AA=="}]}' % word for word in WORDS),
             *(b'{"steps": [{"do": "touch", "path": "a/1", "expires_in": %b}]}' % number for number in NUMBERS),
             *(b"", b"null", b"[" * 4000, b'{"steps": [%b{}]}' % (b"{}," * 30_000)),
         ),
@@ -136,6 +143,10 @@ _REQUESTS: Final = (
     _request("{method} /files/a/1", "Expires-In: {expiry}"),
     _request("PATCH /files/{name}", "Expires-In: {raw_seconds}"),
     _request("DELETE /files/{name}"),
+    _request("PUT /files/a/1", "Content-Encoding: {encoding}", body="{content}"),
+    _request("POST /files/a/1?append={amount}", "Content-Encoding: {encoding}", body="{content}"),
+    _request("{method} /files/a/1", "{ruled_header}: {text}"),
+    _request("PATCH /files/a/1?expires_in=60", _CHUNKED, body="{chunk_size}\r\n\r\n"),
     _request("POST /transaction", body="{steps_content}"),
     _request("PUT /files/{name}?lock&expires_in={seconds}", body="{content}"),
     _request("POST /files/{name}?append", "Idempotency-Key: {text}", body="{content}"),

@@ -1,0 +1,121 @@
+"""Whatever a request says is honoured or refused."""
+
+import gzip
+import json
+
+import pytest
+
+from fileserver.client import Client
+from fileserver.gateway.rest.routes.openapi import DESCRIPTION
+from tests.support.gateway import Web
+
+pytestmark = pytest.mark.full
+DATE = "Sun, 06 Nov 1994 08:49:37 GMT"
+OPERATIONS = [
+    (method.upper(), route.format(name="strict", version=1), operation)
+    for route, item in DESCRIPTION["paths"].items()
+    for method, operation in (item | item.get("x-additionalOperations", {})).items()
+    if "parameters" in operation
+]
+
+
+@pytest.mark.parametrize(
+    ("line", "header", "named"),
+    [
+        ("PUT", 'If-None-Match: "*"', "quotation marks"),
+        ("PUT", 'If-None-Match: ""', "If-None-Match"),
+        ("PUT", "If-None-Match: ", "if-none-match"),
+        ("DELETE", "If-Match: ", "if-match"),
+        ("DELETE", "If-Unmodified-Since: 1994-11-06", "If-Unmodified-Since"),
+        ("PUT", f"If-Modified-Since: {DATE}", "If-Unmodified-Since"),
+        ("PUT", 'ETag: "1"', "If-Match"),
+        ("PUT", "IfNoneMatch: *", "If-None-Match"),
+        ("PUT", "Overwrite: F", "If-None-Match"),
+        ("PUT", "Range: bytes=0-1", "Range"),
+        ("DELETE", "Content-Range: bytes 0-1/2", "Content-Range"),
+        ("DELETE", "Content-MD5: AAAAAAAAAAAAAAAAAAAAAA==", "md5"),
+        ("PUT", "X-Amz-Copy-Source: a/b", "S3 port"),
+        ("POST ?append", "X-Idempotency-Key: 1", "name is Idempotency-Key"),
+        ("POST ?append", "X-HTTP-Method-Override: PUT", "method"),
+        ("POST ?append", "File-Mode: 0600", "File-Mode"),
+        ("POST ?append=false", "", "append"),
+        ("POST ?append=undefined", "", "undefined"),
+        ("POST ?incr=", "", "incr"),
+        ("PUT ?expires_in=", "", "expires_in"),
+        ("GET ?version=", "", "version"),
+    ],
+)
+def test_a_slip_changes_nothing(web: Web, line: str, header: str, named: str) -> None:
+    method, _, query = line.partition(" ")
+    headers = dict([header.split(": ")]) if header else {}
+    etag = web("PUT", "/files/slip", b"1").etag
+    answer = web(method, f"/files/slip{query}", **headers)
+    assert answer.status == 400
+    assert named in answer.json["detail"]
+    assert web("GET", "/files/slip").etag == etag
+
+
+def test_values_that_ask_for_the_default_are_accepted(web: Web, path: str) -> None:
+    assert web("PUT", path, b"1", Overwrite="T").status == 201
+    for value in ("", "True", "1"):
+        assert web("POST", f"{path}?append={value}", b"0", Content_Encoding="identity").status == 200
+    assert web("POST", f"{path}?append=false&incr").body == b"1001"
+
+
+def test_every_operation_takes_a_body_or_refuses_it(web: Web) -> None:
+    for method, target, operation in OPERATIONS:
+        if operation["operationId"] != "writeFile":
+            assert web(method, target, b"x", Content_Encoding="gzip").status == 415, (method, target)
+        takes_body = "requestBody" in operation or operation["operationId"] == "acquireLock"
+        if not takes_body and method not in ("GET", "HEAD"):
+            assert "takes no content" in web(method, target, b'{"version": 7}').json["detail"], (method, target)
+    assert web("PUT", "/files/strict?lock&expires_in=9", b"x", Content_Encoding="gzip").status == 415
+
+
+@pytest.mark.parametrize("framing", [{"Transfer_Encoding": "chunked"}, {"Content_Length": "00"}])
+def test_an_empty_body_is_no_content(web: Web, path: str, framing: dict[str, str]) -> None:
+    body = b"0\r\n\r\n" if "Transfer_Encoding" in framing else b""
+    assert web("POST", f"{path}?incr=2", body, **framing).body == b"2"
+    assert web("PATCH", path, body, Expires_In="9", Idempotency_Key=path, **framing).status == 200
+    assert web("PATCH", path, Expires_In="9", Idempotency_Key=path).status == 200
+    assert web("DELETE", path, body, Content_Encoding="gzip", **framing).status == 204
+    assert web("PUT", f"{path}/", body, **framing).status == 201
+
+
+def test_a_folder_gets_no_content(web: Web) -> None:
+    steps = [{"do": "create", "path": "hollow/", "text": "x"}]
+    answers = [
+        web("PUT", "/files/hollow/", b"x"),
+        web("POST", "/files/hollow/?append", iter([b"x"])),
+        web("POST", "/files/hollow/?incr=1"),
+        web("GET", "/set?key=hollow/&val=x"),
+        web("POST", "/transaction", json.dumps({"steps": steps})),
+    ]
+    assert all("folder" in answer.json["detail"] for answer in answers)
+    assert web.paths("hollow/") == []
+
+
+@pytest.mark.parametrize("size", [10, 2 << 20])
+def test_the_encoding_stays_with_the_content(web: Web, path: str, size: int) -> None:
+    content = gzip.compress(bytes(size), compresslevel=0)
+    web("PUT", path, content, Content_Encoding="gzip")
+    whole = web("GET", path), web("GET", path.replace("/files/", "/get?key="))
+    for answer in (*whole, web("HEAD", path), web("GET", path, Range="bytes=0-1")):
+        assert answer.headers["content-encoding"] == "gzip"
+    assert [answer.body for answer in whole] == [content, content]
+    assert "content-encoding" not in web("GET", path, Accept="application/x-quintet-stored").headers
+    web("PUT", path, b"plain", Keep_Attributes="true")
+    assert "content-encoding" not in web("GET", path).headers
+
+
+def test_an_attribute_cannot_add_a_header(web: Web) -> None:
+    with Client(f"127.0.0.1:{web.client_port}") as client:
+        client.write("encoded", b"x", attributes={"content-encoding": "gzip\r\nA: b"})
+    assert web("GET", "/files/encoded").headers.keys().isdisjoint(("a", "content-encoding"))
+
+
+@pytest.mark.parametrize("form", ['"{}-gzip"', 'W/"{}-zstd"', '"{}--gzip"', '"{}-br"'])
+def test_the_etag_of_a_compressing_proxy_means_the_version(web: Web, form: str) -> None:
+    tag = form.format(web("PUT", "/files/proxied", b"1").etag.strip('"'))
+    assert web("GET", "/files/proxied", If_None_Match=tag).status == 304
+    assert [web("PUT", "/files/proxied", b"2", If_Match=tag).status for _ in range(2)] == [200, 412]
