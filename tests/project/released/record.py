@@ -133,7 +133,9 @@ def served():
 
     with cluster() as running:
         for path, methods in json.loads(get("/openapi.json"))["paths"].items():
-            yield from (f"route {path} {method}" for method in methods if method != "parameters")
+            # The records know MOVE and COPY by the former name of their extension, which generators refuse.
+            keys = (key.replace("x-additional", "x-oai-additional") for key in methods)
+            yield from (f"route {path} {key}" for key in keys if key != "parameters")
         get("/", "s3")
         yield from (f"status {key}" for key in json.loads(get("/status")))
         yield from (f"metric {each}" for each in re.findall(r"^# TYPE (quintet_.*)", get("/metrics"), re.MULTILINE))

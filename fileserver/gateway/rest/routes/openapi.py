@@ -2,6 +2,9 @@
 
 ``/session`` isn't among them. It is for the web page, whose cookie replaces the header that programs send. Nor are
 the page's other routes (:mod:`fileserver.gateway.rest.routes.overviews`).
+
+Client generators support only a part of OpenAPI. So each value has one type, each integer a format, and each pattern
+matches the whole value. ``test_generated_clients.py`` runs the generators.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ from typing import Any, Final, TypeAlias
 from fileserver import __version__
 from fileserver.client.arguments import DEFAULT_LINK_SECONDS
 from fileserver.gateway.rest.attribute_headers import MODE_PATTERN
+from fileserver.gateway.rest.encodings import CODINGS_PATTERN
 from fileserver.gateway.rest.idempotency import KEY_LENGTH_MAX
 from fileserver.gateway.rest.routes.locks import WAIT_SECONDS_MAX
 from fileserver.gateway.rest.routes.rules import DAYS_MAX, VERSIONS_MAX
@@ -26,14 +30,19 @@ Json: TypeAlias = dict[str, Any]
 
 _AMOUNT: Final[Json] = {"type": "integer", "format": "int64", "minimum": COUNTER_MIN, "maximum": COUNTER_MAX}
 _WHOLE: Final[Json] = {"type": "integer", "format": "int64", "minimum": 0, "maximum": 10**18 - 1}
-_SECONDS: Final[Json] = {"type": "integer", "minimum": 0, "maximum": MAX_EXPTIME_SECONDS}
-_EXPIRY: Final[Json] = {"anyOf": [_SECONDS, {"type": "string", "enum": ["keep"]}]}
+_SECONDS: Final[Json] = {**_WHOLE, "maximum": MAX_EXPTIME_SECONDS}
+_EXPIRY: Final[Json] = {"type": "string", "pattern": "^([0-9]{1,13}|keep)$"}
+_NULLABLE_WHOLE: Final[Json] = {**_WHOLE, "type": ["integer", "null"]}
+_BOOLEAN: Final[Json] = {"type": "boolean"}
 _TEXT: Final[Json] = {"type": "string"}
 _PATH: Final[Json] = {"type": "string", "minLength": 1, "maxLength": PATH_BYTES_MAX}
-_NULLABLE_SECONDS: Final[Json] = {"type": ["integer", "null"], "minimum": 1, "description": "null: never"}
+_NULLABLE_SECONDS: Final[Json] = {**_NULLABLE_WHOLE, "minimum": 1, "description": "null: never"}
 _TAG: Final = r'((W/)?"[!#-~]*"|[0-9]+)'
 _TAGS: Final[Json] = {"type": "string", "pattern": rf"^(\*|{_TAG}(, {_TAG})*)$"}
-_ANYTHING: Final[Json] = {"*/*": {"schema": {}}}
+_BINARY: Final[Json] = {"schema": {**_TEXT, "format": "binary"}}
+_ANYTHING: Final[Json] = {"application/octet-stream": _BINARY, "*/*": _BINARY}
+"""A file can have any type, but generators return bytes only for the first of these."""
+_CODINGS: Final[Json] = {**_TEXT, "pattern": f"^{CODINGS_PATTERN}$"}
 _PLAIN: Final[Json] = {"text/plain": {"schema": _TEXT}}
 
 
@@ -48,40 +57,44 @@ _FILE: Final = _object(
     {**_NAMES, "version": _WHOLE, "size": _WHOLE, "expires_in": _NULLABLE_SECONDS, "modified": _MODIFIED}
 )
 _DATE: Final[Json] = {"type": "string", "format": "date-time"}
-_WHEN: Final[Json] = {"type": "string", "anyOf": [{"pattern": "^[0-9]{1,18}$"}, {"format": "date-time"}]}
-_FOLDER: Final[Json] = {**_PATH, "pattern": "/$"}
+_WHEN: Final[Json] = {**_TEXT, "pattern": "^([0-9]{1,18}|[0-9]{4}-.+)$"}
+_FOLDER: Final[Json] = {**_PATH, "pattern": r"^[\s\S]*[/]$"}
 _INSTANT: Final = _object(
     {"version": _WHOLE, "date": {**_MODIFIED, "description": "of the last change up to that version"}}
 )
 _VERSION: Final = _object(
     {**_FILE["properties"], "attributes": {"type": "object", "additionalProperties": _TEXT}, "client": _CLIENT},
-    deleted={"const": True, "description": "it is a deletion"},
-    kept={"const": True, "description": "a rule keeps it"},
-    latest={"const": True, "description": "it is the current version, or the deletion that is in effect"},
+    deleted={**_BOOLEAN, "description": "it is a deletion"},
+    kept={**_BOOLEAN, "description": "a rule keeps it"},
+    latest={**_BOOLEAN, "description": "it is the current version, or the deletion that is in effect"},
     replaced={**_DATE, "description": "when a kept version was replaced or deleted"},
     renamed={**_DATE, "description": "when it got this path, if that was after it was written"},
     age={**_WHOLE, "description": "seconds since the change, if only the history has it"},
     id={**_WHOLE, "description": "S3's version id, if that isn't the version"},
-    null={"const": True, "description": "it is S3's null version"},
-    retention={"enum": ["governance", "compliance"], "description": "its mode under S3 Object Lock"},
+    null={**_BOOLEAN, "description": "it is S3's null version"},
+    retention={**_TEXT, "enum": ["governance", "compliance"], "description": "its mode under S3 Object Lock"},
     retain_until={**_DATE, "description": "when that retention ends"},
-    legal_hold={"const": True, "description": "it has a legal hold"},
+    legal_hold={**_BOOLEAN, "description": "it has a legal hold"},
 )
 _USAGE: Final[Json] = {
-    "type": ["integer", "null"],
+    **_NULLABLE_WHOLE,
     "description": "under the rule's prefix; null if you asked for a longer one, and 0 unless you may read all of it",
 }
 _RULE: Final = _object(
     {
         "prefix": _TEXT,
-        "state": {"enum": ["keeping", "suspended", "ended"], "description": "an ended rule lasts as its versions do"},
-        "days": {"type": ["number", "null"], "description": "null: for ever"},
-        "versions": {"type": ["integer", "null"], "description": "for each file; null: any number"},
+        "state": {
+            **_TEXT,
+            "enum": ["keeping", "suspended", "ended"],
+            "description": "an ended rule lasts as its versions do",
+        },
+        "days": {"type": ["number", "null"], "format": "double", "description": "null: for ever"},
+        "versions": {**_NULLABLE_WHOLE, "description": "for each file; null: any number"},
         "known_since": {**_INSTANT, "type": ["object", "null"], "description": "no earlier state is known"},
         "kept_versions": _USAGE,
         "kept_bytes": _USAGE,
-        "locked": {"type": "boolean", "description": "whether each version is protected for the rule's days"},
-        "object_lock": {"type": "boolean", "description": "whether the prefix is a bucket with S3 Object Lock"},
+        "locked": {**_BOOLEAN, "description": "whether each version is protected for the rule's days"},
+        "object_lock": {**_BOOLEAN, "description": "whether the prefix is a bucket with S3 Object Lock"},
         "unlocked": {"type": "array", "items": _TEXT, "description": "longer prefixes that the operator has unlocked"},
     }
 )
@@ -89,7 +102,7 @@ _LINK: Final = _object({"url": {**_TEXT, "format": "uri"}, "expires_in": _SECOND
 _CHANGE: Final = _object(
     {
         "version": _WHOLE,
-        "what": {"enum": ["write", "append", "delete", "expire"]},
+        "what": {**_TEXT, "enum": ["write", "append", "delete", "expire"]},
         **_NAMES,
         "size": {**_WHOLE, "description": "the bytes that were written or appended"},
         "age": {**_WHOLE, "description": "seconds since the change"},
@@ -100,7 +113,7 @@ _SERVER: Final = _object(
     {
         "id": _WHOLE,
         "http": {**_TEXT, "description": "the address of its HTTP port"},
-        "voter": {"type": "boolean", "description": "whether it counts for majorities"},
+        "voter": {**_BOOLEAN, "description": "whether it counts for majorities"},
         "status": {"type": ["object", "null"], "description": "as in /status; null if it doesn't answer"},
     },
     why={**_TEXT, "description": "why there is no status"},
@@ -109,10 +122,10 @@ _CLUSTER: Final[Json] = {
     "cluster": {**_TEXT, "description": "its name"},
     "id": {**_WHOLE, "description": "the server that answers"},
     "max_file_bytes": _WHOLE,
-    "keeps_history": {"type": "boolean"},
+    "keeps_history": _BOOLEAN,
 }
 _PROBLEM: Final = _object(
-    {"title": _TEXT, "status": {"type": "integer"}, "detail": _TEXT},
+    {"title": _TEXT, "status": {"type": "integer", "format": "int32"}, "detail": _TEXT},
     known_since={**_INSTANT, "description": "with 410 for `at`: from when on the state is known"},
     path={**_TEXT, "description": "with 412 for a transaction: the file of the first condition that failed"},
     version={**_WHOLE, "description": "the current version of that file; 0 if it is missing"},
@@ -126,7 +139,7 @@ def _step_field(name: str, description: str, schema: Json) -> Json:
     return {name: {**schema, "description": f"for {', '.join(actions)}: {description}"}}
 
 
-# One flat object gives simpler generated clients than a union of eight.
+# One flat object gives simpler generated clients than a union of all kinds.
 _STEP: Final = _object(
     {"do": {**_TEXT, "enum": [*STEPS]}, "path": _PATH},
     **_step_field("version", "the version that the file must have; 0: it must not exist", _WHOLE),
@@ -134,7 +147,7 @@ _STEP: Final = _object(
     **_step_field("base64", "the content, instead of text", _TEXT),
     **_step_field("by", "the amount; by default 1", _AMOUNT),
     **_step_field("to", "the new path", _PATH),
-    **_step_field("expires_in", "seconds; 0: never; write and append also take `keep`", _EXPIRY),
+    **_step_field("expires_in", "seconds; 0: never", _SECONDS),
 ) | {"additionalProperties": False}
 _STEPS: Final[Json] = {
     "type": "array",
@@ -163,6 +176,7 @@ _PROBLEMS: Final[Json] = {
     "410": _problem("That version, or the state at that instant, is no longer known."),
     "412": _problem("A condition isn't met.", "ETag"),
     "413": _problem("The file would become too large."),
+    "415": _problem("The body has a Content-Encoding that this request can't store."),
     "416": _problem("The file is shorter.", "Content-Range"),
     "422": _problem("The Idempotency-Key was used for another request."),
     "503": _problem("Overloaded, or without a leader. Nothing was changed; try again.", "Retry-After"),
@@ -220,6 +234,7 @@ _HEADER_PARAMETERS: Final = (
         {**_TEXT, "pattern": "^[!-~]([ -~]*[!-~])?$", "maxLength": KEY_LENGTH_MAX},
     ),
     _header("Keep-Attributes", "Keep all that don't describe the content.", {**_TEXT, "enum": ["true", "false"]}),
+    _header("Content-Encoding", "How the body is compressed. Reads return this header.", _CODINGS),
     _header("File-Mode", "The attribute mode.", {**_TEXT, "pattern": f"^{MODE_PATTERN}$"}),
     _header(
         "Client-Name",
@@ -233,38 +248,40 @@ _HEADER_PARAMETERS: Final = (
     _header("If-Modified-Since", "Only if the file is newer than this date.", _TEXT),
     _header("If-Unmodified-Since", "Only if it isn't newer than this date.", _TEXT),
     _header("Destination", "The new URL, such as `/files/new`.", _TEXT, required=True),
-    _header("Overwrite", "`F`: only if the destination doesn't exist.", {"enum": ["T", "F"]}),
+    _header("Overwrite", "`F`: only if the destination doesn't exist.", {**_TEXT, "enum": ["T", "F"]}),
     _header("Last-Event-ID", "The same; browsers send it after a pause.", _WHOLE),
 )
 _PARAMETERS: Final[Json] = {
     "name": _parameter("path", "name", "The path of a file. `/` may be left as it is.", _PATH, required=True),
     "version": _query("version", "Read the file as this change left it.", _WHOLE),
     "at": _query("at", "Show the state at this version or date. That needs a rule.", _WHEN),
-    "skip_unknown": _query("skip_unknown", "Leave out files that aren't known at `at`.", {"type": "boolean"}),
+    "skip_unknown": _query("skip_unknown", "Leave out files that aren't known at `at`.", _BOOLEAN),
     "exclude": _query("exclude", "Patterns of `.gitignore` for files to leave alone, one per line.", _TEXT),
     "reverted_at": _required("at", "The version or date to go back to.", _WHEN),
     "reverted_version": _required("version", "An earlier version.", _WHOLE),
     "reverted_prefix": _required(
-        "prefix", "A folder with its final `/`; empty for all files.", {**_FOLDER, "minLength": 0, "pattern": "^$|/$"}
+        "prefix",
+        "A folder with its final `/`; empty for all files.",
+        {**_FOLDER, "minLength": 0, "pattern": r"^([\s\S]*[/])?$"},
     ),
     "purged_version": _required("version", "A kept version, or `all`.", {**_TEXT, "pattern": "^([0-9]{1,18}|all)$"}),
     "purged_prefix": _required("prefix", "A folder with its final `/`.", _FOLDER),
     "before": _query("before", "Only versions below this one, such as the last `next`.", _WHOLE),
     "page_limit": _query("limit", f"How many to return; by default and at most {LISTED_MAX}.", _WHOLE),
     "rule_prefix": _required("prefix", "The beginning of the paths; empty for all.", {**_PATH, "minLength": 0}),
-    "lock": _query("lock", "Protect versions for `days`, even from admins. Excludes `versions`.", {"type": "boolean"}),
-    "dry_run": _query("dry_run", "Only count the kept versions that would be removed.", {"type": "boolean"}),
+    "lock": _query("lock", "Protect versions for `days`, even from admins. Excludes `versions`.", _BOOLEAN),
+    "dry_run": _query("dry_run", "Only count the kept versions that would be removed.", _BOOLEAN),
     "days": _query(
         "days",
         "How long a version stays after it was replaced; 0 or missing: for ever.",
-        {"type": "number", "minimum": 0, "maximum": DAYS_MAX},
+        {"type": "number", "format": "double", "minimum": 0, "maximum": DAYS_MAX},
     ),
     "versions": _query(
         "versions",
         "How many kept versions a file can have; 0 or missing: any number.",
         {**_WHOLE, "maximum": VERSIONS_MAX},
     ),
-    "expires_in": _query("expires_in", "The same as Expires-In. If both are given, they must agree.", _EXPIRY),
+    "expires_in": _query("expires_in", "Seconds, as in Expires-In. If both are given, they must agree.", _SECONDS),
     "new_expiry": _required("expires_in", "Seconds from now; 0: never. Expires-In can have it instead.", _SECONDS),
     "take_lock": _query(
         "lock",
@@ -272,15 +289,15 @@ _PARAMETERS: Final[Json] = {
         {**_TEXT, "enum": ["true", "false", ""]},
         allowEmptyValue=True,
     ),
-    "append": _query("append", "Append the body. Needs no value.", _TEXT, allowEmptyValue=True),
+    "append": _query("append", "Append the body. Send `true`, or no value.", _TEXT, allowEmptyValue=True),
     "incr": _query(
         "incr",
         "Add this to the integer in the file; a missing file counts as 0. An expiry applies only to a new file.",
         _AMOUNT,
     ),
-    "delimiter": _query("delimiter", "List `folders` instead of the files in them.", {"enum": ["/", ""]}),
+    "delimiter": _query("delimiter", "List `folders` instead of the files in them.", {**_TEXT, "enum": ["/", ""]}),
     "format": _query(
-        "format", "`zip` returns the files themselves, and takes only `prefix`.", {"enum": ["json", "zip", ""]}
+        "format", "`zip` returns the files themselves, and takes only `prefix`.", {**_TEXT, "enum": ["json", "zip", ""]}
     ),
     "deleted_prefix": _required("prefix", "The beginning of the paths.", _PATH),
     "prefix": _query("prefix", "Only files whose paths begin with this.", _TEXT),
@@ -307,19 +324,17 @@ _PARAMETERS: Final[Json] = {
     "link_expiry": _query(
         "expires_in",
         "Seconds until the link expires.",
-        {"type": "integer", "minimum": 1, "maximum": EXPIRES_SECONDS_MAX, "default": DEFAULT_LINK_SECONDS},
+        {**_WHOLE, "minimum": 1, "maximum": EXPIRES_SECONDS_MAX, "default": DEFAULT_LINK_SECONDS},
     ),
     "endpoint": _query("endpoint", "The URL at which the recipients reach the S3 port.", _TEXT),
-    "preview": _query("preview", "Let a browser show the file in its viewer.", {"enum": ["pdf"]}),
+    "preview": _query("preview", "Let a browser show the file in its viewer.", {**_TEXT, "enum": ["pdf"]}),
     "replaced_path": _required("path", "The path.", _PATH),
     "val": _required("val", "The content.", _TEXT),
     **{each["name"]: each for each in _HEADER_PARAMETERS},
 }
 _CONDITIONS: Final = ("If-Match", "If-None-Match", "If-Unmodified-Since")
 _OF_FILES: Final = ("ETag", "Last-Modified", "Expires-In", "At-Version", "At-Date")
-_BODY: Final[Json] = {
-    "requestBody": {"content": {"application/octet-stream": {"schema": {**_TEXT, "format": "binary"}}}}
-}
+_BODY: Final[Json] = {"requestBody": {"content": {"application/octet-stream": _BINARY}}}
 _WRITTEN: Final[Json] = {"200": _empty("Changed.", "ETag"), "201": _empty("Created.", "ETag")}
 
 
@@ -331,6 +346,15 @@ def _read(summary: str, whole: Json) -> Json:
     }
     parameters = ("version", "at", "preview", *_CONDITIONS, "If-Modified-Since", "Range", "If-Range")
     return _operation(summary, responses, "404", "410", "412", "416", parameters=parameters)
+
+
+def _without_content(operation: Json) -> Json:
+    """Describe a HEAD. A generated client would otherwise try to parse the empty body of an error."""
+    responses = {}
+    for code, declared in operation["responses"].items():
+        response = _PROBLEMS.get(code, declared)
+        responses[code] = _empty(response["description"], *response.get("headers", ()))
+    return operation | {"responses": responses}
 
 
 def _transfer(summary: str, *headers: str) -> Json:
@@ -355,7 +379,7 @@ _UNKNOWN: Final[Json] = {
 }
 _LIST: Final = _list_of(
     "files",
-    "File",
+    "FileEntry",
     {
         "next": {"type": ["string", "null"], "description": "the name of the last entry if there are more"},
         "version": {**_WHOLE, "description": "a watch after the first page's version misses no change"},
@@ -365,13 +389,13 @@ _LIST: Final = _list_of(
     at={**_INSTANT, "description": "the instant that `at` has chosen; pass its version for further pages"},
 )
 _VERSIONS: Final = _list_of(
-    "versions", "Version", {"next": {"type": ["integer", "null"], "description": "the `before` of the next page"}}
+    "versions", "Version", {"next": {**_NULLABLE_WHOLE, "description": "the `before` of the next page"}}
 )
 _DELETED: Final = _list_of(
     "files", "Version", {"next": {"type": ["string", "null"], "description": "the `after` of the next page"}}
 )
 _RULES: Final = _list_of(
-    "rules", "Rule", {"is_admin": {"type": "boolean", "description": "whether you may change rules with this prefix"}}
+    "rules", "Rule", {"is_admin": {**_BOOLEAN, "description": "whether you may change rules with this prefix"}}
 )
 _REMOVALS: Final = _object({"removed_versions": _WHOLE, "removed_bytes": _WHOLE})
 _TRUNCATED_AT: Final = {**_WHOLE, "description": "without from: changes before this version have left the history"}
@@ -393,7 +417,7 @@ _PURGED: Final[Json] = {"204": _empty("Removed for good.", "Version-Count")}
 _OPERATIONS: Final[Json] = {
     "GET /files listFiles": _operation(
         "List files by path, or download them",
-        {"200": _ok("The files.", {**_LIST, "application/zip": {"schema": {}}})},
+        {"200": _ok("The files.", {**_LIST, "application/zip": _BINARY})},
         *("404", "410"),
         parameters=("prefix", "after_name", "limit", "delimiter", "format", "at", "skip_unknown"),
     ),
@@ -404,15 +428,16 @@ _OPERATIONS: Final[Json] = {
         parameters=("deleted_prefix", "Client-Name"),
     ),
     "GET /files/{name} readFile": _read("Read a file", _ok("The content.", _ANYTHING, *_OF_FILES)),
-    "HEAD /files/{name} statFile": _read("Look at a file", _empty("It exists.", *_OF_FILES)),
+    "HEAD /files/{name} statFile": _without_content(_read("Look at a file", _empty("It exists.", *_OF_FILES))),
     "PUT /files/{name} writeFile": _change(
         "Create or replace a file",
         _WRITTEN,
-        *("408", "412", "413", "504", "507"),
+        *("408", "412", "413", "415", "504", "507"),
         parameters=(
             *_CONDITIONS,
-            "Expires-In",
             "expires_in",
+            "Expires-In",
+            "Content-Encoding",
             "take_lock",
             "Keep-Attributes",
             "File-Mode",
@@ -423,8 +448,8 @@ _OPERATIONS: Final[Json] = {
     "POST /files/{name} appendOrIncrement": _change(
         "Append to a file or increment a counter, creating it if necessary",
         {**_WRITTEN, "200": _ok("Changed. After `incr`, the body is the new number.", _PLAIN, "ETag")},
-        *("408", "412", "413", "504", "507"),
-        parameters=("append", "incr", *_CONDITIONS, "Expires-In", "expires_in", "Client-Name"),
+        *("408", "412", "413", "415", "504", "507"),
+        parameters=("append", "incr", *_CONDITIONS, "expires_in", "Expires-In", "Client-Name"),
         description="Send either `append` with a body, or `incr` without one.",
         **_BODY,
     ),
@@ -445,7 +470,7 @@ _OPERATIONS: Final[Json] = {
     "POST /transaction runTransaction": _change(
         "Apply all steps at one instant, or none",
         {"200": _ok("Applied. The changes have consecutive versions up to this.", _json(_object({"version": _WHOLE})))},
-        *("408", "409", "412", "413", "504", "507"),
+        *("408", "409", "412", "413", "415", "504", "507"),
         parameters=("Client-Name",),
         requestBody={"required": True, "content": _json({"$ref": "#/components/schemas/Transaction"})},
     ),
@@ -457,10 +482,10 @@ _OPERATIONS: Final[Json] = {
             ),
             "409": _problem("The lock is still held, or others are ahead in its queue."),
         },
-        *("408", "413", "504", "507"),
+        *("408", "413", "415", "504", "507"),
         parameters=("lock_expiry", "lock_wait", "Client-Name"),
-        description="The optional body says who holds the lock. After waiting, renew it to know when its lease ends.",
-        **_BODY,
+        # The optional body isn't declared, because Go's generated client fails unless it gets one.
+        description="Client-Name says who holds the lock. After waiting, renew it to know when its lease ends.",
     ),
     "PATCH /locks/{name} renewLock": _change(
         "Renew the lease of a lock",
@@ -575,10 +600,11 @@ def _paths() -> Json:
         operation = {"operationId": operation_id, **description}
         item = paths.setdefault(path, {})
         if parameter := _PLACEHOLDERS.get(path.rpartition("/")[2]):
-            item["parameters"] = [{"$ref": f"#/components/parameters/{parameter}"}]
+            # Generators would put a parameter of the whole path after the operation's own arguments.
+            operation["parameters"] = [{"$ref": f"#/components/parameters/{parameter}"}, *operation["parameters"]]
         if method in ("MOVE", "COPY"):
             # OpenAPI 3.1 has no place for other methods. This extension is what 3.2 calls additionalOperations.
-            item.setdefault("x-oai-additionalOperations", {})[method] = operation
+            item.setdefault("x-additionalOperations", {})[method] = operation
         else:
             item[method.lower()] = operation
     return paths
@@ -599,7 +625,7 @@ DESCRIPTION: Final[Json] = {
             "bearer": {"type": "http", "scheme": "bearer", "description": "The user, a dot, and the token."},
         },
         "schemas": {
-            "File": _FILE,
+            "FileEntry": _FILE,
             "Version": _VERSION,
             "Rule": _RULE,
             "Change": _CHANGE,

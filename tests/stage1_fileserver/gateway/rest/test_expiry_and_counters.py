@@ -66,7 +66,7 @@ def test_contradictory_or_meaningless_expiries_are_rejected(web: Web, path: str)
 
 def test_every_route_declares_an_expiry_or_rejects_it(web: Web) -> None:
     for route, item in DESCRIPTION["paths"].items():
-        operations = item | item.get("x-oai-additionalOperations", {})
+        operations = item | item.get("x-additionalOperations", {})
         for method, operation in operations.items():
             if "parameters" not in operation or "expir" in str(operation["parameters"]).lower():
                 continue
