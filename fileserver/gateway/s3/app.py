@@ -50,6 +50,8 @@ from fileserver.model.errors import Busy, Error, Reason, Redirect
 _logger: Final = logging.getLogger(__name__)
 _REPLAYED_BYTES_MAX: Final = 1 << 20
 _BAD_BUCKET: Final = "A bucket in the host name can have only letters, digits, dots, hyphens and underscores."
+_CONTROL_PATH: Final = b"/v20180820/"
+_NO_CONTROL: Final = "S3 Control isn't supported. For a bucket's tags, use GetBucketTagging and PutBucketTagging."
 _is_bucket: Final = re.compile(r"[-\w.]+", re.ASCII).fullmatch
 
 
@@ -109,6 +111,8 @@ class S3Api:
         origins = self._guard.origins
         host = request.headers.get("host", "")
         await self._guard.check(partial(origins.s3_host_refusal, host))
+        if "x-amz-account-id" in request.headers and request.raw_path.startswith(_CONTROL_PATH):
+            return _refuse_s3_control(request)
         if bucket := origins.bucket_in(host):
             if not _is_bucket(bucket):
                 raise S3Error("InvalidBucketName", _BAD_BUCKET, BucketName=bucket)
@@ -218,6 +222,16 @@ class _RecordedBody:
 
     def rewind(self) -> None:
         self._position = 0
+
+
+def _refuse_s3_control(request: Request) -> Response:
+    """Return an error in the format that S3 Control shares with STS.
+
+    For tags, the code is that of Amazon's regions without this feature. OpenTofu then falls back to S3's own requests.
+    """
+    is_for_tags = request.raw_path.startswith(_CONTROL_PATH + b"tags/")
+    code = "MethodNotAllowed" if is_for_tags else "NotImplemented"
+    return sts.error_response(S3Error(code, _NO_CONTROL))
 
 
 def _may_have_wrong_bucket(request: Request, error: S3Error) -> bool:

@@ -419,7 +419,11 @@ def _trimmed(value: str) -> str:
 
 
 def _mismatch(**fields: str) -> S3Error:
-    return S3Error("SignatureDoesNotMatch", "The signature is wrong. Check the secret key.", None, **fields)
+    why = (
+        "The signature is wrong. Check the secret key. "
+        "If that is right, a proxy may have changed the host or its port, the path, or a signed header."
+    )
+    return S3Error("SignatureDoesNotMatch", why, None, **fields)
 
 
 def _bad_authorization(why: str) -> S3Error:

@@ -290,3 +290,28 @@ def test_the_aws_provider_of_opentofu(run_as_owner, quintet_cluster):
     assert "No changes." in run_as_owner("site.tf", 'provider "aws"', script)
     with Client(quintet_cluster.servers, auth=quintet_cluster.operator) as operator:
         assert not operator.list("site/")
+
+
+@pytest.mark.slow
+@needs("tofu")
+@pytest.mark.skipif(not TOFU_PLUGINS, reason="TOFU_PLUGIN_DIR isn't set")
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("knows_account", [True, False])
+def test_opentofu_manages_a_protected_bucket(tmp_path, knows_account):
+    """With an account id, the provider asks S3 Control for tags, at a host name that begins with that id."""
+    with cluster(encrypted_disks=True) as own, Client(own.servers) as client:
+        reader = Reader(own, tmp_path)
+        provider = reader.block('provider "aws"')
+        if knows_account:
+            provider = re.sub(r".*skip_(credentials|requesting).*\n", "", provider)
+        (tmp_path / "main.tf").write_text(provider + (APPLICATIONS / "vault.tf").read_text())
+        # With the server as its proxy, the provider needs no DNS, and can reach nothing else.
+        script = f"""
+            export HTTP_PROXY=$AWS_ENDPOINT_URL HTTPS_PROXY=$AWS_ENDPOINT_URL
+            tofu init -plugin-dir={shlex.quote(TOFU_PLUGINS)}
+            tofu apply -auto-approve
+            tofu plan -detailed-exitcode
+            tofu destroy -auto-approve
+        """
+        assert "4 destroyed" in reader.run(script)
+        assert not client.list("vault/")

@@ -54,7 +54,14 @@ def required_date(name: str, text: str) -> int:
 def tags_in(name: str, value: str) -> frozenset[str]:
     """Return the ETags in a header, which may lack their quotation marks. ``If-Match`` never matches a weak one."""
     tags = value.replace("W/", "") if name.endswith("none-match") else value
-    return frozenset(tag.strip().strip('"') for tag in tags.split(","))
+    return frozenset(http.without_proxy_suffix(tag.strip().strip('"')) for tag in tags.split(","))
+
+
+def _change_tags(name: str, value: str) -> frozenset[str]:
+    tags = tags_in(name, value)
+    if name.endswith("none-match") and not any(tags):
+        raise invalid_argument(name, value, f"An empty {name} would protect nothing. Send * or an ETag.")
+    return tags
 
 
 def failed(condition: str) -> S3Error:
@@ -73,7 +80,9 @@ class Conditions(http.Conditions):
 
         A read ignores a malformed date, as RFC 9110 demands. A change mustn't.
         """
-        return cls.parse(headers, tags_in, _read_date if is_read else _change_date, prefix)
+        if is_read:
+            return cls.parse(headers, tags_in, _read_date, prefix)
+        return cls.parse(headers, _change_tags, _change_date, prefix)
 
     async def for_object(self, call: S3Call, name: Name, file: File, version: Version | None = None) -> Conditions:
         """Return the conditions with the date at which the object was renamed, if they need it."""

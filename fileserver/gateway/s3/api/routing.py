@@ -77,7 +77,7 @@ _ROUTES: Final = {
     "DELETE bucket cors": _Route(cors.delete_cors),
     "GET bucket encryption": _Route(encryption.get_encryption),
     "PUT bucket encryption": _Route(encryption.put_encryption),
-    "DELETE bucket encryption": _Route(partial(settings.confirm, status=204)),  # As at Amazon, the default remains.
+    "DELETE bucket encryption": _Route(partial(delete_document, name=encryption.DOCUMENT)),  # AES256 remains.
     "GET bucket tagging": _Route(tagging.get_bucket_tags),
     "PUT bucket tagging": _Route(tagging.put_bucket_tags),
     "DELETE bucket tagging": _Route(partial(delete_document, name=tagging.DOCUMENT)),

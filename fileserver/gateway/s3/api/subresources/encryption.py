@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
 from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import S3Call, xml_response
+from fileserver.gateway.s3.api.subresources import bucket_settings
 from fileserver.gateway.s3.api.subresources.settings import confirm
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.problems import named
 
 HEADER: Final = "x-amz-server-side-encryption"
+DOCUMENT: Final = "encryption"
+"""Lists the options that were set. They have no effect without KMS and customer keys, but tools read them back."""
+_BUCKET_KEY: Final = "BucketKeyEnabled"
+_BLOCKED: Final = "BlockedEncryptionTypes"
 _ALGORITHM: Final = "AES256"
 _ROOT: Final = "ServerSideEncryptionConfiguration"
 _DEFAULT: Final = "ApplyServerSideEncryptionByDefault"
@@ -23,8 +29,8 @@ _ACCEPTED_TEXTS: Final = {
     _DEFAULT: ("",),
     "SSEAlgorithm": (_ALGORITHM,),
     "KMSMasterKeyID": ("",),
-    "BucketKeyEnabled": ("false", "true"),  # Bucket keys affect only KMS, but many modules always set this.
-    "BlockedEncryptionTypes": ("",),
+    _BUCKET_KEY: ("false", "true"),  # Bucket keys affect only KMS, but many modules always set this.
+    _BLOCKED: ("",),
     "EncryptionType": ("SSE-C",),
 }
 """The elements of a configuration that asks for nothing but `_ALGORITHM`."""
@@ -57,11 +63,18 @@ async def get_encryption(call: S3Call) -> Response:
         why = "The bucket encryption isn't set."
         raise S3Error("ServerSideEncryptionConfigurationNotFoundError", why, BucketName=call.target.bucket)
     default = xml.element(_DEFAULT, xml.fields(SSEAlgorithm=_ALGORITHM))
-    return xml_response(_ROOT, xml.element("Rule", default, xml.fields(BucketKeyEnabled=False)))
+    options = await _stored_options(call)
+    bucket_key = xml.field(_BUCKET_KEY, _BUCKET_KEY in options)
+    blocked = xml.element(_BLOCKED, xml.fields(EncryptionType="SSE-C")) if _BLOCKED in options else ""
+    return xml_response(_ROOT, xml.element("Rule", default, bucket_key, blocked))
+
+
+async def _stored_options(call: S3Call) -> list[str]:
+    return (await call.settings()).documents.get(DOCUMENT, "").split()
 
 
 async def put_encryption(call: S3Call) -> Response:
-    """Answer PutBucketEncryption, which can only confirm what GetBucketEncryption reports."""
+    """Answer PutBucketEncryption, which can't change the algorithm."""
     if not call.are_disks_encrypted():
         raise S3Error("NotImplemented", await _why_undeclared(call))
     document = await call.document(_ROOT)
@@ -71,7 +84,16 @@ async def put_encryption(call: S3Call) -> Response:
         text = (element.text or "").strip()
         if text not in _ACCEPTED_TEXTS.get(element.tag, ()):
             raise S3Error("NotImplemented", f"{element.tag:.100} can't be {text[:100]!r}. {ONLY_AES256}")
-    return await confirm(call, 200)
+    options = []
+    if document.findtext(f"Rule/{_BUCKET_KEY}", "").strip() == "true":
+        options.append(_BUCKET_KEY)
+    if document.find(f"Rule/{_BLOCKED}/EncryptionType") is not None:
+        options.append(_BLOCKED)
+    response = await confirm(call, 200)
+    if options != await _stored_options(call):
+        text = " ".join(options) or None
+        await bucket_settings.change_settings(call, partial(bucket_settings.with_document, DOCUMENT, text))
+    return response
 
 
 async def _why_undeclared(call: S3Call) -> str:

@@ -4,16 +4,22 @@ from __future__ import annotations
 
 from typing import Final
 
+from fileserver.client.errors import BadRequestError
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import S3Call, xml_response
 from fileserver.gateway.s3.api.versions import require_bucket_or_versions
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import SetRule
+from fileserver.model.errors import Reason
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.queries import MayWrite
 
 _ROOT: Final = "VersioningConfiguration"
+_HAS_OBJECT_LOCK: Final = (
+    "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed."
+)
+"""Amazon's words. OpenTofu's provider looks for them when it destroys a bucket."""
 _STATES: Final = {"Enabled": RuleState.KEEPING, "Suspended": RuleState.SUSPENDED}
 
 
@@ -42,7 +48,13 @@ async def put_versioning(call: S3Call) -> Response:
     command = SetRule(marker, state)
     if rule is not None and rule.prefix != marker and rule.state is not RuleState.ENDED:
         command = SetRule(marker, state, rule.age_us, rule.versions)
-    await call.sender.upstream.change(command)
+    try:
+        await call.sender.upstream.change(command)
+    except BadRequestError as error:
+        has_object_lock = rule is not None and rule.protection.has_object_lock
+        if has_object_lock and error.reason in (Reason.LOCK_NEEDS_RULE, Reason.RULE_LOCKED):
+            raise S3Error("InvalidBucketState", _HAS_OBJECT_LOCK) from None
+        raise
     await call.keep_bucket()
     return Response(200)
 

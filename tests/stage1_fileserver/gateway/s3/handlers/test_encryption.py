@@ -98,3 +98,11 @@ def test_the_default_of_a_bucket_can_only_be_confirmed(s3):
     s3.delete_bucket_encryption(Bucket="safe")
     (rule,) = s3.get_bucket_encryption(Bucket="safe")["ServerSideEncryptionConfiguration"]["Rules"]
     assert rule["ApplyServerSideEncryptionByDefault"] == {"SSEAlgorithm": "AES256"}
+
+
+def test_accepted_options_are_read_back(s3):
+    plain = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}, "BucketKeyEnabled": False}
+    with_options = plain | {"BucketKeyEnabled": True, "BlockedEncryptionTypes": {"EncryptionType": ["SSE-C"]}}
+    for rule in (with_options, plain):
+        s3.put_bucket_encryption(Bucket="safe", ServerSideEncryptionConfiguration={"Rules": [rule]})
+        assert s3.get_bucket_encryption(Bucket="safe")["ServerSideEncryptionConfiguration"]["Rules"] == [rule]

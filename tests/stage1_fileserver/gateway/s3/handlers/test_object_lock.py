@@ -133,7 +133,8 @@ def test_versioning_from_a_wider_rule_counts_and_keeps_its_days(s3, files):
 
 def test_nothing_turns_object_lock_off(server, bucket):
     bucket.configure(Mode="GOVERNANCE", Years=2)
-    assert error_of(bucket.set_status, "Suspended") == "InvalidBucketState"
+    with pytest.raises(ClientError, match=r"InvalidBucketState.*An Object Lock configuration is present"):
+        bucket.set_status("Suspended")
     for configuration in ({}, {"ObjectLockEnabled": "Disabled"}, {"ObjectLockEnabled": "Enabled", "Rule": {}}):
         assert error_of(bucket.put_object_lock_configuration, ObjectLockConfiguration=configuration) == "MalformedXML"
     assert error_of(bucket.put_object_lock_configuration) == "MalformedXML"
