@@ -295,7 +295,7 @@ def test_the_aws_provider_of_opentofu(run_as_owner, quintet_cluster):
 @pytest.mark.slow
 @needs("tofu")
 @pytest.mark.skipif(not TOFU_PLUGINS, reason="TOFU_PLUGIN_DIR isn't set")
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(290)
 @pytest.mark.parametrize("knows_account", [True, False])
 def test_opentofu_manages_a_protected_bucket(tmp_path, knows_account):
     """With an account id, the provider asks S3 Control for tags, at a host name that begins with that id."""

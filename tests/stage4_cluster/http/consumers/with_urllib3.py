@@ -25,7 +25,7 @@ with pytest.raises(ApiException, match="412"):
     api.run_transaction(Transaction(steps=steps))
 api.release_lock("shop/lock", token=token)
 assert api.revert_folder("shop/", at=str(version)).changed == 0
-assert api.append_or_increment("shop/sum", incr=2**40) == str(2**40)
+assert api.append_or_increment("shop/sum", incr=2**40, body=b"") == str(2**40)
 assert len(api.list_files(prefix="shop/").files) == 4
 assert api.list_versions("shop/bytes").versions[0].latest
 assert api.list_rules().rules[0].days == 1
