@@ -13,7 +13,19 @@ from tests.product.world import Data, Result, assume
 _USERS = ("admin", "anna")
 _NO_BODY = Data(b"", "true")
 _COUNTER = File(b"41\n")
-_REQUESTS = ("write", "large write", "append", "incr", "touch", "delete", "move", "copy", "transaction", "create")
+_REQUESTS = (
+    "write",
+    "large write",
+    "append",
+    "incr",
+    "touch",
+    "delete",
+    "move",
+    "copy",
+    "transaction",
+    "create",
+    "create step",
+)
 _SIMULTANEOUS_KEYS = 4
 
 
@@ -94,12 +106,18 @@ def _request_for(world, how, name, target):
             return plain._replace(method="COPY", headers=destination), Intent({target: _COUNTER})
         case "transaction":
             steps = [{"do": "append", "path": world.top + name, "text": write.body.content.decode()}]
-            text = json.dumps({"steps": steps})
-            body = Data(text.encode(), f"echo -n '{text}'")
-            return Keyed(write.key, "POST", "/transaction", {}, body), appended
+            return _transaction(write.key, steps), appended
+        case "create step":
+            steps = [{"do": "create", "path": world.top + each, "text": "new"} for each in (target, name)]
+            return _transaction(write.key, steps), Intent(obstacle=f"{name} exists")
         case "create":
             return write._replace(headers={"If-None-Match": "*"}), Intent(obstacle=f"{name} exists")
     return write, Intent({name: File(write.body.content)})
+
+
+def _transaction(key, steps):
+    text = json.dumps({"steps": steps})
+    return Keyed(key, "POST", "/transaction", {}, Data(text.encode(), f"echo -n '{text}'"))
 
 
 def _delete(world, *names):
