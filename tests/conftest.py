@@ -141,7 +141,8 @@ def state_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         patch.setenv(
             "XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config"))
         )  # The user's login is for a real cluster.
-        patch.setenv("QUINTET_DIR", str(tmp_path_factory.mktemp("no-service")))
+        patch.delenv("QUINTET_DIR", raising=False)
+        patch.setenv("_QUINTET_DEFAULT_DIR", str(tmp_path_factory.mktemp("no-service")))
         yield
 
 

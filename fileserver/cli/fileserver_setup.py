@@ -30,7 +30,7 @@ from fileserver.config.cluster import (
 )
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
-from fileserver.local_cluster.registry import DIRECTORY_VARIABLE, SERVICE_DIRECTORY
+from fileserver.local_cluster.registry import DEFAULT_DIRECTORY_VARIABLE, DIRECTORY_VARIABLE, SERVICE_DIRECTORY
 from fileserver.model.join_tokens import JoinToken, pin_of
 from fileserver.setup.directory import SetupError, prepared
 from fileserver.systemd.ownership import handed_back
@@ -62,7 +62,7 @@ def _machine_options(command: Callable[..., None]) -> Callable[..., None]:
             "directory",
             type=PathOption(path_type=Path, file_okay=False),
             default=SERVICE_DIRECTORY,
-            envvar=DIRECTORY_VARIABLE,
+            envvar=(DIRECTORY_VARIABLE, DEFAULT_DIRECTORY_VARIABLE),
             show_default=True,
             help="Where to keep the configuration, the certificates and the files.",
         ),

@@ -34,7 +34,7 @@ from fileserver.client.options import variable_for
 from fileserver.client.streaming.local_file import Readable
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
-from fileserver.local_cluster.registry import default_servers, login_path
+from fileserver.local_cluster.registry import default_servers
 from raftnode.network.tls.files import TlsFiles
 
 SECTIONS: Final = {
@@ -128,8 +128,8 @@ def _file_option(name: str, meaning: str) -> Callable[[Callable[..., Any]], Call
     default=default_servers,
     metavar="HOST[:PORT],...",
     help="Servers to try, in order, separated by commas or spaces. PORT defaults to 8080. Default: the environment "
-    "variable QUINTET_SERVERS, then the saved login, then the cluster of a server on this machine. If that "
-    "server isn't detected, set QUINTET_DIR to its directory.",
+    "variable QUINTET_SERVERS, then the cluster in the directory QUINTET_DIR, then the saved login, then the cluster "
+    "of a server on this machine.",
 )
 @click.option(
     "--timeout",
@@ -166,20 +166,18 @@ def main(
     token_file: str | None,
 ) -> None:
     """Read and write files in a cluster, and manage it."""
-    if not servers:
+    is_guess = context.get_parameter_source("servers") is ParameterSource.DEFAULT
+    if not servers and not is_guess:
         raise click.UsageError("--servers names no server")
     if key and not cert:
         raise click.UsageError("--key needs --cert")
     tls = TlsFiles(cert, key, ca) if ca or cert else None
-    is_guess = context.get_parameter_source("servers") is ParameterSource.DEFAULT
     cluster = context.obj = ClusterAccess(
         servers, is_guess=is_guess, timeout_seconds=timeout, tls=tls, user=user or None, token_file=token_file
     )
     needs_login = context.invoked_subcommand not in (*MODULES["login"], *MODULES["completion"], "certificates")
-    if needs_login and os.path.exists(login_path()):
-        cluster.apply_login()
     if needs_login:
-        cluster.apply_standalone_admin()
+        cluster.choose_cluster()
     if needs_login and token_file == "-":
         cluster.auth()  # Read the token before the command takes standard input for something else.
 

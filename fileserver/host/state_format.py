@@ -14,7 +14,8 @@ from typing import Final
 from zlib import crc32
 
 CONTACT_NAME: Final = "contact.json"
-"""The one state file that clients read too."""
+CLUSTER_ID_NAME: Final = "birth-mark"
+"""The state files that clients read too."""
 _MARK: Final = b"\t\t"
 _BLANKS: Final = bytes.maketrans(b"01", b" \t")
 _HEAD_BYTES: Final = len(_MARK) + 32

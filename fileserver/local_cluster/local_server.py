@@ -13,7 +13,7 @@ from typing import Final
 
 from fileserver.config import Address, ConfigError
 from fileserver.config.addresses import is_loopback, resolve
-from fileserver.host.state_format import CONTACT_NAME, content_of
+from fileserver.host.state_format import CLUSTER_ID_NAME, CONTACT_NAME, content_of
 from fileserver.model.values import frozen
 from raftnode.network.tls.files import TlsFiles
 
@@ -66,6 +66,13 @@ class LocalServer:
             members = members_file.read(self.directory, None)
         others = [] if members is None else [each.client for each in members.servers.values()]
         return (self.address, *(each for each in others if each not in (self.configured, self.address)))
+
+    def cluster_id(self) -> str | None:
+        """Return the id of its cluster as the status shows it; None if the directory doesn't tell."""
+        with suppress(OSError, ValueError):
+            stored = int(content_of((self.directory / CLUSTER_ID_NAME).read_bytes()))
+            return f"{stored:x}"
+        return None
 
     def is_at(self, address: Address) -> bool:
         """Return whether an address leads to this server and no other, so that it is safe to send its token there."""

@@ -4,8 +4,8 @@ Each cluster of ``bin/start_cluster`` has a small file in the user's state direc
 and the paths of its pid files. Each server has a link there to its own directory. What is left behind does no harm: it
 only counts while one of these processes runs. Those that were started from another checkout are ignored.
 
-A service has another user and no state directory. It is found where the files in ``deploy/`` put it, or in the
-directory that ``QUINTET_DIR`` names.
+A service has another user and no state directory. It is found where the files in ``deploy/`` put it.
+``QUINTET_DIR`` names a directory instead, and then no other cluster on this machine counts.
 
 ``bin/fs`` uses this module at each start, so it imports little.
 """
@@ -30,6 +30,8 @@ USUAL_SERVERS: Final = tuple(Address("127.0.0.1", port) for port in range(8080, 
 SERVICE_DIRECTORY: Final = Path("/var/lib/quintet")
 SERVICE_CONFIG: Final = Path("/etc/quintet/cluster.json")
 DIRECTORY_VARIABLE: Final = "QUINTET_DIR"
+DEFAULT_DIRECTORY_VARIABLE: Final = "_QUINTET_DEFAULT_DIR"
+"""Replaces the service's directory without naming a cluster, so that the tests never touch a real service."""
 
 
 def remember(
@@ -57,18 +59,21 @@ def remember_server(server: LocalServer) -> None:
 
 
 def default_servers() -> tuple[Address, ...]:
-    """Return the servers to use if the user names none: those of a cluster on this machine, or else `USUAL_SERVERS`."""
+    """Return the servers of a cluster on this machine, or else `USUAL_SERVERS`; none if ``QUINTET_DIR`` has none."""
+    if named_directory():
+        return running_servers() or _servers_of_stopped_service()
     return running_servers() or _configured_servers() or _servers_of_stopped_service() or USUAL_SERVERS
 
 
 def running_servers() -> tuple[Address, ...]:
     """Return the servers of a cluster that runs on this machine, at least in part; empty if no cluster does.
 
-    ``QUINTET_DIR`` comes first, then ``bin/start_cluster``, ``bin/fileserver`` and a service. Among several of one
-    kind, the cluster with the usual addresses is preferred, and then the latest.
+    ``bin/start_cluster`` comes first, then ``bin/fileserver`` and a service. Among several of one kind, the cluster
+    with the usual addresses is preferred, and then the latest.
     """
+    if named_directory():
+        return next((server.cluster() for server in _services()), ())
     for clusters in (
-        (server.cluster() for server in _services() if os.environ.get(DIRECTORY_VARIABLE)),
         filter(None, map(_servers_if_running, _latest_first(_folder))),
         (server.cluster() for server in _linked_servers()),
         (server.cluster() for server in _services()),
@@ -78,9 +83,28 @@ def running_servers() -> tuple[Address, ...]:
     return ()
 
 
-def is_directory_named() -> bool:
-    """Return whether ``QUINTET_DIR`` leads to a server."""
-    return bool(os.environ.get(DIRECTORY_VARIABLE)) and any(True for _ in _services())
+def named_directory() -> str:
+    """Return the value of ``QUINTET_DIR``; empty if it isn't set."""
+    return os.environ.get(DIRECTORY_VARIABLE, "")
+
+
+def identify_named_cluster() -> tuple[tuple[Address, ...], str | None]:
+    """Return the addresses that certainly belong to the servers in ``QUINTET_DIR``, and their cluster's id.
+
+    Another cluster may have taken over the port of a server that has stopped or crashed.
+    """
+    started = [*_services()]
+    cluster_ids = (server.cluster_id() for server in (*started, *_services(also_stopped=True)))
+    cluster_id = next(filter(None, cluster_ids), None)
+    # Before a cluster's first election, a pid file has to do, even if its process is hidden in a container.
+    certain = [server for server in started if cluster_id is None or _is_running(server)]
+    return tuple(server.address for server in certain), cluster_id
+
+
+def _is_running(server: LocalServer) -> bool:
+    with suppress(OSError):
+        return _holder(server.directory / "pid") is not None
+    return False
 
 
 def unreadable_service() -> Path | None:
@@ -91,7 +115,7 @@ def unreadable_service() -> Path | None:
 
 
 def _service_directory() -> Path:
-    return Path(os.environ.get(DIRECTORY_VARIABLE) or SERVICE_DIRECTORY)
+    return Path(named_directory() or os.environ.get(DEFAULT_DIRECTORY_VARIABLE) or SERVICE_DIRECTORY)
 
 
 def login_path(directory: str = "") -> Path:
@@ -156,7 +180,7 @@ def _configured_servers() -> tuple[Address, ...]:
     """Return the servers in a service's configuration, for users who may not read its directory."""
     from fileserver.config import load_config  # noqa: PLC0415 - it takes time, and few need it
 
-    if not os.environ.get(DIRECTORY_VARIABLE):
+    if _service_directory() == SERVICE_DIRECTORY:
         with suppress(ConfigError):
             return tuple(server.client for server in load_config(SERVICE_CONFIG).servers)
     return ()

@@ -94,7 +94,9 @@ class World(ExitStack):
         self._examples = 0
         (directory / "admin.token").write_text(_ADMIN_TOKEN)
         variables = {name: value for name, value in os.environ.items() if not name.startswith("QUINTET_")}
-        variables |= {name: str(directory / "home") for name in ("XDG_CONFIG_HOME", "XDG_STATE_HOME", "QUINTET_DIR")}
+        variables |= {
+            name: str(directory / "home") for name in ("XDG_CONFIG_HOME", "XDG_STATE_HOME", "_QUINTET_DEFAULT_DIR")
+        }
         variables["QUINTET_UNRELEASED"] = os.environ.get("QUINTET_UNRELEASED", "1")
         variables |= {"QUINTET_TO_USER": "admin", "QUINTET_TO_TOKEN": _ADMIN_TOKEN}
         self.enter_context(patch.dict(os.environ, variables, clear=True))

@@ -21,14 +21,17 @@ from fileserver.client import BadRequestError, Client, ClientError, DeniedError
 from fileserver.client.options import ClientOptions, bare_secret, read_secret, setting, variable_for
 from fileserver.client.session import Auth, KnownServers, Session
 from fileserver.config import Address
+from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.registry import (
     DIRECTORY_VARIABLE,
     default_servers,
-    is_directory_named,
+    identify_named_cluster,
     login_path,
+    named_directory,
     operator_token_of,
     tls_of,
+    unreadable_service,
 )
 from fileserver.model.errors import DENIED, Reason
 from fileserver.model.queries import GetStatus
@@ -50,7 +53,7 @@ class ClusterAccess:
 
     servers: tuple[Address, ...]
     is_guess: bool
-    """Whether the servers are defaults, which neither an option, a variable nor a login has named."""
+    """Whether the servers were found on this machine, rather than listed by an option, a variable or a login."""
     timeout_seconds: float
     tls: TlsFiles | None
     user: str | None
@@ -65,7 +68,42 @@ class ClusterAccess:
     _may_be_operator: bool = False
     _stored: KnownServers | None = None
     """What the login knows, if its named addresses say which cluster is meant."""
+    _in_directory: KnownServers | None = None
+    """What identifies the cluster in ``QUINTET_DIR``, if that is the one to use."""
     _session: Session | None = None
+
+    def choose_cluster(self) -> None:
+        """Decide which cluster the command uses. The first of these that is given applies, even if it leads nowhere.
+
+        1. ``--servers`` or ``QUINTET_SERVERS``
+        2. ``QUINTET_DIR``
+        3. the stored login
+        4. a cluster on this machine, which `servers` already holds
+        """
+        if self.is_guess and named_directory():
+            certain, cluster_id = identify_named_cluster()
+            self._in_directory = KnownServers((), certain, cluster_id)
+            self.servers = default_servers() if certain or cluster_id else ()
+        if os.path.exists(login_path()):
+            self.apply_login()
+        self._apply_standalone_admin()
+
+    def look_again(self) -> tuple[Address, ...]:
+        """Return the servers, including one that was only starting on this machine when the command began."""
+        if self._in_directory is not None:
+            self.choose_cluster()
+        elif self.is_guess:
+            self.servers = default_servers()
+        return self.servers
+
+    def _require_servers(self) -> None:
+        """Exit if ``QUINTET_DIR`` leads nowhere. This comes late, because some commands need no cluster."""
+        if self.servers or self._in_directory is None:
+            return
+        why = f"no server has run there yet: start it, or correct or unset {DIRECTORY_VARIABLE}"
+        if unreadable_service():
+            why = f"you may not read its files: run the command with sudo, or unset {DIRECTORY_VARIABLE}"
+        fail(f"{DIRECTORY_VARIABLE} is {named_directory()}, but {why}", Exit.NOT_APPLIED)
 
     def apply_login(self, path: Path | None = None) -> None:
         """Complete the options from the stored login, unless they name servers that the login doesn't have."""
@@ -79,7 +117,7 @@ class ClusterAccess:
             return
         if login is None:
             return
-        has_chosen = self.is_guess and not is_directory_named()
+        has_chosen = self.is_guess and self._in_directory is None
         if has_chosen:
             self.servers = login.servers
             self.is_guess = False
@@ -87,6 +125,9 @@ class ClusterAccess:
             # A removed member's address may belong to somebody else by now, so it must not get the token.
             remaining = tuple(each for each in self.servers if each in login.servers)
             if not remaining or not {*self.servers} <= {*login.servers, *login.removed}:
+                return
+            is_elsewhere = self._in_directory is not None and {*login.named}.isdisjoint(remaining)
+            if is_elsewhere and login.cluster_id != self.known(()).cluster_id:
                 return
             self.servers = remaining
         self.login = login
@@ -104,7 +145,7 @@ class ClusterAccess:
             is_direct = not {*login.named}.isdisjoint(login.members)  # Behind a tunnel, addresses prove nothing.
             self._stored = KnownServers((), given, login.cluster_id, login.members if is_direct else ())
 
-    def apply_standalone_admin(self) -> None:
+    def _apply_standalone_admin(self) -> None:
         """In the container of ``standalone``, sign in as its admin, unless servers or a user were named."""
         has_secret = setting("admin-secret") or setting("admin-secret-file")
         if not has_secret or not self.is_guess or self.user is not None:
@@ -162,6 +203,9 @@ class ClusterAccess:
     def known(self, addresses: Iterable[Address]) -> KnownServers:
         """Return addresses for a client that uses them only if they lead to this command's cluster."""
         first = KnownServers((), self.servers) if self._stored is None else self._stored
+        if self._in_directory is not None:
+            self._require_servers()
+            first = self._in_directory
         found = self._session and self._session.servers.cluster_id
         return KnownServers(dict.fromkeys(addresses), first.given, found or first.cluster_id, first.former_members)
 
@@ -231,11 +275,11 @@ class ClusterAccess:
 
     def client_options(self, *, signs_in: bool = True) -> ClientOptions:
         """Return the options for a client that the command constructs itself."""
-        auth = self.auth() if signs_in else None
         if os.environ.pop("QUINTET_JUST_INSTALLED", None):
             from fileserver.cli.fs_commands.first_run import wait_for_cluster  # noqa: PLC0415 - needed only once
 
-            self.servers = tuple(wait_for_cluster(default_servers if self.is_guess else lambda: self.servers))
+            self.servers = tuple(wait_for_cluster(self.look_again))
+        auth = self.auth() if signs_in else None
         with explained_errors():
             return ClientOptions.checked(
                 self.known(self.servers), self.timeout_seconds, _author(), self.tls_for(self.servers), auth, retry=True
@@ -257,7 +301,10 @@ class ClusterAccess:
         from fileserver.client.operating.survey import find_members  # noqa: PLC0415 - it takes time, and few need it
 
         given: Sequence[Address] = self.servers
-        if self.login is not None and given == self.login.servers:
+        if self._in_directory is not None:
+            given = self.known(()).given
+            cluster_id = cluster_id or self._in_directory.cluster_id
+        elif self.login is not None and given == self.login.servers:
             given = self.known(()).given
             cluster_id = cluster_id or self.login.cluster_id
         tls = self.tls_for(self.servers)

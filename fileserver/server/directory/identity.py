@@ -22,6 +22,7 @@ from typing import Final
 
 import trio
 
+from fileserver.host import state_format
 from fileserver.host.state_format import content_of, has_checksum
 from fileserver.platforms import probes
 from fileserver.server.directory import state_files
@@ -35,7 +36,7 @@ from raftnode.storage.storage import Storage
 from statemachine.interface.configuration import CONFIGURATION_KIND
 from statemachine.state.log import Log
 
-CLUSTER_ID_NAME: Final = "birth-mark"
+CLUSTER_ID_NAME: Final = state_format.CLUSTER_ID_NAME
 FOUNDER_NAME: Final = "founder"
 
 

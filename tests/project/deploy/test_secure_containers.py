@@ -30,7 +30,7 @@ kubectl() { [ $1 != exec ] || inside "$@"; }
 inside() {
     shift; case $1 in -?) shift; esac
     name=$1; shift; [ $1 != -- ] || shift
-    QUINTET_DIR=$VOLUMES/$name TMPDIR=$VOLUMES/$name "$@"
+    _QUINTET_DEFAULT_DIR=$VOLUMES/$name TMPDIR=$VOLUMES/$name "$@"
 }
 """
 """What is left of both programs if the containers are running processes."""
@@ -124,7 +124,7 @@ def test_set_up_and_lose_the_first_volume(tmp_path: Path, kind: str, alias: str)
                 urlopen(f"https://{loopback(101)}:8180{probe['path']}", directory=str(tmp_path / "quintet-1"))
             hook = container["lifecycle"]["preStop"]["exec"]["command"][-1].removesuffix("sleep 3\n")
             hook = hook.replace("5s", "2m").replace("getent hosts quintet-ready", "false")
-            hook = f"export QUINTET_DIR={VOLUME}; {hook}".replace(VOLUME, str(tmp_path / "quintet-3"))
+            hook = f"export _QUINTET_DEFAULT_DIR={VOLUME}; {hook}".replace(VOLUME, str(tmp_path / "quintet-3"))
             assert "would keep serving without server 3" in containers.run(hook)
 
 

@@ -179,7 +179,7 @@ def test_the_advice_when_nobody_answers_depends_on_who_was_asked(monkeypatch, tm
     def advice() -> str:
         return invoke("fs", "health").stdout.decode()
 
-    for name in ("XDG_STATE_HOME", "XDG_CONFIG_HOME", "QUINTET_DIR"):
+    for name in ("XDG_STATE_HOME", "XDG_CONFIG_HOME", "_QUINTET_DEFAULT_DIR"):
         monkeypatch.setenv(name, str(tmp_path))
     monkeypatch.delenv("SUDO_USER", raising=False)
     monkeypatch.setattr(survey, "_status_of", lambda *_, **__: DOWN)

@@ -77,7 +77,7 @@ def test_without_a_writable_state_directory_nothing_is_remembered(state: Path, t
 
 
 def test_a_stopped_service_still_leads_to_its_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("QUINTET_DIR", str(tmp_path))
+    monkeypatch.setenv("_QUINTET_DEFAULT_DIR", str(tmp_path))
     tls = TlsFiles(ca=tmp_path / "ca.pem")
     (tmp_path / "server-1").mkdir()
     LocalServer(tmp_path / "server-1", ONE[0], ONE[0], tls).write()

@@ -37,7 +37,9 @@ as 65534 $FS --version >/dev/null
 
 def run(script: str, **variables: str) -> subprocess.CompletedProcess[str]:
     command = [*ISOLATED, "sh", "-ec", PREPARE + script]
-    environment = program_environment() | {"HOME": "/mnt", "XDG_STATE_HOME": "/mnt", "QUINTET_DIR": "/mnt"} | variables
+    environment = (
+        program_environment() | {"HOME": "/mnt", "XDG_STATE_HOME": "/mnt", "_QUINTET_DEFAULT_DIR": "/mnt"} | variables
+    )
     return subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=90)
 
 

@@ -59,7 +59,9 @@ class Site:
         home = self.home(machine)
         environment = program_environment() | {"XDG_STATE_HOME": str(home)}
         if machine != 1:
-            environment |= {"XDG_STATE_HOME": "/dev/null"} if is_server else {"QUINTET_DIR": str(home / "state")}
+            environment |= (
+                {"XDG_STATE_HOME": "/dev/null"} if is_server else {"_QUINTET_DEFAULT_DIR": str(home / "state")}
+            )
         return environment
 
     def launch(self, machine: int) -> None:
@@ -182,7 +184,7 @@ def test_a_service_is_found_in_its_usual_directories(tmp_path: Path) -> None:
     (tmp_path / "servers").write_text("1 192.0.2.1 7000\n")
     fs, server = (shlex.join(program_command(name)) for name in ("fs", "fileserver"))
     script = f"""{prepare}
-        unset QUINTET_DIR
+        unset _QUINTET_DEFAULT_DIR
         XDG_STATE_HOME=/dev/null {server} --config servers --id 1 --dir /var/lib/quintet --listen 0.0.0.0 &
         trap 'kill $!; wait' EXIT
         until [ -e /var/lib/quintet/server-1/operator-token ]; do kill -0 $!; sleep 0.05; done

@@ -56,7 +56,7 @@ class Machine:
         name, *arguments = shlex.split(line)
         command = program_command(name.removeprefix("quintet-")) if name.startswith("quintet-") else [name]
         homes = dict.fromkeys(("HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME"), str(self.home))
-        environment = program_environment() | homes | {"QUINTET_DIR": str(self.directory)}
+        environment = program_environment() | homes | {"_QUINTET_DEFAULT_DIR": str(self.directory)}
         with namespaces.inside(self._network):
             return subprocess.Popen([*command, *arguments], cwd=self.home, env=environment, text=True, **options)
 

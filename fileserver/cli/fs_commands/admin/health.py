@@ -23,7 +23,7 @@ from fileserver.client.operating.verdict import Verdict, cluster_id_of, goal_ind
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import advice_as_typed
-from fileserver.local_cluster.registry import USUAL_SERVERS, default_servers
+from fileserver.local_cluster.registry import USUAL_SERVERS
 from fileserver.model.problems import named
 from fileserver.model.status import HIDDEN, RuleGrowth, ServerStatus
 
@@ -102,6 +102,8 @@ def _describe_growth(rules: Sequence[RuleGrowth]) -> Iterator[str]:
 
 
 def _await_verdict(cluster: ClusterAccess, deadline: float, without: Collection[int]) -> Verdict:
+    while not (cluster.servers or cluster.look_again()) and time.monotonic() < deadline:
+        time.sleep(POLL_SECONDS)
     servers: Sequence[Address] = cluster.servers
     cluster_id = None
     while True:
@@ -119,7 +121,7 @@ def _await_verdict(cluster: ClusterAccess, deadline: float, without: Collection[
             if len({row.status for row in rows}) == 1 and tuple(servers) == USUAL_SERVERS:
                 verdict = Verdict([f"{UnreachableError(servers, str(rows[0].status))}: {how_to_reach(servers)}"])
             # A server that is starting on this machine may not have registered yet.
-            servers = cluster.servers = tuple(dict.fromkeys((*default_servers(), *cluster.servers)))
+            servers = cluster.look_again() or servers
         unknown = set(without).difference(verdict.members)
         if verdict.members and unknown:
             fail(f"--without: the cluster has no {named(unknown)}, only {named(verdict.members)}")
