@@ -125,7 +125,7 @@ groups:
       - alert: QuintetBackupTooOld
         # All servers have to agree, because one that is catching up knows only an earlier backup.
         expr: >-
-          time() - max by (job) (quintet_last_backup_timestamp_seconds)
+          time() - max by (job) (quintet_last_backup_timestamp_seconds > 0)
           and min by (job) (quintet_problem{kind="backup_old"}) > 0
         for: 5m
         labels: {severity: warning}

@@ -274,7 +274,8 @@ def _import_format(client: Client, source: OpenBackup, backup: Backup) -> int:
 def _fits_into(dump: DumpedFiles, cluster_version: int) -> bool:
     """Return whether a dump sets no field of a later cluster version."""
     settings = dump.settings
-    for record in (*settings.users, *settings.quotas, *records_of(settings.rule_set)):
+    users = [attrs.evolve(user, awaits_key=False) for user in settings.users]  # Losing a reminder does no harm.
+    for record in (*users, *settings.quotas, *records_of(settings.rule_set)):
         if not schema_of(type(record)).fits_into(record, cluster_version):
             return False
     for page in dump.pages():

@@ -158,9 +158,13 @@ class Series:
         if failure:
             raise failure
 
+    def highest(self) -> tuple[int, Path | None]:
+        """Return the highest version of any backup, and that backup. This needs no lock."""
+        return max(((it.summary.version, it.path) for it in self._members()), default=(0, None))
+
     def warn_if_behind(self, latest: int) -> None:
-        """Warn if a backup has a higher version than the latest one. This needs no lock."""
-        version, path = max(((it.summary.version, it.path) for it in self._members()), default=(0, None))
+        """Warn if a backup has a higher version than the latest one."""
+        version, path = self.highest()
         if version > latest:
             why = f"this backup has only {latest}, so it may be of an abandoned, a new or another cluster"
             advice = "--keep removes no backup with a higher version; move those away if you don't need them"

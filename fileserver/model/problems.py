@@ -44,6 +44,7 @@ SEVERITIES: Final = {
     "encrypted_disks_differ": WARNING,
     "tls_policy_broken": WARNING,
     "backup_old": WARNING,
+    "keys_missing": WARNING,
     "standby_behind": WARNING,
     "upgrade_unfinished": WARNING,
 }
@@ -161,6 +162,7 @@ def _find(status: ServerStatus) -> list[ServerProblem]:
         _disks,
         _tls_policies,
         _backup,
+        _restore,
         _standbys,
         _upgrade,
     )
@@ -392,6 +394,22 @@ def _backup(status: ServerStatus, _server: str) -> _Found:
             message = f"the last backup, of {made:%Y-%m-%d %H:%M} UTC, is more than {roughly(age_max)} old"
             advice = "Read the log of the backup job. If backups are meant to be rarer, raise `backup_age_max`."
             yield "backup_old", message, advice
+
+
+def _restore(status: ServerStatus, _server: str) -> _Found:
+    """Report what a restore has left to do."""
+    age_max = status.backup_age_max_seconds
+    if status.last_restore and not status.last_backup and status.date and age_max:
+        restored = datetime.fromisoformat(status.last_restore)
+        if (datetime.fromisoformat(status.date) - restored).total_seconds() > age_max:
+            message = f"there has been no backup since the restore of {restored:%Y-%m-%d %H:%M} UTC"
+            yield "backup_old", message, "Install the job again with `sudo quintet-fs backup --into DIR --service`."
+    if status.users_awaiting_keys:
+        advice = (
+            "Set each with `bin/fs users key NAME`, or run `bin/fs users revoke NAME` if that user needs none. "
+            "`bin/fs health` shows the users to admins."
+        )
+        yield "keys_missing", "some users have had no S3 key since the restore", advice
 
 
 def _standbys(status: ServerStatus, _server: str) -> _Found:

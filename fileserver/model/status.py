@@ -188,6 +188,9 @@ class ServerStatus(_JsonObject):
     tls_only_buckets: Sequence[str] = ()
     """The first buckets whose policies deny requests without TLS."""
     last_backup: str | None = None
+    last_restore: str | None = None
+    users_awaiting_keys: Sequence[str] = ()
+    """The first users whose S3 keys a restore couldn't bring back."""
     backup_age_max_seconds: float = 0
     standbys: Sequence[StandbyStatus] = _nested(StandbyStatus, "standbys", [])
     save_us: int = 0
@@ -229,7 +232,8 @@ HIDDEN: Final = "(hidden)"
 _is_public_text: Final = partial(
     re.fullmatch,
     "cluster|cluster_id|predecessors|release|build|role|state_hash|failure|last_backup|date|client|peer|http|memcached"
-    "|s3|s3_url|why|name|digest|ports|plain_ports|refused|address|addresses|host|kind|severity|message|advice|damaged",
+    "|s3|s3_url|why|name|digest|ports|plain_ports|refused|address|addresses|host|kind|severity|message|advice|damaged"
+    "|last_restore",
 )
 
 

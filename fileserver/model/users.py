@@ -22,13 +22,14 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from hashlib import sha256
-from typing import Final, NamedTuple, TypeAlias
+from typing import Annotated, Final, NamedTuple, TypeAlias
 
 import attrs
 
 from fileserver.model.files import Name
-from fileserver.model.schema import ClockUs, schema_of
+from fileserver.model.schema import ClockUs, Since, schema_of
 from fileserver.model.values import frozen, value
+from fileserver.model.versions import RESTORES_RECORDED_SINCE
 
 READ: Final = b"read"
 WRITE: Final = b"write"
@@ -229,6 +230,8 @@ class User:
     """The dates at which the token and the key were set; 0 without one, or if that was before cluster version 5."""
     invites_since_us: int = 0
     """The user's join tokens from before this date have ended. Each token is signed for one value of this field."""
+    awaits_key: Annotated[bool, Since(RESTORES_RECORDED_SINCE)] = False
+    """Whether a backup has omitted the user's key, and no key has been set or revoked since."""
 
     @property
     def credentials(self) -> tuple[int, ...]:
@@ -254,7 +257,7 @@ class User:
         """Return the user as a backup at ``clock_us`` saves it, without the secrets that have expired by then."""
         user = self
         if user.key and not with_keys:
-            user = attrs.evolve(user, key=b"", key_credential=0, key_set_us=0)
+            user = attrs.evolve(user, key=b"", key_credential=0, key_set_us=0, awaits_key=True)
         if user.old_secrets:
             working = [old for old in user.old_secrets if old.deadline_us > clock_us]
             saved = tuple(old for old in working if with_keys or not old.is_key)

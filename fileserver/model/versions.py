@@ -174,3 +174,5 @@ REVERTS_CHARGED_ONCE_SINCE: Final = 9
 """Quotas count content once if a revert has brought it back (:mod:`fileserver.store.tables.kept.restored`)."""
 COPY_RECORDS_SINCE: Final = 9
 """The target of a copy or a restore records the changes by other clients (:mod:`fileserver.model.copy_records`)."""
+RESTORES_RECORDED_SINCE: Final = 9
+"""A cluster records when it was restored, and whose S3 keys the backup lacked."""

@@ -238,6 +238,8 @@ class AloneBackend:
             **self._date.status().json,
             state_hash=store.state_hash(),
             memory_full=self.memory.refusal is not None,
+            last_restore=format_date(store.last_restore_us),
+            users_awaiting_keys=store.users.first_awaiting_keys(),
             last_backup=format_date(store.last_backup_us),
             standbys=[each.status(self.clock_us(), self._date.read_us()) for each in store.standbys],
             servers=[MemberStatus.parse(server | {"match_index": self._changes, "alive": True})],

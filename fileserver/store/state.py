@@ -92,6 +92,8 @@ class State:
     """The date of the restore, for each bucket that had lifecycle rules in the backup. Their days count from then."""
     last_backup_us: int = attrs.field(default=0, init=False)
     """The date at which the last backup was completed; 0 if there was none since the start or the restore."""
+    last_restore_us: int = attrs.field(default=0, init=False)
+    """The date at which a restore filled the store; 0 if none did, or that was before cluster version 9."""
     standbys: tuple[StandbyRecord, ...] = attrs.field(default=(), init=False, repr=False)
     copies: CopyTable = attrs.field(factory=CopyTable, init=False, repr=False)
     unfinished_import: Import | None = attrs.field(default=None, init=False)

@@ -88,6 +88,8 @@ def status_of(
         open_to_anyone=bool(config.authority_key and store.users and store.users.rights(None).write),
         encrypted_disks=config.encrypted_disks,
         tls_only_buckets=_tls_only_buckets(store),
+        last_restore=format_date(store.last_restore_us),
+        users_awaiting_keys=store.users.first_awaiting_keys(),
         last_backup=format_date(store.last_backup_us),
         backup_age_max_seconds=config.backup_age_max_seconds,
         save_us=round(node.disk_speed.average_us),

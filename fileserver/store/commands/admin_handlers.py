@@ -26,6 +26,7 @@ from fileserver.model.versions import (
     NAMED_FIELDS_SINCE,
     PROTECTED_RATE_LIMITS_SINCE,
     RECENT_IMPORTS_SINCE,
+    RESTORES_RECORDED_SINCE,
     RESTORES_REPLACE_LIFECYCLES_SINCE,
     SECRET_DATES_SINCE,
 )
@@ -243,6 +244,8 @@ def end_import(command: commands.EndImport, state: State) -> Work[int]:
     state.unfinished_import = None
     if state.cluster_version >= COPY_RECORDS_SINCE:
         note_restore(state)
+    if state.cluster_version >= RESTORES_RECORDED_SINCE:
+        state.last_restore_us = state.date_us
     state.on_rules_changed()
     return 0
 

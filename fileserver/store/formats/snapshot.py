@@ -102,6 +102,7 @@ class StoreSnapshot:
         self._users = state.users.copy()
         self._admissions = state.admissions
         self._last_backup_us = state.last_backup_us
+        self._last_restore_us = state.last_restore_us
         self._standbys = state.standbys
         self._copies = state.copies.overlapping()
         self._lock_chunks = lock_chunks(state.locks)
@@ -167,7 +168,9 @@ class StoreSnapshot:
             yield from self._encoding.user_chunks(self._users)
         if any(self._admissions):
             yield self._encoding.admissions_chunk(self._admissions)
-        if self._last_backup_us:
+        if self._last_restore_us:
+            yield cbor2.dumps((chunks.BACKUP, self._last_backup_us, self._last_restore_us))
+        elif self._last_backup_us:
             yield cbor2.dumps((chunks.BACKUP, self._last_backup_us))
         yield from record_chunks.standby_chunks([*self._standbys, *self._copies])
         yield from self._lock_chunks
@@ -437,7 +440,8 @@ class StoreRestore:
         self._state.admissions = released_chunks.admissions_in(*fields)
 
     def _read_backup(self, fields: list[Any]) -> None:
-        (self._state.last_backup_us,) = fields
+        dates = [*fields, 0] if len(fields) == 1 else fields
+        self._state.last_backup_us, self._state.last_restore_us = dates
 
     def _read_quotas(self, fields: list[Any]) -> None:
         for quota in released_chunks.quotas_in(fields):

@@ -32,7 +32,7 @@ Theory of operation
     ``ERASED``      the number of purges, and pairs of a server and how many it has erased; since cluster version 4
     ``TO_REWRITE``  the ids of blobs that have purged bytes between those of a file; since cluster version 4
     ``METER``       the new bytes of all commands, and how many of them are confirmed; since cluster version 4
-    ``BACKUP``      the date of the last backup, if there was one; since cluster version 4
+    ``BACKUP``      the date of the last backup (since cluster version 4), and of a restore (since 9), if any
     ``END``         nothing; a snapshot without this chunk is incomplete
     ==============  ==================================================================================================
 

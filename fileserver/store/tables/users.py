@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
 from typing import Final
 
 import attrs
@@ -47,6 +48,7 @@ from fileserver.model.users import (
 )
 from fileserver.store.refused import Refused
 
+_SHOWN_USERS_MAX: Final = 20
 _EVERYTHING: Final = b""
 _is_hashed_token: Final = re.compile(rb"[!-~]{1,64} [0-9a-f]{64}").fullmatch
 _NOBODY: Final = User(b"", 0, b" " + b"0" * 64, ())
@@ -76,6 +78,8 @@ class UserTable:
     size_bytes: int = 0
     """The sum over all users."""
     names: SortedList = attrs.field(factory=SortedList, init=False)
+    awaiting_keys: dict[Name, None] = attrs.field(factory=dict, init=False)
+    """The users with `User.awaits_key`."""
     _rights: dict[Name, Rights] = attrs.field(factory=dict, init=False)
     """A cache."""
     _admins: dict[Name, None] = attrs.field(factory=dict)
@@ -113,6 +117,10 @@ class UserTable:
         for user in map(self.by_name.__getitem__, self._admins):
             for credential in filter(None, (BY_CERTIFICATE, *user.credentials)):
                 yield Author(user.name, credential), user.invites_since_us
+
+    def first_awaiting_keys(self) -> list[str]:
+        """Return some of the `awaiting_keys`, for the status."""
+        return [name.decode(errors="replace") for name in islice(self.awaiting_keys, _SHOWN_USERS_MAX)]
 
     def limit_of(self, name: Name) -> int:
         """Return a user's request limit; 0 means unlimited."""
@@ -183,7 +191,7 @@ class UserTable:
             self.last_credential += 1
             credential = self.last_credential
         kept = tuple(each for each in old.old_secrets if not each.is_key)
-        self._change(attrs.evolve(old, key_credential=credential, key=key, old_secrets=kept), date_us)
+        self._change(attrs.evolve(old, key_credential=credential, key=key, awaits_key=False, old_secrets=kept), date_us)
 
     def replace_secret(
         self, rights: Rights, name: Name, secret: bytes, deadline_us: int, date_us: int, *, is_key: bool
@@ -211,13 +219,14 @@ class UserTable:
         old_secrets = (*of_other_kind, *kept[-OLD_SECRETS_MAX:])
         self.last_credential = max(self.last_credential, credential)
         if is_key:
+            user = attrs.evolve(user, awaits_key=False)
             self._change(attrs.evolve(user, key_credential=credential, key=secret, old_secrets=old_secrets), date_us)
         else:
             self._change(attrs.evolve(user, credential=credential, token=secret, old_secrets=old_secrets), date_us)
 
     def revoke(self, rights: Rights, name: Name, date_us: int) -> None:
         """Revoke a user's key, old secrets and join tokens."""
-        user = self._to_change(rights, name)
+        user = attrs.evolve(self._to_change(rights, name), awaits_key=False)
         since_us = _next_invites_us(user, date_us)
         self._change(attrs.evolve(user, key_credential=0, key=b"", old_secrets=(), invites_since_us=since_us))
 
@@ -240,6 +249,7 @@ class UserTable:
             self.by_name = {}
             self.names = SortedList()
             self._admins = {}
+            self.awaiting_keys = {}
             self.digest = 0
             self.size_bytes = 0
             self._rights.clear()
@@ -269,6 +279,7 @@ class UserTable:
         self.next_deadline_us = new.next_deadline_us
         self.size_bytes = new.size_bytes
         self._admins = new._admins
+        self.awaiting_keys = new.awaiting_keys
         self._rights.clear()
 
     def _to_change(self, rights: Rights, name: Name) -> User:
@@ -302,6 +313,8 @@ class UserTable:
             self.digest -= self.fingerprint(old)
             self.size_bytes -= old.size_bytes
         self._forget(user.name)
+        if user.awaits_key:
+            self.awaiting_keys[user.name] = None
         if _is_admin(user):
             self._admins[user.name] = None
         for each in user.old_secrets:
@@ -310,6 +323,7 @@ class UserTable:
     def _forget(self, name: Name) -> None:
         """Drop what was derived from a user's permissions."""
         self._admins.pop(name, None)
+        self.awaiting_keys.pop(name, None)
         self._rights.pop(name, None)
         if name == ANYONE:
             self._rights.clear()

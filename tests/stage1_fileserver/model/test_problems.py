@@ -80,6 +80,8 @@ CASES = [
     ({"clock_skew_seconds": -3600}, "clock_skew", "3,600 s behind"),
     ({"standbys": [{"address": "b:1", "behind_seconds": 301}]}, "standby_behind", "at b:1 is more than 5 minutes"),
     ({"standbys": [{"address": "b:1", "filling_seconds": 301}]}, "standby_behind", "at b:1 is still incomplete"),
+    (backup(None) | {"last_restore": "2030-01-02T11:59:00.000000Z"}, "backup_old", "no backup since the restore"),
+    ({"users_awaiting_keys": ["shop"]}, "keys_missing", "no S3 key since the restore"),
     (backup("2030-01-02T11:59:00.000000Z"), "backup_old", "of 2030-01-02 11:59 UTC, is more than 24 hours old"),
     (versions(3, 4, 3), "upgrade_unfinished", "an older release runs on servers 1, 3"),
     (versions(4, 4, None), "upgrade_unfinished", "it waits for server 3"),
@@ -185,3 +187,8 @@ def test_full_disks_explain_a_silent_standby() -> None:
     facts = {"read_only": True, "standbys": [{"address": "b:1", "behind_seconds": 301}]}
     advice = {each.kind: each.advice for each in problems_of(ServerStatus.parse(HEALTHY | facts))}
     assert "disks are full" in advice["standby_behind"]
+
+
+def test_a_recent_restore_stands_in_for_a_backup():
+    status = ServerStatus.parse({"leader": 1} | backup(None) | {"last_restore": "2030-01-03T11:00:00.000000Z"})
+    assert problems_of(status) == []

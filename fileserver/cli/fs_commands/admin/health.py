@@ -30,7 +30,7 @@ from fileserver.model.status import HIDDEN, RuleGrowth, ServerStatus
 POLL_SECONDS: Final = 0.25
 ANSWER_SECONDS: Final = 2.0
 CATCH_UP_SECONDS: Final = 3.0
-_WITH_HIDDEN_NAMES: Final = frozenset({"tls_policy_broken", "versions_growing"})
+_WITH_HIDDEN_NAMES: Final = frozenset({"tls_policy_broken", "versions_growing", "keys_missing"})
 _SIGNIFICANT_SHARE: Final = 1 / 10
 
 
@@ -87,6 +87,9 @@ def _with_names(cluster: ClusterAccess, verdict: Verdict) -> Verdict:
         warnings.append(f"the TLS-only policies of these buckets are no longer true: {', '.join(buckets)}")
     if "versions_growing" in verdict.problem_kinds:
         warnings += _describe_growth(status.growing_rules)
+    users = status.users_awaiting_keys
+    if users and HIDDEN not in users:
+        warnings.append(f"these users need an S3 key: {', '.join(users)}")
     return attrs.evolve(verdict, warnings=warnings)
 
 

@@ -4,21 +4,19 @@ from __future__ import annotations
 
 import sys
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
 import click
 
 from fileserver.backup.archive import BadBackup
-from fileserver.backup.manifest import summary_of
 from fileserver.backup.restoring import Backup, ClusterTooOld, FileTooLarge, NotEmpty
 from fileserver.backup.restoring import check as check_backup
 from fileserver.backup.restoring import restore as load
-from fileserver.backup.series import LATEST, Series
 from fileserver.backup.sources import DamagedContent, opened, why_absent
 from fileserver.cli.common import PathOption, fail, interruptible, warn
 from fileserver.cli.fs_commands.admin.users import shown_prefix
+from fileserver.cli.fs_commands.backups.latest import check_latest
 from fileserver.cli.fs_commands.backups.reporting import (
     Bar,
     counted,
@@ -35,7 +33,7 @@ from fileserver.client import ClientError, DeniedError
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import ADMIN, ANYONE
-from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION, UNRELEASED_VARIABLE
+from fileserver.model.versions import RELEASED_VERSION, RESTORES_RECORDED_SINCE, SUPPORTED_VERSION, UNRELEASED_VARIABLE
 
 
 @click.command()
@@ -97,10 +95,8 @@ def restore(
         cluster.apply_login_before_sudo()  # Only root can read the backups of the nightly job.
     bar = Bar("restoring")
     source = sys.stdin.buffer if file == "-" else Path(file)
-    if Path(file).name == LATEST and (latest := summary_of(Path(file))):
-        with suppress(OSError):
-            Series(Path(file).parent, warn).warn_if_behind(latest.version)
     try:
+        check_latest(Path(file), is_only_read=check or dry_run)
         if only:
             from fileserver.cli.fs_commands.backups import restore_only as partly  # noqa: PLC0415 - it takes time
 
@@ -109,9 +105,12 @@ def restore(
             with interruptible():
                 partly.restore_only(cluster, backup, choice, overwrites=overwrite, is_dry_run=dry_run, as_json=as_json)
             return
-        with explained_errors(), told_how_far(bar), bar.shown(), cluster.bulk_client() as client:
-            run = check_backup if check else partial(load, client, progress=bar)
-            restored = run(source, salvages=skip_damaged)
+        with explained_errors(), told_how_far(bar), bar.shown():
+            if check:
+                restored = check_backup(source, salvages=skip_damaged)
+            else:
+                with cluster.bulk_client() as client:
+                    restored = load(client, source, bar, salvages=skip_damaged)
     except BadBackup as error:
         _fail_as_bad(name, error)
     except ClusterTooOld as error:
@@ -119,12 +118,16 @@ def restore(
     except FileTooLarge as error:
         fail(f"nothing was restored: {path_in_backup(error.name)} {error}; raise it on all servers, and try again")
     except NotEmpty:
-        fail("this cluster isn't new: a backup can only be restored to a cluster in which nothing was ever changed")
+        fail(
+            "this cluster isn't new: a backup can only be restored to a cluster in which nothing was ever changed; "
+            "restore before you create any bucket, or bring back just the current files with --only ''"
+        )
     except OSError as error:
         fail(f"{name}: {error.strerror}{': run this with sudo' if isinstance(error, PermissionError) else ''}")
     if not check:
         _tell_of_access(restored.settings)
         _warn_if_signed_out(cluster, restored.settings)
+        _list_remaining_tasks(restored, uses_tls=cluster.tls_for(cluster.servers) is not None)
     _report(restored, _verdict(restored) if check else "restored", as_json=as_json)
     if restored.damaged or restored.unverified:
         fail(f"{name} is damaged: look for what was left out in another backup", Exit.PARTLY_DONE)
@@ -165,6 +168,23 @@ def _tell_of_access(settings: ClusterSettings) -> None:
     if admins or public:
         allowed = ", ".join(f"{level.decode()} {shown_prefix(prefix)}" for level, prefix in public)
         warn(f"without signing in, anyone may: {allowed}" if public else "without signing in, anyone may do nothing")
+
+
+def _list_remaining_tasks(restored: Backup, *, uses_tls: bool) -> None:
+    """Say what the backup didn't contain, and what to do about each part."""
+    users = restored.settings.users
+    set_key = "set each again with bin/fs users key NAME --from FILE, or omit --from for a new one"
+    if names := [user.name.decode(errors="replace") for user in users if user.awaits_key]:
+        warn(f"to do: without --with-keys, the backup lacks the S3 keys of {', '.join(names)}: {set_key}")
+    elif users and restored.dump_format < RESTORES_RECORDED_SINCE and not any(user.key for user in users):
+        warn(f"to do: the backup has no S3 keys, which only --with-keys saves: if any user had one, {set_key}")
+    if uses_tls:
+        warn("to do: backups don't contain the CA: if this cluster has a new one, give its ca.pem to all clients")
+    warn(
+        "to do: backups don't contain jobs: install the nightly one again with "
+        "sudo quintet-fs backup --into DIR --service, "
+        "and likewise any mounts; a standby first needs one pass of copy --delete"
+    )
 
 
 def _warn_if_signed_out(cluster: ClusterAccess, settings: ClusterSettings) -> None:

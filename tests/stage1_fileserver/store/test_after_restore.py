@@ -1,0 +1,34 @@
+"""A restored store remembers what is left to do."""
+
+import pytest
+
+from fileserver.model.commands import BeginImport, EndImport, RemoveUser, ReplaceSecret, RevokeSecrets, SetKey
+from fileserver.model.formats.settings import settings_lines
+from fileserver.model.settings import ClusterSettings
+from fileserver.model.users import ADMIN, BY_SERVER, OPERATOR, Author, User
+from tests.stage1_fileserver.store.store_commands import by, new_store, propose, restored, run
+
+DATE_US = 1_800_000_000 * 10**6
+KEY = b"k" * 20
+
+
+@pytest.mark.parametrize(
+    "remedy",
+    [
+        SetKey(b"shop", KEY),
+        ReplaceSecret(b"shop", KEY, True, 0),
+        RevokeSecrets(b"shop"),
+        *map(RemoveUser, (b"shop", b"")),
+    ],
+)
+def test_the_date_and_the_missing_keys_survive_a_restart(remedy):
+    users = [User(b"root", 1, b"salt hash", ((ADMIN, b""),)), User(b"shop", 0, b"", (), key_credential=2, key=KEY)]
+    settings = ClusterSettings([user.for_backup(0, with_keys=False) for user in users])
+    store = new_store()
+    text = b"".join(settings_lines(settings, store.cluster_version))
+    run(store, propose(BeginImport(b"backup", 5)), propose(EndImport(b"backup", text)), date_us=DATE_US)
+    store = restored(store.snapshot())
+    assert (store.last_restore_us, store.last_backup_us) == (DATE_US, 0)
+    assert store.users.first_awaiting_keys() == ["shop"]
+    run(store, by(Author(OPERATOR, BY_SERVER), propose(remedy)))
+    assert store.users.first_awaiting_keys() == []
