@@ -86,7 +86,7 @@ class SnapshotSizes:
         table = store.table
         rough_bytes = store.version * _UNMEASURED_CHANGE_BYTES + store.history.slots_bytes + store.clients.size_bytes
         rough_bytes += table.content_bytes + table.changed_metadata_bytes + self._blobs.writer.sealed_bytes
-        rough_bytes += store.stagings.added_bytes + store.multipart.loose_bytes
+        rough_bytes += store.stagings.added_bytes + store.multipart.loose_bytes + store.unshared_bytes
         if -_UNMEASURED_BYTES_MAX < rough_bytes - self._measured_at_bytes < _UNMEASURED_BYTES_MAX:
             return False
         self._measured_at_bytes = rough_bytes
@@ -117,7 +117,7 @@ class SnapshotSizes:
         content_bytes = store.table.resident_bytes + kept.resident_bytes + self._blobs.writer.sealed_bytes
         contents = (content_bytes, history.small_bytes, history.replaced.size_bytes)
         upload_bytes = store.stagings.count_loose_bytes() + store.multipart.loose_bytes
-        return tuple(metadata_bytes + upload_bytes + size_bytes for size_bytes in contents)
+        return tuple(metadata_bytes + upload_bytes + store.unshared_bytes + size_bytes for size_bytes in contents)
 
     def _count_blobs(self) -> int:
         """Count the blobs that may have to be written before a snapshot can replace the log that has their content."""
