@@ -91,8 +91,8 @@ async def put_encryption(call: S3Call) -> Response:
         options.append(_BLOCKED)
     response = await confirm(call, 200)
     if options != await _stored_options(call):
-        text = " ".join(options) or None
-        await bucket_settings.change_settings(call, partial(bucket_settings.with_document, DOCUMENT, text))
+        stored = " ".join(options) or None
+        await bucket_settings.change_settings(call, partial(bucket_settings.with_document, DOCUMENT, stored))
     return response
 
 
