@@ -10,7 +10,7 @@ import math
 import os
 import socket
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeAlias
@@ -264,10 +264,10 @@ class OsNetwork:
     """Serves the links; without one, a Trio task does."""
     make_link: MakeLink = TcpLink
 
-    async def dial(self, address: Address) -> TcpLink:
-        """Try each address of the host in turn. See :class:`raftnode.network.links.Network`."""
+    async def dial(self, address: Address, skipped: Collection[str] = ()) -> TcpLink:
+        """Try each IP address of the host that isn't skipped. See :class:`raftnode.network.links.Network`."""
         failures = []
-        found = await _look_up(address)
+        found = [(*kind, where) for *kind, where in await _look_up(address) if where[0] not in skipped]
         for left, (family, kind, protocol, _, where) in zip(reversed(range(len(found))), found, strict=True):
             why = "no answer"
             with trio.move_on_after(ATTEMPT_SECONDS if left else math.inf):

@@ -87,6 +87,19 @@ async def test_strangers_are_refused_with_a_reason(
     assert await refusal(network(certificates), stranger, caplog) == why
 
 
+@pytest.mark.linux("127.0.0.2")
+async def test_a_name_may_also_lead_to_other_machines(certificates: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    peers = {2: Address("127.0.0.1", 1)}
+    with trio.fail_after(PATIENCE_SECONDS):
+        async with trio.open_nursery() as nursery:
+            wrong = await nursery.start(Member(3, peers, network(certificates / "other"), Address("127.0.0.2", 0)).run)
+            right = await nursery.start(Member(1, peers, network(certificates), Address("127.0.0.1", 0)).run)
+            answers = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", tuple(each)) for each in (wrong, right)]
+            monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: answers)
+            assert (await knock(network(certificates, "server-2"), right)).server_id == 1
+            nursery.cancel_scope.cancel()
+
+
 async def test_plain_connections_are_refused(certificates: Path, caplog: pytest.LogCaptureFixture) -> None:
     assert await refusal(network(certificates), OsNetwork(), caplog) == "it doesn't use TLS"
 
