@@ -115,7 +115,7 @@ class ServerProgram(ProgramGroup):
     "wait until init or join has prepared DIR.",
 )
 @click.option("--log-to-stderr", is_flag=True, help="Log to standard error too, even if that isn't a terminal.")
-@click.option("--check-config", is_flag=True, help="Only check the configuration and the certificates.")
+@click.option("--check-config", is_flag=True, help="Only check the configuration, certificates, file access and ports.")
 @click.option("--alone", is_flag=True, help="Run a single server that keeps its files in memory only.")
 @click.option("--open", "is_open", is_flag=True, help="Don't warn if anybody on the network can use the files.")
 @click.option("--host", help=f"With --alone: address to listen on.  [default: {ALONE_AT.host}]")
@@ -165,7 +165,8 @@ def main(
     if config_file is None and server_id is None and directory is not None:
         config_file, server_id = prepared_server(directory, wait=wait)
     if check_config and config_file is not None:
-        check_configuration(config_file, server_id)
+        own = None if server_id is None else server_directory(config_file, directory, server_id)
+        check_configuration(config_file, server_id, own, listen)
     elif config_file is None or server_id is None:
         raise click.UsageError(
             "--config and --id are required, or --dir after init or join, or --alone; "
@@ -413,7 +414,8 @@ def run_member(
             if why := binding.unreachable_from(server, config.servers):
                 log.warning("other machines can't reach this server: see /etc/hosts", extra={"why": why})
             configured = config.server(server_id).client
-            local = LocalServer(directory, configured, server.client, client_files(config, server_id))
+            ports = tuple(address.port for address in server.addresses.values())
+            local = LocalServer(directory, configured, server.client, client_files(config, server_id), ports)
             opened = partial(remember_server, local)
             run = partial(serve, config, server_id, directory, server, opened=opened, provision=provision)
             damage = trio.run(until_stopped, stopped, run, clock=WakingClock())

@@ -6,24 +6,30 @@ from pathlib import Path
 
 import attrs
 
-from fileserver.cli.common import fail, warn
+from fileserver.cli.common import explain, fail, warn
 from fileserver.config import ClusterConfig, ConfigError, load_config
 from fileserver.config.addresses import ALL_INTERFACES, resolve
 from fileserver.host.ports.tls import Encryption
 from raftnode.network.tls.files import CertificateError
 
 
-def check_configuration(config_file: Path, server_id: int | None) -> None:
-    """End the program if the file is wrong. With an id, also try that server's certificates. Nothing is written."""
+def check_configuration(config_file: Path, server_id: int | None, directory: Path | None, listen: str | None) -> None:
+    """End the program if the file is wrong, or if the given server couldn't start with it. Nothing is written."""
     try:
         config = load_config(config_file)
     except ConfigError as error:
         fail(str(error))
     if server_id is not None and all(server.server_id != server_id for server in config.servers):
         warn(f"{config_file} doesn't name server {server_id}, so its certificates weren't tried")
-    elif server_id is not None:
+    elif server_id is not None and directory is not None:
+        from fileserver.systemd.preflight import why_start_would_fail  # noqa: PLC0415 - servers don't need it
+
         try:
             _try_certificates(config, server_id)
+            if why := why_start_would_fail(config, config_file, server_id, directory, listen):
+                fail(why)
+        except OSError as error:
+            fail(explain(error))
         except ConfigError as error:
             fail(str(ConfigError(error.key, error.why, source=str(config_file))))
     hosts = {address.host for server in config.servers for address in server.addresses.values()}

@@ -32,6 +32,8 @@ class LocalServer:
     """The address that it listens on, which differs only with ``--listen``."""
     tls: TlsFiles | None
     """The files that a client on this machine needs."""
+    ports: tuple[int, ...] = ()
+    """All ports that it listens on. Releases before 0.10.0 didn't record them."""
 
     @classmethod
     def read(cls, directory: Path) -> LocalServer | None:
@@ -39,7 +41,8 @@ class LocalServer:
         with suppress(OSError, ValueError, KeyError, TypeError, AttributeError):
             contact = json.loads(content_of((directory / CONTACT_NAME).read_bytes()))
             tls = contact["tls"] and TlsFiles(*contact["tls"])
-            return cls(directory, Address.parse(contact["configured"]), Address.parse(contact["listening"]), tls)
+            ports = tuple(contact.get("ports", ()))
+            return cls(directory, Address.parse(contact["configured"]), Address.parse(contact["listening"]), tls, ports)
         return None
 
     def write(self) -> None:
@@ -47,7 +50,12 @@ class LocalServer:
         from fileserver.server.directory import state_files  # noqa: PLC0415 - clients only read
 
         tls = self.tls and [each and str(each.absolute()) for each in (self.tls.cert, self.tls.key, self.tls.ca)]
-        contact = {"configured": str(self.configured), "listening": str(self.listening), "tls": tls}
+        contact = {
+            "configured": str(self.configured),
+            "listening": str(self.listening),
+            "tls": tls,
+            "ports": self.ports,
+        }
         state_files.write(self.directory / CONTACT_NAME, json.dumps(contact) + "\n")
 
     @property

@@ -69,8 +69,13 @@ def check_program(program: Sequence[str], user: str = USER) -> None:
         raise ServiceError(f"the user {user} can't run {program[0]}: {why}; {_INSTALL}")
 
 
+def hidden_parent(path: Path) -> str | None:
+    """Return the directory above a path that the sandbox hides, if any."""
+    return next((each for each in HIDDEN if path.is_relative_to(each)), None)
+
+
 def _why_unusable(path: Path) -> str | None:
-    if hidden := next((each for each in HIDDEN if path.is_relative_to(each)), None):
+    if hidden := hidden_parent(path):
         return f"the service can't use {path}, because its sandbox hides {hidden}"
     if found := re.search(r"""[\s"'\\$:]""", str(path)):
         return f"the service can't use {str(path)!r}, because {found[0]!r} has a meaning in its unit"
