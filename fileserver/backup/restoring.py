@@ -54,7 +54,7 @@ from fileserver.model.schema import schema_of
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.status import ServerStatus
 from fileserver.model.users import BACKUP_LEVELS
-from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
+from fileserver.model.versions import DOMAINS_SINCE, FIRST_RELEASES, PREVIOUS_VERSION
 from fileserver.store.formats.dumped_rows import as_unbroken, details_for, gap_without, row_fits_into, row_named
 from fileserver.store.tables.imports import SKIPPED_VERSIONS, last_skipped_version
 from fileserver.store.tables.kept.dump_view import SEPARATOR
@@ -274,6 +274,8 @@ def _import_format(client: Client, source: OpenBackup, backup: Backup) -> int:
 def _fits_into(dump: DumpedFiles, cluster_version: int) -> bool:
     """Return whether a dump sets no field of a later cluster version."""
     settings = dump.settings
+    if settings.domain is not None and cluster_version < DOMAINS_SINCE:
+        return False
     users = [attrs.evolve(user, awaits_key=False) for user in settings.users]  # Losing a reminder does no harm.
     for record in (*users, *settings.quotas, *records_of(settings.rule_set)):
         if not schema_of(type(record)).fits_into(record, cluster_version):

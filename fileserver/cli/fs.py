@@ -42,13 +42,14 @@ SECTIONS: Final = {
     "Single files, for scripts": ("read", "write", "append", "cas", "incr", "delete", "touch", "stat", "list", "lock"),
     "History": ("log", "versions", "revert", "keep", "purge"),
     "Backups": ("backup", "restore", "copy"),
-    "Users and security": ("login", "logout", "users", "quota", "certificates"),
+    "Users and security": ("login", "logout", "users", "quota", "domain", "certificates"),
     "The cluster": ("status", "health", "top", "members", "leader", "verify", "stop"),
     "The shell": ("completion",),
 }
 """How the help groups the commands."""
 MODULES: Final = {
     "admin.certificates": ("certificates",),
+    "admin.domain": ("domain",),
     "admin.health": ("health",),
     "admin.keeping": ("keep", "purge"),
     "admin.leader": ("leader",),

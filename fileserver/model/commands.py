@@ -41,6 +41,8 @@ PREFIXES_MAX: Final = 10
 """The most commands of one proposal that work on a prefix."""
 NOTE_BYTES_MAX: Final = 4096
 """The longest note of a `KeyedId`. It shares a request line with a name."""
+DOMAIN_BYTES_MAX: Final = 64 * 1024
+"""The most that `SetDomain` carries."""
 ALL_SETTINGS_BYTES_MAX: Final = 96 << 20
 """The most that `EndImport` carries. Folder admins can't bring about more, even with text that JSON has to escape."""
 
@@ -696,6 +698,14 @@ class SetQuota:
     files_max: int
 
 
+@command(160, "set domain", since=9, needs_memory=False, needs_disk=False, event="domain set")
+class SetDomain:
+    """Replace the public name and its certificate. The result is 1 if anything has changed, and otherwise 0."""
+
+    content: Content = attrs.field(repr=False)
+    """The JSON of a :class:`fileserver.model.domain.Domain`; empty to remove it."""
+
+
 @command(15, "import")
 class BeginImport:
     """Begin or resume loading a backup (:mod:`fileserver.store.tables.imports`). The result is the store's version."""
@@ -1074,6 +1084,7 @@ Command: TypeAlias = (
     | ReplaceSecret
     | RevokeSecrets
     | SetQuota
+    | SetDomain
     | BeginImport
     | ImportFile
     | ImportVersion

@@ -64,6 +64,7 @@ class Reason(Enum):
     TOO_MANY_RULES = "a cluster can have {} rules of this kind: use shorter prefixes, which cover more files"
     SETTINGS_FULL = "the {} take so much space that only an admin of all files can set more: remove some"
     BAD_LIFECYCLE = "these aren't valid lifecycle rules, or the prefix isn't that of a bucket"
+    BAD_DOMAIN = "this isn't a valid domain: set it with bin/fs domain"
     BAD_BUCKET_SETTINGS = "these aren't valid settings, or they are too large, or the prefix isn't that of their bucket"
     TOO_MANY_BUCKET_SETTINGS = "the settings of all buckets can have {} bytes together: remove those of unused buckets"
     BAD_TAGS = "tags must be UTF-8, and can have {} bytes together with the file's other attributes"

@@ -39,6 +39,8 @@ SEVERITIES: Final = {
     "duplicate_server": WARNING,
     "certificate_refused": WARNING,
     "certificate_expiring": WARNING,
+    "certificate_missing": WARNING,
+    "domain_conflict": WARNING,
     "clock_skew": WARNING,
     "open_to_anyone": WARNING,
     "encrypted_disks_differ": WARNING,
@@ -57,8 +59,13 @@ STANDBY_LAG_SECONDS_MAX: Final = 300
 REWRITING_ADVICE: Final = (
     "Keep the server running: it rewrites them from memory, which takes a leader and free disk space. Test its disk."
 )
+RENAMING_ADVICE: Final = (
+    "Before you point the name at other machines, replace it in that server's cluster.json with the machine's own "
+    "address, and restart the server."
+)
 _DAY_SECONDS: Final = 86_400
 _EXPIRING_SECONDS: Final = 30 * _DAY_SECONDS
+_DOMAIN_EXPIRING_SECONDS: Final = 14 * _DAY_SECONDS
 _EXPIRING_SHARE: Final = 1 / 4
 _UNITS: Final = ((_DAY_SECONDS, "day"), (3600, "hour"), (60, "minute"))
 _MIB: Final = 1 << 20
@@ -157,6 +164,7 @@ def _find(status: ServerStatus) -> list[ServerProblem]:
         _content,
         _peers,
         _certificates,
+        domain_problems,
         _clock,
         _access,
         _disks,
@@ -329,6 +337,33 @@ def _certificates(status: ServerStatus, server: str) -> _Found:
             when = f"expires in {roughly(left)}" if left > 0 else f"expired {roughly(-left)} ago"
             advice = "Replace it. If it should have been renewed automatically, see server.log."
             yield "certificate_expiring", f"{certificate} {when}", advice
+
+
+def domain_problems(status: ServerStatus, _server: str = "") -> _Found:
+    """Yield the problems of the cluster's public name, in the same words on every server."""
+    domain = status.domain
+    if domain is None:
+        return
+    command = f"`bin/fs domain {domain.name} CERT_FILE KEY_FILE`"
+    certificate = f"the certificate for {domain.name}"
+    if domain.expires is None:
+        message = f"{certificate} is missing, because the restored backup had no keys"
+        yield "certificate_missing", message, f"Run {command}, or give up the name with `bin/fs domain --off`."
+    elif status.date:
+        expires = datetime.fromisoformat(domain.expires)
+        left_seconds = (expires - datetime.fromisoformat(status.date)).total_seconds()
+        if left_seconds <= _DOMAIN_EXPIRING_SECONDS:
+            message = f"{certificate} {'expires' if left_seconds > 0 else 'expired'} on {expires:%Y-%m-%d %H:%M} UTC"
+            yield "certificate_expiring", message, f"Renew it and run {command}, or check your renewal hook."
+    namesakes = members_named_like_domain(status)
+    if 0 < len(namesakes) < len(status.servers):
+        yield "domain_conflict", f"{domain.name} is also the host of {named(namesakes)}", RENAMING_ADVICE
+
+
+def members_named_like_domain(status: ServerStatus) -> list[int]:
+    """Return the members whose own host is the public name, which is meant to lead to any server."""
+    name = status.domain and status.domain.name
+    return [key for key, address in status.addresses.items() if address.host.lower().removesuffix(".") == name]
 
 
 def _clock(status: ServerStatus, server: str) -> _Found:

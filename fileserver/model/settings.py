@@ -7,6 +7,7 @@ from typing import Final
 
 import attrs
 
+from fileserver.model.domain import Domain
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.users import User
@@ -27,3 +28,4 @@ class ClusterSettings:
     rule_set: RuleSet = attrs.field(factory=RuleSet)
     rows: int = 0
     """How many of the backup's files stand for kept versions and tombstones."""
+    domain: Domain | None = None

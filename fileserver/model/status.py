@@ -149,6 +149,15 @@ class RuleGrowth(_JsonObject):
     disk_bytes: int = 0
 
 
+class DomainStatus(_JsonObject):
+    """The public name and its certificate. After a restore from a backup without keys, only the name is known."""
+
+    name: str = ""
+    hosts: Sequence[str] = ()
+    expires: str | None = None
+    fingerprint: str | None = None
+
+
 class ServerStatus(_JsonObject):
     """The state of a server, and of its cluster as far as the server knows."""
 
@@ -209,6 +218,7 @@ class ServerStatus(_JsonObject):
     servers: Sequence[MemberStatus] = _nested(MemberStatus, "servers", [])
     refusals: Sequence[Mapping[str, Any]] = ()
     s3_url: str | None = None
+    domain: DomainStatus | None = _nested(DomainStatus, "domain", None)
     checkpoint: CheckpointStatus | None = _nested(CheckpointStatus, "checkpoint", None)
     certificates: Sequence[Mapping[str, Any]] = ()
     duplicates: Sequence[Mapping[str, Any]] = ()
@@ -233,7 +243,7 @@ _is_public_text: Final = partial(
     re.fullmatch,
     "cluster|cluster_id|predecessors|release|build|role|state_hash|failure|last_backup|date|client|peer|http|memcached"
     "|s3|s3_url|why|name|digest|ports|plain_ports|refused|address|addresses|host|kind|severity|message|advice|damaged"
-    "|last_restore",
+    "|last_restore|hosts|expires|fingerprint",
 )
 
 

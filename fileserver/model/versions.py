@@ -176,3 +176,5 @@ COPY_RECORDS_SINCE: Final = 9
 """The target of a copy or a restore records the changes by other clients (:mod:`fileserver.model.copy_records`)."""
 RESTORES_RECORDED_SINCE: Final = 9
 """A cluster records when it was restored, and whose S3 keys the backup lacked."""
+DOMAINS_SINCE: Final = 9
+"""Snapshots and backups can contain a public name and its certificate (:mod:`fileserver.model.domain`)."""

@@ -10,7 +10,14 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 from fileserver.model import admin, commands, queries
-from fileserver.model.commands import ALL_SETTINGS_BYTES_MAX, DECLARATIONS, KeyedId, Proposal, RequestId
+from fileserver.model.commands import (
+    ALL_SETTINGS_BYTES_MAX,
+    DECLARATIONS,
+    DOMAIN_BYTES_MAX,
+    KeyedId,
+    Proposal,
+    RequestId,
+)
 from fileserver.model.contents import PIECE_BYTES, Content, bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.file_locks import SPANS_BYTES_MAX
@@ -470,6 +477,8 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
     Syntax("quotas", queries.ListQuotas),
     Syntax("set-quota <bytes> <files> [<prefix>]", commands.SetQuota,
         bytes_max=QUOTA_LIMIT, files_max=QUOTA_LIMIT, name=QUOTA_PREFIX, defaults={"name": b""}, once=True),
+    Syntax("set-domain <numbytes>", commands.SetDomain,
+        content=NUMBYTES, content_bytes_max=DOMAIN_BYTES_MAX, once=True),
     Syntax("members <index> <numbytes>", admin.ChangeMembers,
         members_index=VERSION, document=NUMBYTES, content_bytes_max=PIECE_BYTES),
     Syntax("invite <seconds>", admin.Invite, seconds=SECONDS),

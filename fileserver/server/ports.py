@@ -13,6 +13,7 @@ import trio
 from fileserver.config import ClusterConfig
 from fileserver.host.logs.request_log import request_log
 from fileserver.host.process.shutdown import ANSWER_SECONDS
+from fileserver.model.domain import Domain
 from fileserver.server.audit_log import open_audit_log
 from fileserver.server.backend.unavailability import redirect_to_successor
 from fileserver.server.frontends.client_loop import STOPPING, ClientLoop
@@ -69,6 +70,7 @@ class Ports:
         tls = {listener.fileno(): encrypted[port] for port in encrypted for listener in listeners[port]}
         self._member: Final = member
         self._stop_server: Final = stop_server
+        self._domain_at_start: Final = backend.store.served_domain
         self._clients: Final = ClientLoop(
             service,
             listeners["client"],
@@ -98,8 +100,16 @@ class Ports:
         Relays(service, node, nursery, self._stop_server).start()
         nursery.start_soon(self._clients.run_loop, member.backend.turn, node.deadline_us)
         nursery.start_soon(pruner_for(service, node, runtime, member.backend.date).run)
+        nursery.start_soon(self.gateway.domains.follow, self._domain_at_start, self._snapshot_domain)
         nursery.start_soon(index_history, service.store, runtime.sleep)
         nursery.start_soon(Compactor(service, runtime.signal, runtime.sleep, lambda: node.is_up_to_date_leader).run)
+
+    async def _snapshot_domain(self, _domain: Domain | None) -> None:
+        """Get a new certificate into the snapshot, which is all that a restarted server knows until it has a leader.
+
+        Clients retry after a 503, but give up if they see the wrong certificate.
+        """
+        self._member.node.request_snapshot()
 
     async def accept_clients(self, nursery: trio.Nursery) -> None:
         """Serve clients. Until now, their connections have waited in the kernel's backlog."""

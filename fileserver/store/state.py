@@ -10,6 +10,7 @@ import attrs
 
 from fileserver.model.admissions import Admissions
 from fileserver.model.commands import Command, Proposal
+from fileserver.model.domain import Domain
 from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error, Invalid, Reason
 from fileserver.model.files import DATE_US_MAX, Name
 from fileserver.model.keeping.kept import abbreviated
@@ -79,6 +80,8 @@ class State:
     )
     on_rules_changed: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
     """Called whenever a rule may have been added, changed or removed, before any client can see that."""
+    on_domain_changed: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
+    """Called whenever `domain` may have changed."""
     on_rights_changed: Callable[[int, Proposal, Command], None] = attrs.field(default=lambda *_: None, init=False)
     """Called with the session after a command with an audit event has succeeded. The command has its staged content."""
     stagings: StagingTable = attrs.field(factory=StagingTable, init=False, repr=False)
@@ -86,6 +89,7 @@ class State:
     clients: ClientTable = attrs.field(factory=ClientTable, init=False, repr=False)
     users: UserTable = attrs.field(factory=UserTable, init=False, repr=False)
     admissions: Admissions = attrs.field(factory=Admissions, init=False, repr=False)
+    domain: Domain | None = attrs.field(default=None, init=False, repr=False)
     buckets: BucketTable = attrs.field(factory=BucketTable, init=False, repr=False)
     locks: LockTable = attrs.field(factory=LockTable, init=False, repr=False)
     amendments: Amendments = attrs.field(factory=Amendments, init=False, repr=False)
@@ -106,6 +110,11 @@ class State:
     """The last checkpoint. Not part of snapshots."""
     saved_history_bytes: int | None = attrs.field(default=None, init=False)
     """The limit of the history when the snapshot that this was restored from was made; None if that isn't known."""
+
+    @property
+    def served_domain(self) -> Domain | None:
+        """The domain, unless its certificate is missing."""
+        return self.domain if self.domain is not None and self.domain.key else None
 
     @property
     def sealable_bytes(self) -> int:

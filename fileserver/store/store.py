@@ -437,8 +437,9 @@ class Store(State):
             text += f" {self._admissions_text()}"
         if self.last_backup_us:
             text += f" {self.last_backup_us}"
-        for standby in self.standbys:
-            text += f" {fingerprint_of(standby):x}"
+        if self.domain is not None:
+            text += f" {self.domain.name} {self.domain.fingerprint}"
+        text += "".join(f" {fingerprint_of(standby):x}" for standby in self.standbys)
         if self.copies.by_prefix:
             text += f" {len(self.copies.by_prefix)} {self.copies.last_tick} {self.copies.names_bytes}"
         if self.buckets.by_prefix:
@@ -518,6 +519,7 @@ class Store(State):
         state.cluster_version = self.cluster_version
         state.checkpoint = self.checkpoint
         state.on_rules_changed = self.on_rules_changed
+        state.on_domain_changed = self.on_domain_changed
         state.on_rights_changed = self.on_rights_changed
         state.amendments = self.amendments
         state.amendments.forget(state.version)
@@ -530,6 +532,7 @@ class Store(State):
         self._is_just_restored = True
         self.upgrade(self.cluster_version)
         self.on_rules_changed()
+        self.on_domain_changed()
 
     # This is the last method, because it hides the built-in `bytes` in the rest of the class.
     @property

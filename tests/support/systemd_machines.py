@@ -213,6 +213,10 @@ class Machine:
         assert init, f"machine{self.number} doesn't run"
         return ["nsenter", "--all", "--target", str(init), "bash", "-o", "pipefail", "-ec", f"cd; {line}"]
 
+    def in_network(self, *command: str) -> list[str]:
+        """Return a command that runs a program of the real machine in this machine's network."""
+        return ["nsenter", f"--net=/run/netns/{self._name}", *command]
+
     def attempt(self, line: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             self.command(line), env=ENVIRONMENT, input="", capture_output=True, text=True, check=False

@@ -78,7 +78,9 @@ def judge(rows: Sequence[Row], goal_index: int, without: Collection[int] = ()) -
     else:
         obstacles = [*reasons, *_changing_members(members)]
     problems = [str(problem) for status in statuses.values() for problem in problems_of(status)]
-    warnings = [each for each in dict.fromkeys([*reasons, *problems]) if each not in obstacles]
+    warnings = [
+        each for each in dict.fromkeys([*reasons, *problems, *_uneven_ports(statuses)]) if each not in obstacles
+    ]
     kinds = {problem.kind for status in statuses.values() for problem in problems_of(status)}
     return Verdict([*dict.fromkeys(obstacles)], warnings, members.keys(), is_provisional, kinds)
 
@@ -95,6 +97,21 @@ def _rivals(rows: Sequence[Row], ours: ServerStatus) -> Iterator[str]:
             yield (
                 f"{row.address} serves another cluster, so clients may use either. Name the servers of only one. "
                 "After `recover`, stop the servers of the old cluster, and move their directories away."
+            )
+
+
+def _uneven_ports(statuses: Mapping[int, ServerStatus]) -> Iterator[str]:
+    """Warn if only some servers offer the domain on port 443. Each server knows only its own S3 port for certain."""
+    domain = newest_of(statuses.values()).domain if statuses else None
+    if domain is None:
+        return
+    members = [each for status in statuses.values() for each in status.servers if each.id == status.id]
+    for key in ("http", "s3"):
+        elsewhere = [each.id for each in members if not str(each.json.get(key)).endswith(":443")]
+        if 0 < len(elsewhere) < len(members):
+            yield (
+                f"https://{domain.name} doesn't lead to the {key.upper()} port of {named(elsewhere)}. "
+                f'Give "{key}" port 443 in cluster.json there too, and restart one server at a time.'
             )
 
 

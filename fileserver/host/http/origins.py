@@ -30,9 +30,11 @@ from urllib.parse import urlsplit
 from fileserver.config import Address, ClusterConfig
 from fileserver.config.addresses import ALL_INTERFACES, ip_of
 from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
+from fileserver.model.domain import Domain
 from fileserver.model.status import ServerStatus
 
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
+_DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 CHANGING_GETS: Final = frozenset({"/set", "/delete"})
 _match_host: Final = re.compile(r"(?:\[([^\]]*)\]|([^:]*))(?::[0-9]*)?").fullmatch
 _find_forwarded_host: Final = re.compile(r'(?:^|;) ?host="?([^";]*)', re.IGNORECASE).search
@@ -54,12 +56,17 @@ class Origins:
 
     def __init__(self, config: ClusterConfig) -> None:
         addresses = [address for server in config.servers for address in server.addresses.values()]
-        self._aliases: Final = frozenset(map(_as_sent, config.http_hosts))
-        self._hosts: Final = {*self._aliases, "localhost", *(_as_sent(address.host) for address in addresses)}
+        self._configured_aliases: Final = frozenset(map(_as_sent, config.http_hosts))
+        self._aliases = self._configured_aliases
+        self._hosts: Final = {"localhost", *(_as_sent(address.host) for address in addresses)}
         self._http: Final = {server.http for server in config.servers}
         is_standalone = config.cluster == STANDALONE_CLUSTER_NAME
         self._setting: Final = "QUINTET_HOSTS" if is_standalone else "http_hosts in the configuration"
         self._foreign: Final = _FOREIGN.format(setting=self._setting)
+
+    def set_domain(self, domain: Domain | None) -> None:
+        """Treat the cluster's public name like one of ``http_hosts``, and forget the previous one."""
+        self._aliases = self._configured_aliases if domain is None else self._configured_aliases | {domain.name}
 
     def learn(self, status: ServerStatus) -> None:
         """Add the members of the cluster that a server's status names."""
@@ -80,7 +87,7 @@ class Origins:
         Buckets can have dots, so the longest of these names counts. ``*`` doesn't, since it shows no bucket's end.
         """
         name = _host_name(host)
-        if name in self._hosts or _ip_of(name) is not None:
+        if name in self._hosts or name in self._aliases or _ip_of(name) is not None:
             return ""
         endings = [f".{each}" for each in (*self._aliases, "localhost") if each != "*" and name.endswith(f".{each}")]
         return name.removesuffix(max(endings, key=len)) if endings else ""
@@ -156,14 +163,14 @@ class Origins:
         """
         try:
             page = urlsplit(origin)
-            port = page.port
+            port = page.port or _DEFAULT_PORTS.get(page.scheme)
         except ValueError:
             return False
         name = page.hostname or ""
         return any(port == http.port and name in self._names(http, host) for http in self._http)
 
     def _knows(self, name: str) -> bool:
-        return name in self._hosts or "*" in self._aliases or _ip_of(name) is not None
+        return name in self._hosts or name in self._aliases or "*" in self._aliases or _ip_of(name) is not None
 
     def _names(self, http: Address, host: str) -> frozenset[str]:
         """Return the names by which browsers can reach an HTTP port."""

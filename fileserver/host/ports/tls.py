@@ -7,6 +7,8 @@ Files are only used after a trial (:mod:`raftnode.network.tls.trial`). What they
   pass the checks that the files in use have passed.
 
 Ports with the same files switch to new ones together, or not at all.
+
+The HTTP and S3 ports also present the certificate of the cluster's domain, to clients that ask for it by name (SNI).
 """
 
 from __future__ import annotations
@@ -14,14 +16,17 @@ from __future__ import annotations
 import logging
 import re
 import ssl
+import threading
 import time
 from collections.abc import Callable, Mapping
 from functools import partial
+from pathlib import Path
 from typing import Final, TypeAlias
 
 from fileserver.config import ClusterConfig, ConfigError
 from fileserver.config.addresses import ALL_INTERFACES
 from fileserver.host.ports.tls_acceptor import TlsPort
+from fileserver.model.domain import Domain
 from fileserver.model.problems import seconds_until_expiring
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.eventloop.ticks import sleep_roughly
@@ -34,6 +39,7 @@ CHECK_SECONDS: Final = 2.0
 """How often to look whether certificate files have changed."""
 InUse: TypeAlias = Mapping[str, tuple[str, str, str]]
 """The text of ``cert``, ``key`` and ``ca`` for each port."""
+_WEB_PORTS: Final = ("http", "s3")
 _VERIFY_MODES: Final = {"none": ssl.CERT_NONE, "optional": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
 
 _log: Final = logging.getLogger(__name__)
@@ -50,6 +56,8 @@ class Encryption:
         """
         self._config: Final = config
         self._is_quiet: Final = in_use is not None
+        self._domain: Domain | None = None
+        self._domain_refusal: str | None = None
         addresses = config.server(server_id).addresses
         hosts: dict[TlsFiles, dict[str, str]] = {}
         for port in sorted(addresses, key=lambda port: port != "peer"):
@@ -80,8 +88,9 @@ class Encryption:
         for each in self._all:
             lives = [(end - now, end - begin) for port in each.hosts for begin, end in self._validities(port)]
             left, lifetime = min(lives, key=lambda life: seconds_until_expiring(*life))
+            refusal = each.refusal or (self._domain_refusal if "http" in each.hosts else None)
             described.append(
-                {"ports": [*each.hosts], "seconds_left": left, "lifetime_seconds": lifetime, "refused": each.refusal}
+                {"ports": [*each.hosts], "seconds_left": left, "lifetime_seconds": lifetime, "refused": refusal}
             )
         return described
 
@@ -95,6 +104,21 @@ class Encryption:
     def dialling(self, port: str) -> ssl.SSLContext | None:
         """Make a context for connecting to this port of other servers; None if it has no TLS."""
         return self._of_port[port].context(client_context) if port in self._of_port else None
+
+    def set_domain(self, domain: Domain | None) -> None:
+        """Use a domain's certificate for new connections. Keep the previous one if this machine can't load it."""
+        previous = self._domain
+        self._domain_refusal = None
+        if domain == previous:
+            return
+        self._domain = domain
+        try:
+            for each in {self._of_port[port] for port in _WEB_PORTS if port in self._of_port}:
+                each.rebuild_contexts()
+        except (CertificateError, OSError) as error:
+            self._domain = previous
+            self._domain_refusal = str(error)
+            _log.error("the domain's certificate can't be used: keeping the old one", extra={"why": str(error)})
 
     async def follow_files(self) -> None:
         """Use certificates that have changed for new connections, until cancelled."""
@@ -134,8 +158,10 @@ class Encryption:
     def _client_port(self, port: str) -> TlsPort:
         def make(contents: TlsContents) -> ssl.SSLContext:
             context = server_context(contents, self._verify_mode(port))
-            if port in {"http", "s3"}:
+            if port in _WEB_PORTS:
                 context.sslobject_class = AlertingObject
+                if domain := self._domain:
+                    _offer_domain(context, contents, domain)
             return context
 
         tls = self._config.tls_of(port)
@@ -155,6 +181,18 @@ class Encryption:
         )
 
 
+def _offer_domain(context: ssl.SSLContext, own: TlsContents, domain: Domain) -> None:
+    """Make a context switch certificates for the names that a domain covers. Client certificates work as before."""
+    labels = TlsFiles(Path("the domain's chain"), Path("the domain's key"), own.files.ca)
+    public = server_context(TlsContents(labels, domain.chain, domain.key, own.ca), context.verify_mode)
+
+    def choose(connection: ssl.SSLSocket | ssl.SSLObject, host: str | None, _context: object) -> None:
+        if host is not None and domain.covers(host):
+            connection.context = public
+
+    context.sni_callback = choose
+
+
 class _Certificates:
     """One set of files, and the contexts of all ports that use it."""
 
@@ -163,6 +201,7 @@ class _Certificates:
         self.hosts: Final = hosts
         self._trials = self._try(contents)
         self._contexts: Final[list[tuple[ReplaceableContext, Callable[[TlsContents], ssl.SSLContext]]]] = []
+        self._switching: Final = threading.Lock()  # A thread renews the files, and the loop changes the domain.
         self._stamp: tuple[object, ...] = ()
         self._reported: tuple[object, ...] = ()
         self.refusal: str | None = None
@@ -223,10 +262,19 @@ class _Certificates:
             for check, failure in trial.failures.items():
                 if check not in tolerated:
                     raise failure
+        with self._switching:
+            self._build_contexts(contents)
+            self._trials = trials
+
+    def rebuild_contexts(self) -> None:
+        """Replace the contexts, although the files are the same. Raises CertificateError and OSError."""
+        with self._switching:
+            self._build_contexts(self.trial.contents)
+
+    def _build_contexts(self, contents: TlsContents) -> None:
         made = [make(contents) for _, make in self._contexts]
         for (context, _), new in zip(self._contexts, made, strict=True):
             context.current = new
-        self._trials = trials
 
     def _try(self, contents: TlsContents) -> dict[str, Trial]:
         """Try the files for each of the hosts."""

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from fileserver.model.admissions import Admissions
 from fileserver.model.copy_records import CopyRecord
+from fileserver.model.domain import Domain
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Gap, KeepRule
 from fileserver.model.keeping.lifecycle import LifecycleRule
@@ -71,6 +72,7 @@ KINDS: Final[dict[str, type]] = {
     "file-gaps": FileGaps,
     "standby": StandbyRecord,
     "copy": CopyRecord,
+    "domain": Domain,
 }
 _WORDS: Final = {kind: word.encode() for word, kind in KINDS.items()}
 

@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
+from fileserver.model.domain import Domain
 from fileserver.model.dump_formats import has_named_fields
 from fileserver.model.files import MAX_EXPTIME_SECONDS, NAME_BYTES_MAX, QUOTA_PREFIX_BYTES_MAX
 from fileserver.model.formats.record_kinds import (
@@ -44,7 +45,7 @@ from fileserver.model.users import (
     User,
     is_valid_key,
 )
-from fileserver.model.versions import NAMED_FIELDS_SINCE, SUPPORTED_VERSION
+from fileserver.model.versions import DOMAINS_SINCE, NAMED_FIELDS_SINCE, SUPPORTED_VERSION
 
 _FIRST_WORD: Final = b"records "
 _CREDENTIAL_MAX: Final = 1 << 48
@@ -59,6 +60,8 @@ def settings_lines(settings: ClusterSettings, dump_format: int) -> Iterator[byte
         return settings_text.settings_lines(settings)
     first_line = b"%b%d\n" % (_FIRST_WORD, settings.rows)
     records = chain(settings.users, settings.quotas, records_of(settings.rule_set))
+    if settings.domain is not None and dump_format >= DOMAINS_SINCE:
+        records = chain(records, [settings.domain])
     return chain([first_line], record_lines(records, dump_format))
 
 
@@ -73,7 +76,10 @@ def parse_settings(text: bytes, cluster_version: int = SUPPORTED_VERSION) -> Clu
     if len({user.name for user in users}) < len(users):
         raise ValueError("a user is there twice")
     quotas = [record for record in records if isinstance(record, Quota)]
-    return ClusterSettings(users, quotas, rule_set_among(records), rows)
+    domain = next((record for record in records if isinstance(record, Domain)), None)
+    if domain is not None and cluster_version < DOMAINS_SINCE:
+        raise ValueError(f"a domain needs cluster version {DOMAINS_SINCE}")
+    return ClusterSettings(users, quotas, rule_set_among(records), rows, domain=domain)
 
 
 def one_line_per_setting(text: bytes) -> bytes:
@@ -116,6 +122,8 @@ def _is_importable(record: object) -> bool:
         case ConfiguredBucket(bucket, settings):
             settings.check()
             return settings.belong_to(bucket)
+        case Domain():
+            return record.is_valid
         case _:  # The other kinds belong to a cluster's servers, and not to its data.
             return False
 

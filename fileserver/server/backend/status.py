@@ -11,12 +11,14 @@ import attrs
 
 from fileserver import __version__
 from fileserver.build import build_id
-from fileserver.config import ClusterConfig
+from fileserver.config import Address, ClusterConfig
+from fileserver.model.domain import Domain
 from fileserver.model.errors import IMPORTING, Explained, NotApplied, Reason
 from fileserver.model.names import path_of
 from fileserver.model.problems import describe_hung_disk
 from fileserver.model.protection import DeclaredProtection
-from fileserver.model.status import ContentStatus, MemberStatus, Overhead, Room, ServerStatus
+from fileserver.model.s3.links import Endpoint
+from fileserver.model.status import ContentStatus, DomainStatus, MemberStatus, Overhead, Room, ServerStatus
 from fileserver.protocol.details import format_date
 from fileserver.server.backend.members import members_of
 from fileserver.server.backend.unavailability import election_obstacle
@@ -127,7 +129,18 @@ def status_of(
         members_index=node.members_index,
         servers=servers,
         refusals=[{"id": server_id, "why": why} for server_id, why in sorted(node.inbox.refusals.items())],
-        s3_url=_s3_url(config, servers, raft.server_id if config.forward else raft.leader_id),
+        s3_url=_s3_url(config, servers, raft.server_id if config.forward else raft.leader_id, store.served_domain),
+        domain=domain_status(store.domain),
+    )
+
+
+def domain_status(domain: Domain | None) -> DomainStatus | None:
+    """Describe the domain with the details that any TLS client can see."""
+    if domain is None:
+        return None
+    expires = format_date(domain.expires_us)
+    return DomainStatus(
+        name=domain.name, hosts=[*domain.hosts], expires=expires, fingerprint=domain.fingerprint or None
     )
 
 
@@ -151,12 +164,16 @@ def _tls_only_buckets(store: Store) -> list[str]:
     return [path_of(marker).removesuffix(b"/").decode(errors="replace") for marker in markers]
 
 
-def _s3_url(config: ClusterConfig, servers: Sequence[MemberStatus], preferred_id: int | None) -> str | None:
+def _s3_url(
+    config: ClusterConfig, servers: Sequence[MemberStatus], preferred_id: int | None, domain: Domain | None
+) -> str | None:
     """Return the URL of an S3 port. A signature names its host, so a link doesn't survive a redirect to the leader."""
     addresses = [each.s3 for each in sorted(servers, key=lambda each: each.id != preferred_id) if each.s3]
     if not addresses:
         return None
     scheme = "https" if config.tls_of("s3") else "http"
+    if domain is not None:
+        return str(Endpoint(scheme, Address(domain.name, Address.parse(addresses[0]).port)))
     return f"{scheme}://{addresses[0]}"
 
 

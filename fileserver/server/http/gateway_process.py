@@ -14,6 +14,7 @@ The two processes talk over a pair of Unix sockets:
 4. The gateway also sends sockets: connections for the line protocol, each with the address and the user of the
    client that it is for. Nobody else can say this, so the server can trust it.
 5. While it has clients, the gateway sends JSON arrays with their traffic (:mod:`fileserver.gateway.http.ledger`).
+6. Whenever the cluster's domain changes, the server sends a line with the word ``domain`` and the new record, if any.
 
 While the gateway is silent, or waits to be started again after a crash, the server accepts connections as well. It
 then answers the probes, and everything else with 503.
@@ -51,9 +52,12 @@ from fileserver.host.ports.introductions import receive_introduction
 from fileserver.host.ports.tls import Encryption
 from fileserver.host.process.programs import how_it_ended, module_command
 from fileserver.host.process.shared_number import SharedNumber
+from fileserver.model.domain import Domain
+from fileserver.model.schema import to_json
 from fileserver.model.status import ServerStatus
 from fileserver.server.blobs.directory import DIRECTORY_NAME
 from fileserver.server.frontends.client_loop import ClientLoop
+from fileserver.server.http.domain_watch import DomainWatch
 from fileserver.server.http.fallback import new_slots, serve_http
 from raftnode.containment import contained
 from raftnode.eventloop.threads import run_in_thread
@@ -121,6 +125,8 @@ class GatewayProcess:
         """Both exist while a gateway runs."""
         self._are_disks_encrypted = config.encrypted_disks
         self._store.on_rules_changed = self._note_rules
+        self.domains: Final = DomainWatch(self._store)
+        self._sending: Final = trio.Lock()
 
     def note_disks(self, *, are_encrypted: bool) -> None:
         """Tell the gateway whether every member declares its disk encrypted."""
@@ -156,6 +162,7 @@ class GatewayProcess:
         """
         try:
             async with trio.open_nursery() as connections:
+                connections.start_soon(self.domains.follow, None, self._adopt_domain)
                 with self._running:
                     await self._first_connection()
                     await self._supervise(connections)
@@ -164,6 +171,11 @@ class GatewayProcess:
         finally:
             for each in self._listeners:
                 each.close()
+
+    async def _adopt_domain(self, domain: Domain | None) -> None:
+        """Prepare to stand in for the gateway under this name."""
+        self._origins.set_domain(domain)
+        self._encryption.set_domain(domain)
 
     def stop(self) -> None:
         """Let the gateway finish its requests and end."""
@@ -215,7 +227,7 @@ class GatewayProcess:
             async with channel, trio.open_nursery() as nursery:
                 nursery.start_soon(self._watch, connections, nursery.cancel_scope)
                 with contained("answering the gateway"):
-                    await self._converse(channel)
+                    await self._converse(channel, nursery)
                 has_ended = True
                 nursery.cancel_scope.cancel()
         finally:
@@ -283,7 +295,7 @@ class GatewayProcess:
 
     # The gateway's requests
 
-    async def _converse(self, channel: trio.SocketStream) -> None:
+    async def _converse(self, channel: trio.SocketStream, nursery: trio.Nursery) -> None:
         """Send the gateway what it needs, and answer its probes until it ends."""
         unread = b""
         has_listeners = False
@@ -298,7 +310,11 @@ class GatewayProcess:
                     ports = list(self._listeners.values())
                     directories = self._config.directory, self._directory.absolute() / DIRECTORY_NAME
                     settings = [self._config.to_json(), *map(str, directories), self._encryption.in_use, ports]
+                    domain = self._store.served_domain
+                    if domain is not None:
+                        settings.append(to_json(domain).decode())
                     await channel.send_all(json.dumps(settings).encode() + b"\n")
+                    nursery.start_soon(self.domains.follow, domain, partial(self._send_domain, channel))
                     has_listeners = True
                 *lines, unread = (unread + received).split(b"\n")
                 for line in filter(None, lines):
@@ -308,7 +324,14 @@ class GatewayProcess:
                     method, _, target = line.partition(b" ")
                     response = probes.respond(method, target, self._status, self._metrics)
                     answer = json.dumps(attrs.asdict(response), default=bytes.decode)
-                    await channel.send_all(answer.encode() + b"\n")
+                    async with self._sending:
+                        await channel.send_all(answer.encode() + b"\n")
+
+    async def _send_domain(self, channel: trio.SocketStream, domain: Domain | None) -> None:
+        encoded = b"" if domain is None else to_json(domain)
+        with suppress(trio.BrokenResourceError):  # The next gateway gets the domain when it starts.
+            async with self._sending:
+                await channel.send_all(b"domain %b\n" % encoded)
 
     async def _receive(self, channel: trio.SocketStream) -> bytes:
         """Receive what the gateway sends. A socket among it is a connection for the line protocol."""

@@ -170,7 +170,10 @@ class Metrics(Collector):
     def _certificate_metrics(self) -> Iterator[Metric]:
         name = "quintet_certificate_expiry_timestamp_seconds"
         meaning = "When the certificate of a port or one of its authorities expires, as a Unix time."
-        yield labelled(_gauge, name, meaning, "port", self._encryption.expires_at)
+        expires_at = self._encryption.expires_at
+        if domain := self._backend.store.served_domain:
+            expires_at["domain"] = domain.expires_us / 1e6
+        yield labelled(_gauge, name, meaning, "port", expires_at)
 
     def _space_metrics(self) -> Iterator[Metric]:
         snapshot = self._storage.snapshots.latest

@@ -15,6 +15,7 @@ from typing import Final, TypeAlias
 from fileserver.model import commands
 from fileserver.model.commands import DECLARATIONS, Aborted, Command, Proposal, Result, name_in
 from fileserver.model.contents import bytes_of, is_loose
+from fileserver.model.domain import Domain
 from fileserver.model.errors import DENIED, Busy, Denied, Reason
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.formats.settings import one_line_per_setting
@@ -73,6 +74,8 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
                 details["event"] = b"key set"
             else:
                 details["token"] = b"set"
+        case commands.SetDomain():
+            details |= _domain_details(store.domain)
         case commands.SetQuota():
             details |= {"bytes": b"%d" % command.bytes_max, "files": b"%d" % command.files_max}
         case commands.SetRule():
@@ -83,6 +86,12 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
         case _:
             details |= _protection_details(command)
     return _fields(proposal.author, proposal.address, details)
+
+
+def _domain_details(domain: Domain | None) -> dict[str, bytes]:
+    if domain is None:
+        return {"event": b"domain removed"}
+    return {"name": domain.name.encode(), "fingerprint": domain.fingerprint.encode()}
 
 
 def _protection_details(command: Command) -> dict[str, bytes]:

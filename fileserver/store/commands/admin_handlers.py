@@ -6,6 +6,7 @@ from typing import Final
 
 from fileserver.model import commands
 from fileserver.model.contents import size_of
+from fileserver.model.domain import Domain
 from fileserver.model.errors import DENIED, IMPORTING, Invalid, Reason, WrongVersion
 from fileserver.model.files import Attributes, File, Name, PackedOrigin, deadline_after
 from fileserver.model.formats.dumped_origins import parse_named_origin
@@ -147,6 +148,23 @@ def set_bucket(command: commands.SetBucket, changes: Changes) -> None:
     state.buckets.replace(command.name, settings, command.if_checksum)
 
 
+def set_domain(command: commands.SetDomain, changes: Changes) -> int:
+    """Replace or remove the domain. Return 1 if that has changed it."""
+    state = changes.state_as(Role.OPERATOR)
+    changes.meter.charge(size_of(command.content))
+    encoded = parameters(command.content)
+    try:
+        domain = Domain.parse(encoded) if encoded else None
+    except ValueError as error:
+        raise Refused(Invalid(Reason.BAD_DOMAIN)) from error
+    if domain == state.domain:
+        changes.is_routine = True
+        return 0
+    state.domain = domain
+    state.on_domain_changed()
+    return 1
+
+
 def note_backup(changes: Changes) -> None:
     """Record the date of a backup. Use the cluster's date, so that no client's clock can silence the alert."""
     if not changes.rights.may_back_up:
@@ -240,6 +258,9 @@ def end_import(command: commands.EndImport, state: State) -> Work[int]:
             state.kept.rules.lifecycles.pop(bucket, None)
             state.restored_us[bucket] = state.date_us
     state.load_rules(settings.rule_set)
+    if state.served_domain is None:  # A certificate that was set before the restore is more recent than the backup's.
+        state.domain = settings.domain
+        state.on_domain_changed()
     state.dated_clock_us = state.clock_us
     state.unfinished_import = None
     if state.cluster_version >= COPY_RECORDS_SINCE:

@@ -23,6 +23,7 @@ import cbor2
 from fileserver.model.admissions import Admissions
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.copy_records import CopyRecord
+from fileserver.model.domain import Domain
 from fileserver.model.files import File, Name, PackedOrigin
 from fileserver.model.formats.record_kinds import parse_record, record_lines, records_of
 from fileserver.model.metadata_table import Origin
@@ -71,6 +72,11 @@ def admissions_chunk(admissions: Admissions) -> bytes:
 def standby_chunks(records: Sequence[StandbyRecord | CopyRecord]) -> Iterator[bytes]:
     """Encode the records of copies from and to this cluster."""
     return _record_chunks(records)
+
+
+def domain_chunks(domain: Domain | None) -> Iterator[bytes]:
+    """Encode the domain, if there is one."""
+    return _record_chunks([] if domain is None else [domain])
 
 
 def rule_chunks(totals: KeptTotals, rule_set: RuleSet) -> Iterator[bytes]:

@@ -27,6 +27,7 @@ from fileserver.model.admissions import Admissions
 from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
 from fileserver.model.copy_records import CopyRecord
+from fileserver.model.domain import Domain
 from fileserver.model.files import Attributes, File, as_file, with_flags
 from fileserver.model.formats.record_kinds import rule_set_among
 from fileserver.model.formats.released.origins import unfold_origin
@@ -101,6 +102,7 @@ class StoreSnapshot:
         self._clients = state.clients.view()
         self._users = state.users.copy()
         self._admissions = state.admissions
+        self._domain = state.domain
         self._last_backup_us = state.last_backup_us
         self._last_restore_us = state.last_restore_us
         self._standbys = state.standbys
@@ -173,6 +175,7 @@ class StoreSnapshot:
         elif self._last_backup_us:
             yield cbor2.dumps((chunks.BACKUP, self._last_backup_us))
         yield from record_chunks.standby_chunks([*self._standbys, *self._copies])
+        yield from record_chunks.domain_chunks(self._domain)
         yield from self._lock_chunks
         current_versions = yield from self._table_chunks()
         if self._pages is not None:
@@ -374,6 +377,8 @@ class StoreRestore:
                     state.set_quota(record)  # What follows is counted as it arrives.
                 case Admissions():
                     state.admissions = record
+                case Domain():
+                    state.domain = record
                 case StandbyRecord():
                     state.standbys += (record,)
                 case CopyRecord():

@@ -5,11 +5,13 @@ import ssl
 from urllib.error import HTTPError
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
-from tests.product.clusters import PATIENCE_SECONDS
+from fileserver.model.versions import DOMAINS_SINCE
+from tests.product.clusters import PATIENCE_SECONDS, eventually
 from tests.product.model import FOLDERS, NAMES, Intent, require
 from tests.product.steps import step
 from tests.product.steps.files import check_read, json_lines
 from tests.product.world import Computed, Result, assume
+from tests.support.public_clients import NAME, PublicCa, presented
 
 
 @step("users", "users change", opens=True, level=("write", "write", "read", "admin"), folder=FOLDERS)
@@ -126,6 +128,23 @@ def share(world, name):
             with error:
                 result = Result(2, errors=str(error))
     check_read(result, world.visible.files.get(name))
+
+
+@step("domain", weight=0.5, action=("renew", "remove"))
+def change_domain(world, action):
+    """The certificate stays afterwards, so that later restarts, joins, backups and checks of the digests meet it."""
+    assume(world.cluster_version >= DOMAINS_SINCE)
+    ca = PublicCa(world.directory / "public-ca")
+    world.lines.append(f"# public-ca has a certificate for {NAME}; see tests/support/public_clients.py")
+    words = (NAME, *ca.files("public"))
+    require(world.fs("domain", *words, user="anna").status, "anna has set the domain")
+    changes = [words] if action == "renew" else [words, ("--off",)]
+    for change in changes:
+        changed = [json_lines(world.manage("domain", "--json", *change))[0]["changed"] for _ in range(2)]
+        require(changed == [True, False], f"a command and its repetition report the changes {changed}")
+    wanted = "public" if action == "renew" else None
+    ports = [(each.address.split(":")[0], each.port + 300) for each in world.here.machines if each.serves]
+    eventually(lambda: {presented(each, NAME, ca.root) for each in ports} == {wanted}, "a certificate is outdated")
 
 
 @step("login", "logout", weight=0.5, name=NAMES)

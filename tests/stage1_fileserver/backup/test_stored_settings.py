@@ -18,6 +18,7 @@ from fileserver.client.session import run as run_call
 from fileserver.model.admissions import Admissions
 from fileserver.model.commands import BeginImport, Checkpoint, EndImport
 from fileserver.model.copy_records import CopyRecord, ForeignChange
+from fileserver.model.domain import Domain
 from fileserver.model.formats.record_kinds import (
     KINDS,
     BucketLifecycle,
@@ -55,6 +56,7 @@ OPERATOR = Author(b"operator", BY_SERVER)
 EVERYBODY = User(ANYONE, 0, b"", ((ADMIN, b""),))
 OLD_KEY = filled(OldSecret(is_key=True, credential=1, deadline_us=HOUR_US, secret=b"o" * 20))
 GAPS = (Gap(Instant(3, 4), Instant(5, 6)),)
+DOMAIN = filled(Domain("a.test", ("a.test",), fingerprint="sha256:1", chain="chain", key="key"))
 IN_BACKUPS = [
     filled(User(b"anna", 2, b"salt hash", ((ADMIN, b""),), key_credential=3, key=b"k" * 20, old_secrets=(OLD_KEY,))),
     filled(Quota(b"s/", 10**9, 10**6)),
@@ -63,6 +65,7 @@ IN_BACKUPS = [
     ConfiguredBucket(b"s/", filled(BucketSettings(public=((b"get", b"s/a"),), public_files=(b"s/b",)))),
     RuleGaps(b"s/", GAPS),
     FileGaps(b"s/a", GAPS),
+    DOMAIN,
 ]
 ALL = [
     *IN_BACKUPS,
@@ -83,6 +86,8 @@ def store_with(records):
             store.set_quota(record)
         elif isinstance(record, Admissions):
             store.admissions = record
+        elif isinstance(record, Domain):
+            store.domain = record
         elif isinstance(record, StandbyRecord):
             store.standbys = (record,)
         elif isinstance(record, CopyRecord):
@@ -98,7 +103,7 @@ def test_the_examples_cover_every_kind():
 def test_a_snapshot_has_every_field():
     store = restored(store_with(ALL).snapshot())
     found = [*store.users.by_name.values(), *store.quotas, *records_of(store.rule_set()), store.admissions]
-    found += [*store.standbys, *store.copies.overlapping()]
+    found += [*store.standbys, *store.copies.overlapping(), store.domain]
     assert sorted(found, key=repr) == sorted(ALL, key=repr)
 
 
@@ -122,6 +127,7 @@ def fs(address, *arguments):
 def load(address, records):
     users = [EVERYBODY, *(each for each in records if isinstance(each, User))]
     settings = ClusterSettings(users, [each for each in records if isinstance(each, Quota)], rule_set_among(records))
+    settings = attrs.evolve(settings, domain=DOMAIN if DOMAIN in records else None)
     text = b"".join(settings_lines(settings, SUPPORTED_VERSION))
     with Client([address]) as client:
         for command in BeginImport(b"backup", 5), EndImport(b"backup", text):
@@ -144,7 +150,7 @@ def test_a_backup_has_every_field(place, tmp_path):
         assert fs(address, "restore", first).returncode == 0
         assert fs(address, "backup", "--with-keys", tmp_path / "second").returncode == 0
     saved = check(tmp_path / "second").settings
-    found = [*saved.users, *saved.quotas, *records_of(saved.rule_set)]
+    found = [*saved.users, *saved.quotas, *records_of(saved.rule_set), saved.domain]
     assert {*map(repr, map(without_clock, IN_BACKUPS))} <= {*map(repr, map(without_clock, found))}
     assert 0.9 * HOUR_US < saved.users[0].old_secrets[0].deadline_us < HOUR_US
 

@@ -32,7 +32,17 @@ def disk(free_mib: int, size_mib: int, **inodes: int) -> dict[str, Any]:
     return {"disk": {"free_bytes": free_mib << 20, "size_bytes": size_mib << 20, **inodes}}
 
 
+def domain(expires: str | None, *addresses: str) -> dict[str, Any]:
+    servers = [{"id": number, "client": each} for number, each in enumerate(addresses, 1)]
+    return {"date": "2030-01-01T00:00Z", "domain": {"name": "a.test", "expires": expires}, "servers": servers}
+
+
 CASES = [
+    (domain(None), "certificate_missing", "domain a.test CERT_FILE KEY_FILE"),
+    (domain("2030-01-15T00:00Z"), "certificate_expiring", "a.test expires on 2030-01-15"),
+    (domain("2029-12-31T00:00Z"), "certificate_expiring", "a.test expired on"),
+    (domain("2030-01-15T00:01Z", "A.test:1", "b:1"), "domain_conflict", "also the host of server 1"),
+    (domain("2031-01-01T00:00Z", "b:1", "a.test:1") | {"date": None}, "domain_conflict", "host of server 2"),
     ({"leader": None}, "no_leader", "server 2 can't serve: no leader is known"),
     ({"leader": None, "failure": "no leader is known: why"}, "no_leader", "known: why"),
     ({"leader": None, **versions(4, 4, None)}, "no_leader", "Start the servers that are down"),

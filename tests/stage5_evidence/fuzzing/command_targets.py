@@ -72,6 +72,7 @@ from fileserver.model.commands import (
     SealStaging,
     SetAttributes,
     SetBucket,
+    SetDomain,
     SetLease,
     SetLegalHold,
     SetLifecycle,
@@ -184,6 +185,7 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (write(b"d/a"), propose(CheckUnchanged(b"d/", 1, 1)), propose(CheckUnchanged(b"d/", 0, 1))),
     (
         *(propose(NoteStandby(prefix, b"host:1", b"id", 0, 1, 1)) for prefix in (b"", b"d/")),
+        propose(SetDomain(b'{"name":"a.test","hosts":["*.test"],"expires_us":1,"chain":"c","key":"k"}')),
         propose(RetireStandby(b"d/", b"host:1")),
     ),
     (

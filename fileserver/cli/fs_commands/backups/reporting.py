@@ -126,6 +126,7 @@ def counted_settings(settings: ClusterSettings) -> str:
         "quota": len(settings.quotas),
         "rule": rules,
         "bucket configuration": len(rule_set.buckets),
+        "certificate": 1 if settings.domain and settings.domain.key else 0,
     }
     return "".join(f", {counted(count, what)}" for what, count in counts.items() if count)
 

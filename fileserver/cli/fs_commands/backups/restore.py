@@ -31,6 +31,7 @@ from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import ClientError, DeniedError
 from fileserver.host.process.exit_status import Exit
+from fileserver.model.problems import domain_problems
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import ADMIN, ANYONE
 from fileserver.model.versions import RELEASED_VERSION, RESTORES_RECORDED_SINCE, SUPPORTED_VERSION, UNRELEASED_VARIABLE
@@ -128,6 +129,7 @@ def restore(
         _tell_of_access(restored.settings)
         _warn_if_signed_out(cluster, restored.settings)
         _list_remaining_tasks(restored, uses_tls=cluster.tls_for(cluster.servers) is not None)
+        _warn_of_certificate(cluster, restored.settings)
     _report(restored, _verdict(restored) if check else "restored", as_json=as_json)
     if restored.damaged or restored.unverified:
         fail(f"{name} is damaged: look for what was left out in another backup", Exit.PARTLY_DONE)
@@ -203,6 +205,14 @@ def _warn_if_signed_out(cluster: ClusterAccess, settings: ClusterSettings) -> No
                 f"the backup's users have replaced {user}: to give an admin a token for only this cluster, "
                 f"{renew}, and {use} with it"
             )
+
+
+def _warn_of_certificate(cluster: ClusterAccess, settings: ClusterSettings) -> None:
+    """Say if the certificate is missing or old. Ask the cluster, which keeps one that was set before the restore."""
+    status = None if settings.domain is None else cluster.status_of(cluster.servers)
+    if status is not None:
+        for _, message, advice in domain_problems(status):
+            warn(f"to do: {message}. {advice}")
 
 
 def _report(restored: Backup, done: str, *, as_json: bool) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Any, Final, cast
@@ -39,9 +40,12 @@ class Probes:
         self._waiting: Final[deque[asyncio.Future[dict[str, Any]]]] = deque()
         """For each probe, in order, also for those that have given up."""
 
-    async def receive(self) -> None:
-        """Receive the answers, until the server process has closed the channel."""
+    async def receive(self, on_domain: Callable[[bytes], None]) -> None:
+        """Receive the answers and changes of the domain, until the server process has closed the channel."""
         while line := await self._reader.readline():
+            if line.startswith(b"domain "):
+                on_domain(line.removeprefix(b"domain ").strip())
+                continue
             waiting = self._waiting.popleft()
             if not waiting.done():
                 waiting.set_result(json.loads(line))

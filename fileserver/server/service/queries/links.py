@@ -57,7 +57,10 @@ class LinkSigner:
         return name.startswith(store.users.rights(None).read) or store.buckets.is_public(GET, name)
 
     def _host_refusal(self, host: str) -> str | None:
-        if self._origins is None or self._origins.host_refusal(host) is None:
+        if self._origins is None:
+            return None
+        self._origins.set_domain(self._backend.store.served_domain)
+        if self._origins.host_refusal(host) is None:
             return None
         self._origins.learn(ServerStatus.parse(self._backend.status()))
         return self._origins.host_refusal(host)

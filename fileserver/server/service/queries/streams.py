@@ -355,7 +355,8 @@ class Streams:
         if not query.with_kept:  # The programs that ask like this can't read the dates of secrets.
             return ClusterSettings([user.dated(lambda _: 0) for user in users], [*store.quotas])
         rule_set = attrs.evolve(store.rule_set(), restored_us={})
-        return ClusterSettings(users, [*store.quotas], rule_set, store.kept.rows)
+        domain = None if store.domain is None else store.domain.for_backup(with_keys=query.with_keys)
+        return ClusterSettings(users, [*store.quotas], rule_set, store.kept.rows, domain=domain)
 
     def _dump_version(self, caller: Caller, query: Dump) -> Stream:
         if (file := self._store.lookup(query.prefix)) is None or file.version != query.version:

@@ -140,6 +140,7 @@ REQUESTS = {
     b"change-user": user(b"change-user", b"root", b"read"),
     b"remove-user": b"remove-user root",
     b"set-quota": b"set-quota 5 5",
+    b"set-domain": b"set-domain 0\r\n\r\n",
     b"members": b"members 0 2\r\n{}\r\n",
     b"invite": b"invite 60",
     b"top": b"top",

@@ -1,0 +1,133 @@
+"""Follow docs/one-server.md on machines with real systemd. It runs on request, like ``test_under_systemd.py``."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+from tests.project.deploy import test_under_systemd
+from tests.project.deploy.test_under_systemd import MakeMachines, blocks, copy_files, printed, refusal, show
+from tests.support.public_clients import NAME, PublicCa, Visitor
+from tests.support.systemd_machines import ROOT, Machine
+
+pytestmark = test_under_systemd.pytestmark
+make_machines = test_under_systemd.make_machines
+CHECK = "quintet-fileserver --dir /var/lib/quintet --check-config"
+CONFIG = "/var/lib/quintet/cluster.json"
+LINEAGE = f"/etc/letsencrypt/live/{NAME}"
+
+
+def guide(heading: str) -> str:
+    return blocks("one-server.md", heading)[0].replace("files.example.com", NAME).replace("\\\n", "")
+
+
+def renew(machine: Machine, ca: PublicCa, label: str) -> str:
+    """Do what certbot does once it has a certificate: the machines can't reach an ACME server."""
+    machine.run(f"umask 077; mkdir -p {LINEAGE}")
+    for name, file in zip(("fullchain", "privkey"), ca.files(label), strict=True):
+        machine.run(f"umask 077; echo {shlex.quote(file.read_text())} >{LINEAGE}/{name}.pem")
+    words = shlex.split(guide("Setting it up"))
+    hook = words[words.index("--deploy-hook") + 1]
+    return machine.run(f"env -i PATH=/usr/bin RENEWED_LINEAGE={LINEAGE} sh -c {shlex.quote(hook)} 2>&1")
+
+
+def installed(make_machines: MakeMachines) -> list[Machine]:
+    first, *others = machines = make_machines(3, installed=False)
+    first.run(f"cd quintet; {guide('Setting it up').splitlines()[0]}")
+    for machine in others:
+        copy_files(first, machine)
+    for machine in machines:
+        machine.run("systemctl set-environment QUINTET_UNRELEASED=1")
+    return machines
+
+
+def join(machine: Machine, invitation: str) -> None:
+    machine.run(f"QUINTET_UNRELEASED=1 quintet-fileserver join {invitation} --service")
+
+
+def warnings(machine: Machine) -> str:
+    return "\n".join(json.loads(machine.run("quintet-fs health --wait 1m --json"))["warnings"])
+
+
+def test_one_server_with_a_public_name_grows_to_three(make_machines: MakeMachines, tmp_path: Path) -> None:
+    first, *others = machines = installed(make_machines)
+    ca = PublicCa(tmp_path)
+    _install, init, _certbot, backup = guide("Setting it up").splitlines()
+    token = printed("admin token", first.run(init))
+    assert renew(first, ca, "first").startswith("changed")
+    first.run(backup)
+    first.run(guide("Using port 443"))
+    assert NAME in first.run("sudo quintet-fs domain")
+    admin = f"QUINTET_TOKEN={token} quintet-fs --user admin"
+    key = first.run(f"{admin} users key admin").split()[-1]
+    first.run(f"{admin} write shop/a draft")
+    link = first.run(f"{admin} share shop/a")
+    assert link.startswith(f"https://{NAME}/shop/a?")
+
+    invitation = first.run(guide("Growing to three")).split()[-1]
+    for machine in others:
+        join(machine, invitation)
+    assert "S3 port of servers 2, 3" in warnings(first)
+    for machine in others:
+        machine.run(guide("Using port 443"))
+        machine.run("quintet-fs health --wait 1m")
+    assert NAME not in warnings(first)
+
+    processes = [show(machine, "MainPID") for machine in machines]
+    with ExitStack() as stack:
+        visitors = []
+        for machine in machines:
+            visitor = Visitor(str(ca.root), machine.address, "8180", "443", token, key)
+            command = first.in_network(sys.executable, "-m", "tests.support.public_clients", *visitor, link)
+            process = subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+            visitors.append(stack.enter_context(process))
+        assert [each.stdout.readline() for each in visitors] == ["first\n"] * 3
+        for label in ("second", "third"):
+            renew(first, ca, label)
+        for each in visitors:
+            seen = each.communicate()[0].split()
+            assert (each.returncode, seen[-1], "None" in seen) == (0, "third", False)
+    assert [show(machine, "MainPID") for machine in machines] == processes
+    check_that_failed_starts_are_predicted(first)
+
+
+def check_that_failed_starts_are_predicted(machine: Machine) -> None:
+    machine.run("sudo -u quintet quintet-fs --user operator users")
+    machine.run("chown root /var/lib/quintet/ca.key")
+    machine.run(refusal(machine, CHECK).split("`")[1])
+    machine.run("mv /var/lib/quintet/ca.key /home/; ln -s /home/ca.key /var/lib/quintet/")
+    assert "sandbox hides /home" in refusal(machine, CHECK)
+    machine.run("mv /home/ca.key /var/lib/quintet/")
+    machine.run(f"sed -i s/10.0.0.1:443/10.0.0.9:443/ {CONFIG}")
+    assert "use an address of this machine" in refusal(machine, CHECK)
+    machine.run(f"sed -i s/10.0.0.9:443/10.0.0.1:443/ {CONFIG}")
+    # Earlier releases wrote such a unit.
+    machine.run(
+        "sed -i 's/^AmbientCap.*/PrivateUsers=yes/' /etc/systemd/system/quintet.service; systemctl daemon-reload"
+    )
+    assert "doesn't allow port 443" in refusal(machine, CHECK)
+    machine.run(f"quintet-fileserver init --service; {CHECK}; systemctl restart quintet")
+
+
+def test_the_first_servers_host_can_become_the_name_of_all(make_machines: MakeMachines, tmp_path: Path) -> None:
+    first, second, third = machines = installed(make_machines)
+    for machine in machines:
+        machine.run(f"echo {first.address} {NAME} >>/etc/hosts; echo multi on >/etc/host.conf")
+    invitation = printed("join token", first.run(f"quintet-fileserver init --service --host {NAME}"))
+    assert "also this server's host" in renew(first, PublicCa(tmp_path), "first")
+    for machine in (second, third):
+        join(machine, invitation)
+    assert "also the host of server 1" in warnings(second)
+
+    for machine in machines:
+        machine.run(f"sed -i -e '1i {second.address} {NAME}' -e '1i {third.address} {NAME}' /etc/hosts")
+    third.run("systemctl stop quintet")
+    second.run("systemctl restart quintet; quintet-fs --user operator --timeout 60 write needs-server-1 yes")
+    third.run("systemctl start quintet")
+
+    first.run(f"sed -i s/{NAME}/{first.address}/g {CONFIG}; {CHECK}; systemctl restart quintet")
+    assert NAME not in warnings(second)

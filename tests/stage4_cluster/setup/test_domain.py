@@ -1,0 +1,137 @@
+"""``bin/fs domain`` on real servers: which certificate each client sees, and where the key goes."""
+
+from __future__ import annotations
+
+import json
+import socket
+import ssl
+from contextlib import closing
+from http.client import HTTPConnection
+
+import pytest
+
+from fileserver.client.session import run
+from fileserver.model.commands import Proposal, SetDomain
+from fileserver.model.domain import Domain
+from fileserver.model.schema import to_json
+from tests.support.mounts import until
+from tests.support.prepared_servers import PATIENCE_SECONDS, Site
+from tests.support.programs import invoke
+from tests.support.public_clients import NAME, PublicCa, Visitor, presented
+
+
+@pytest.fixture
+def ca(tmp_path):
+    return PublicCa(tmp_path / "ca")
+
+
+@pytest.fixture
+def site(tmp_path):
+    with Site(tmp_path) as site:
+        yield site
+
+
+def started(site, **settings):
+    first = site.found()
+    first.configure(**settings)
+    first.start()
+    until(lambda: first.status().get("cluster_version", 0) >= 9, PATIENCE_SECONDS)
+    return first
+
+
+def fs(site, machine, *words):
+    done = site.fs(machine, *words)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.decode().strip()
+
+
+def shown(machine, host, ca_file):
+    return {presented(("127.0.0.1", machine.port + offset), host, ca_file) for offset in (100, 300)}
+
+
+def connect(machine, context):
+    connection = HTTPConnection(NAME)
+    plain = socket.create_connection(("127.0.0.1", machine.port + 100), PATIENCE_SECONDS)
+    connection.sock = context.wrap_socket(plain, server_hostname=NAME)
+    return closing(connection)
+
+
+def probe(connection):
+    connection.request("GET", "/livez")
+    with connection.getresponse() as response:
+        response.read()
+        return response.status
+
+
+def test_the_certificate_follows_renewals_joins_and_restarts(site, ca):
+    first, second = started(site), site.machines[1]
+    assert shown(first, NAME, ca.root) == {None}
+    files = ca.files("first", f"DNS:{NAME},DNS:*.{NAME}")
+    for is_changed in (True, False):
+        assert json.loads(fs(site, first, "domain", NAME, *files, "--json"))["changed"] is is_changed
+    until(lambda: shown(first, NAME, ca.root) == {"first"}, PATIENCE_SECONDS)
+    assert shown(first, f"Shop.{NAME.upper()}", ca.root) == {"first"}
+    assert shown(first, "127.0.0.1", site.tls.ca) == {"server-1"}
+    assert presented(("127.0.0.1", first.port), NAME, ca.root) is None
+
+    assert second.prepare("join", site.join_token).returncode == 0
+    second.start()
+    second.wait_for_voters(1, 2)
+    key = fs(site, first, "users", "key", "admin").split()[-1]
+    fs(site, first, "write", "shop/a", "draft")
+    link = fs(site, first, "share", "shop/a")
+    assert link.startswith(f"https://{NAME}:")
+    for each in (first, second):
+        Visitor(str(ca.root), "127.0.0.1", str(each.port + 100), str(each.port + 300), site.admin_token, key).visit(
+            link
+        )
+
+    with connect(second, ssl.create_default_context(cafile=ca.root)) as connection:
+        assert probe(connection) == 200
+        fs(site, first, "domain", NAME, *ca.files("second", key="rsa:2048", days=(-1, 13)))
+        until(lambda: shown(second, NAME, ca.root) == {"second"}, PATIENCE_SECONDS)
+        assert probe(connection) == 200
+        assert fs(site, first, "health", "--wait", "1m").count(f"{NAME} expires on") == 1
+        fs(site, first, "domain", "--off")
+        until(lambda: shown(second, NAME, ca.root) == {None}, PATIENCE_SECONDS)
+        assert probe(connection) == 403
+    assert fs(site, first, "share", "shop/a").startswith("https://127.0.0.1:")
+
+    fs(site, first, "domain", NAME, *files)
+    secret = files[1].read_text().splitlines()[2]
+    assert secret not in fs(site, first, "status", "--json")
+    directory = first.directory / "server-1"
+    until(lambda: (directory / "audit.log").read_text().count('"domain set"') == 3, PATIENCE_SECONDS)
+    assert not [name for name in ("audit.log", "server.log") if secret in (directory / name).read_text()]
+
+    second.kill()
+    first.process.terminate()
+    first.process.wait(PATIENCE_SECONDS)
+    first.start()
+    assert shown(first, NAME, ca.root) == {"first"}, "a server needs no majority to present the certificate"
+
+
+def test_the_name_doesnt_bypass_client_certificates_and_a_bad_key_does_no_harm(site, ca):
+    first = started(site, tls={"cert": "server.pem", "ca": "ca.pem", "http": {"client_cert": "required"}})
+    fs(site, first, "domain", NAME, *ca.files("first"))
+    context = ssl.create_default_context(cafile=ca.root)
+    with pytest.raises(ssl.SSLError, match="CERTIFICATE_REQUIRED"), connect(first, context) as connection:
+        connection.sock.recv(1)
+    with site.admin(first) as admin:
+        unusable = Domain(NAME, (NAME,), expires_us=2**57, chain="nonsense", key="nonsense")
+        run(admin.session.call(Proposal((SetDomain(to_json(unusable)),))))
+    until(lambda: "the domain's chain has no certificate" in str(first.status()["problems"]), PATIENCE_SECONDS)
+    context.load_cert_chain(first.directory / "server.pem")
+    with connect(first, context) as connection:
+        assert probe(connection) == 200
+
+
+def test_check_config_tells_the_servers_own_ports_from_those_of_other_programs(site):
+    first = started(site)
+    check = "fileserver", "--dir", first.directory, "--check-config"
+    assert invoke(*check).returncode == 0
+    file = first.directory / "cluster.json"
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        file.write_text(file.read_text().replace(f":{first.port + 300}", f":{other.getsockname()[1]}"))
+        assert b"stop the program that uses it" in invoke(*check).stderr
+    assert invoke(*check).returncode == 0
