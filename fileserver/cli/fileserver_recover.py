@@ -213,14 +213,15 @@ def _ask(directory: Path, contents: DirectoryContents, members: Members, *, yes:
             err=True,
         )
     others = ", ".join(str(server) for server in members.servers if server != contents.server_id)
-    click.echo(
-        f"{directory} has {contents}.\n"
-        "Changes that only other servers have will be lost, as will the history of earlier versions.\n"
-        "If such a change has removed a user or a secret, that user or secret works again.\n"
-        f"The old files of the other servers ({others or 'none'}) can't be used with the new cluster.\n"
-        "If these servers run, now or later, they stop as soon as they reach the new cluster.",
-        err=True,
-    )
+    losses = "It knows of no other server. The history of earlier versions will be lost."
+    if others:
+        losses = (
+            "Changes that only other servers have will be lost, as will the history of earlier versions.\n"
+            "If such a change has removed a user or a secret, that user or secret works again.\n"
+            f"The old files of the other servers ({others}) can't be used with the new cluster.\n"
+            "If these servers run, now or later, they stop as soon as they reach the new cluster."
+        )
+    click.echo(f"{directory} has {contents}.\n{losses}", err=True)
     _report_lost_content(contents)
     if not yes:
         click.confirm("Make a new cluster?", abort=True, err=True)

@@ -294,11 +294,15 @@ def _how_to_free_space(status: ServerStatus) -> str:
 
 def _content(status: ServerStatus, server: str) -> _Found:
     if damaged := status.content.damaged_files:
-        message = f"{server} has damaged content that no other server has replaced yet (files: {damaged})"
         advice = (
-            "Start the servers that are down. `bin/fs backup` names files that are lost. "
+            "`bin/fs backup` names files that are lost. "
             "Rewrite or delete those, and then drop their earlier versions with `bin/fs purge NAME`."
         )
+        if len(status.servers) == 1:
+            message = f"{server} has damaged content, and no other server has a copy (files: {damaged})"
+        else:
+            message = f"{server} has damaged content that no other server has replaced yet (files: {damaged})"
+            advice = f"Start the servers that are down. {advice}"
         yield "content_damaged", message, _with_unlocking(advice, status)
     if status.damaged:
         message = f"{server} has damaged files that it hasn't rewritten yet: {', '.join(status.damaged)}"

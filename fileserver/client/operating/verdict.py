@@ -189,7 +189,9 @@ def _why_needed(
     others = sorted(voters.difference(without))
     fit = [server_id for server_id in others if not unfit[server_id]]
     majority = len(voters) // 2 + 1
-    if len(fit) < majority:
+    if len(members) == 1:
+        yield f"{named(members)} is the only server, so the cluster is unavailable while it is stopped."
+    elif len(fit) < majority:
         left = f"{len(fit)} of {len(voters)} voters would be left, and a majority is {majority}"
         yield f"without {named(without)}, {left}."
         yield from (why for server_id in others for why in unfit[server_id])

@@ -212,3 +212,16 @@ def test_the_majority_of_digests_is_that_of_all_voters() -> None:
     members = [MemberStatus(id=each, voter=each < 5) for each in range(1, 6)]
     assert majority_digest({1: "a", 2: "a", 3: "a", 4: "b"}, members) == "a"
     assert majority_digest({1: "a", 2: "a", 5: "a"}, members) is None
+
+
+def test_the_only_server_is_needed() -> None:
+    (obstacle,) = verdict({}, without=[1]).obstacles
+    assert "server 1 is the only server" in obstacle
+
+
+def test_a_domain_needs_port_443_on_all_servers_or_on_none() -> None:
+    domain = {"domain": {"name": "a.test", "expires": "2030-01-01T00:00Z"}}
+    moved = {"s3": "host:443"}
+    (warning,) = verdict(domain, domain, members={1: moved}).warnings
+    assert "https://a.test doesn't lead to the S3 port of server 2" in warning
+    assert not verdict(domain, domain, members={1: moved, 2: moved}).warnings

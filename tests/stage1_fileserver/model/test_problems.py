@@ -38,6 +38,8 @@ def domain(expires: str | None, *addresses: str) -> dict[str, Any]:
 
 
 CASES = [
+    ({"content": {"damaged_files": 1}}, "content_damaged", "no other server has a copy"),
+    ({"content": {"damaged_files": 1}, **versions(3, 3)}, "content_damaged", "Start the servers that are down"),
     (domain(None), "certificate_missing", "domain a.test CERT_FILE KEY_FILE"),
     (domain("2030-01-15T00:00Z"), "certificate_expiring", "a.test expires on 2030-01-15"),
     (domain("2029-12-31T00:00Z"), "certificate_expiring", "a.test expired on"),

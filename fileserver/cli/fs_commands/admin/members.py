@@ -101,6 +101,8 @@ def _vote(server: MemberStatus) -> str:
 
 
 def _survives(voters: Sequence[int]) -> str:
+    if len(voters) == 1:
+        return f"with server {voters[0]} as its only voter, the cluster survives no failure"
     failures = (len(voters) - 1) // 2
     names = ", ".join(map(str, sorted(voters)))
     some = "the failure of 1 server" if failures == 1 else f"the failure of {failures} servers"
@@ -237,7 +239,7 @@ def _changing(cluster: ClusterAccess) -> Iterator[MemberChange]:
         except ValueError as error:
             raise click.UsageError(str(error)) from error
         if not change.voters:
-            fail("the last server with a vote can't be removed; to shut it down, use bin/fs stop")
+            fail("the last server with a vote can't be removed; to shut it down, stop its service or use bin/fs stop")
         click.echo(_survives([*change.voters]), err=True)
         try:
             with valid_everywhere(cluster, client) as auth, Members(cluster.client_with(auth), status) as admin:

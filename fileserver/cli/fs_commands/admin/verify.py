@@ -77,6 +77,8 @@ def verify(cluster: ClusterAccess, as_json: bool) -> None:
         refusals = _stop(cluster, client, status, different, compare) if different else {}
     if as_json:
         print_json(files=files, same=sorted(digests.keys() - different), different=different, not_compared=silent)
+    elif len(digests) == 1:
+        print(f"{_list(digests, digest)} can read all of its files ({files}); no other server was compared")
     else:
         print(f"{_list(digests, digest)} hold the same files ({files})")
     for server in different:
