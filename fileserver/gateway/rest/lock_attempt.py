@@ -13,7 +13,15 @@ from http import HTTPStatus
 from time import monotonic
 from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NoSuchFileError, VersionError
+from fileserver.client.errors import (
+    BadRequestError,
+    ClientError,
+    DeniedError,
+    NoSuchFileError,
+    NotAppliedError,
+    OutcomeUnknownError,
+    VersionError,
+)
 from fileserver.client.locks.contender import REPLY_SECONDS
 from fileserver.client.locks.queue import Entry, Place
 from fileserver.client.session import expect
@@ -26,6 +34,7 @@ from fileserver.host.http.errors import Problem
 from fileserver.model.answers import EventPage
 from fileserver.model.commands import Cas, Delete
 from fileserver.model.contents import size_of
+from fileserver.model.errors import Redirect
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.queries import Watch
 
@@ -129,23 +138,38 @@ class LockAttempt:
 
     async def _advance(self, line: Line) -> int | None:
         """Take the lock if it is this request's turn. Otherwise wait until that may have changed."""
-        if monotonic() >= line.renew_at:
-            await line.renew(self._unkeyed)
-        ahead = await line.predecessor(self._place)
-        if self._has_lost_entry():
+        try:
+            is_free = await self._is_turn(line) and not await self._is_held()
+        except (NotAppliedError, OutcomeUnknownError) as error:
+            if isinstance(error.error, Redirect) or line.has_expired:
+                line.dismiss(error)
+                raise
+            await self._sleep_until(monotonic() + _POLL_SECONDS)  # An election mustn't cost anybody's place.
+            if monotonic() >= self._deadline:
+                raise
             return None
-        self._obstacle = self._name if ahead is None else ahead.name
-        if ahead is not None and not await self._is_queued(ahead):
-            line.forget(ahead.version)
+        if self._has_lost_entry() or self._is_closing() or line.first is not self._waiter:  # Reading takes time.
             return None
-        if ahead is None and not await self._is_held():
-            token = await self._take()
-            if token is not None:
-                return token
+        if is_free and (token := await self._take()):
+            return token
         if self._watching is None:
             self._watching = asyncio.create_task(self._watch())
         await self._sleep_until(min(line.renew_at, self._deadline))
         return None
+
+    async def _is_turn(self, line: Line) -> bool:
+        """Return whether nobody is queued ahead of the line. Keep its entries alive, and note the obstacle."""
+        while True:
+            if monotonic() >= line.renew_at:
+                await line.renew(self._unkeyed)
+            ahead = await line.predecessor(self._place)
+            if ahead is None:
+                self._obstacle = self._name
+                return True
+            self._obstacle = ahead.name
+            if await self._is_queued(ahead):
+                return False
+            line.forget(ahead.version)
 
     async def _take(self) -> int | None:
         """Take the lock if it is free, and leave the queue at that instant."""

@@ -19,7 +19,7 @@ from typing import Final
 
 from sortedcontainers import SortedDict, SortedList
 
-from fileserver.client.errors import ClientError, NoSuchFileError, NotAppliedError, OutcomeUnknownError, VersionError
+from fileserver.client.errors import ClientError, NoSuchFileError, VersionError
 from fileserver.client.locks.queue import Entry, Place
 from fileserver.client.plain_asyncio import wake
 from fileserver.gateway.upstreams import Upstream
@@ -53,7 +53,7 @@ class Line:
     """The waiters for one lock, and what they have learned about its queue."""
 
     def __init__(self) -> None:
-        self.renew_at = monotonic() + _RENEWAL_SECONDS
+        self._renewed_at = monotonic()
         self._waiters: Final[SortedDict[int, Waiter]] = SortedDict()
         self._versions: Final[SortedList[int]] = SortedList()
         self._listed: SortedDict[int, Entry] = SortedDict()
@@ -64,6 +64,16 @@ class Line:
     def first(self) -> Waiter | None:
         """The waiter that works for the line; None if that is empty."""
         return next(iter(self._waiters.values()), None)
+
+    @property
+    def renew_at(self) -> float:
+        """When to call `renew`."""
+        return self._renewed_at + _RENEWAL_SECONDS
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether the entries have gone unrenewed for their whole lifetime."""
+        return monotonic() >= self._renewed_at + ENTRY_SECONDS
 
     def add(self, waiter: Waiter) -> None:
         """Insert a waiter in order of arrival."""
@@ -98,18 +108,18 @@ class Line:
         self._listed.pop(version, None)
 
     async def renew(self, upstream: Upstream) -> None:
-        """Keep all entries from expiring. In an outage, fail all waiters, so that their clients try another server."""
+        """Keep all entries from expiring."""
         began_at = monotonic()
         waiters = [*self._waiters.values()]
-        try:
-            for start in range(0, len(waiters), _BATCH_ENTRIES):
-                await _renew_together(upstream, waiters[start : start + _BATCH_ENTRIES])
-        except (NotAppliedError, OutcomeUnknownError) as error:
-            for waiter in waiters:
-                waiter.failure = copy(error)
-                waiter.wake()
-            raise
-        self.renew_at = began_at + _RENEWAL_SECONDS
+        for start in range(0, len(waiters), _BATCH_ENTRIES):
+            await _renew_together(upstream, waiters[start : start + _BATCH_ENTRIES])
+        self._renewed_at = began_at
+
+    def dismiss(self, error: ClientError) -> None:
+        """Fail all waiters, so that their clients try another server."""
+        for waiter in self._waiters.values():
+            waiter.failure = copy(error)
+            waiter.wake()
 
 
 async def _renew_together(upstream: Upstream, waiters: Sequence[Waiter]) -> None:

@@ -13,9 +13,11 @@ from uuid import uuid4
 
 import pytest
 
-from fileserver.client import Client, LockHeldError
+from fileserver.client import Client, LockHeldError, NotAppliedError
 from fileserver.client.locks.queue import Place
 from fileserver.gateway.http import budget
+from fileserver.gateway.rest import lock_lines
+from fileserver.gateway.rest.lock_attempt import LockAttempt
 from fileserver.gateway.rest.lock_lines import ENTRY_SECONDS
 from fileserver.gateway.rest.routes import locks
 from fileserver.gateway.upstreams import Upstream
@@ -190,6 +192,57 @@ def test_a_gateway_that_stops_dismisses_its_waiters(web, client, name, queue_up)
         connection = queue_up(other)
     assert connection.getresponse().status == 503
     assert len(client.list(name)) == 1
+
+
+@pytest.mark.parametrize("method", ["lookup", "change"])
+def test_waiters_keep_their_places_through_a_brief_outage(web, name, queue_up, monkeypatch, method):
+    has_failed = Event()
+
+    async def fail_once(*_):
+        monkeypatch.undo()
+        has_failed.set()
+        raise NotAppliedError("no leader")
+
+    monkeypatch.setattr(lock_lines, "_RENEWAL_SECONDS", 0.1)
+    token = take(web, name)
+    connections = [queue_up(web), queue_up(web)]
+    monkeypatch.setattr(Upstream, method, fail_once)
+    assert has_failed.wait(30)
+    for connection in connections:
+        release(web, name, token)
+        token = token_from(connection)
+
+
+def test_one_failed_read_after_a_long_outage_dismisses_all_waiters(web, name, queue_up, monkeypatch):
+    async def fail_late(*_):
+        monkeypatch.undo()
+        monkeypatch.setattr(lock_lines, "monotonic", lambda: monotonic() + ENTRY_SECONDS)
+        raise NotAppliedError("no leader")
+
+    monkeypatch.setattr(lock_lines, "_RENEWAL_SECONDS", 0.1)
+    take(web, name)
+    connections = [queue_up(web, wait=20) for _ in range(3)]
+    monkeypatch.setattr(Upstream, "lookup", fail_late)
+    assert [each.getresponse().status for each in connections] == [503] * 3
+
+
+def test_a_client_that_leaves_just_before_its_turn_gets_no_lock(web, client, name, queue_up, monkeypatch):
+    is_held = LockAttempt._is_held
+
+    async def disconnect_once_free(attempt):
+        if await is_held(attempt):
+            return True
+        disconnected = attempt._peer.next_event()
+        connection.close()
+        await disconnected
+        return False
+
+    token = take(web, name)
+    monkeypatch.setattr(LockAttempt, "_is_held", disconnect_once_free)
+    connection = queue_up(web, **{"Idempotency-Key": name})
+    release(web, name, token)
+    await_queue(client, name, 0)
+    assert not client.exists(name)
 
 
 def test_a_key_survives_a_disconnect_and_recovers_a_lost_token(web, client, name, queue_up):
