@@ -16,6 +16,7 @@ from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import cors, idempotency, problems, request_rules
 from fileserver.gateway.rest.arguments import file_and_parameters, path_of_url, switch
 from fileserver.gateway.rest.authentication import Authenticator, principal_of
+from fileserver.gateway.rest.lock_saved_places import SavedPlaces
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes import (
     commands,
@@ -86,7 +87,7 @@ class RestApi:
             },
             "/transaction": {"POST": partial(transactions.execute, size_max=size_max)},
             "/locks/*": {
-                "POST": partial(locks.acquire, lines={}, size_max=size_max),
+                "POST": partial(locks.acquire, lines={}, saved_places=SavedPlaces(), size_max=size_max),
                 "PATCH": locks.renew,
                 "DELETE": locks.release,
             },

@@ -28,12 +28,13 @@ from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.rest.idempotency import KeyedUpstream, announce
 from fileserver.gateway.rest.lock_lines import ENTRY_SECONDS, Line, Waiter
+from fileserver.gateway.rest.lock_saved_places import SAVED_SECONDS, Claimant, SavedPlace, SavedPlaces
 from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.answers import EventPage
-from fileserver.model.commands import Cas, Delete
-from fileserver.model.contents import size_of
+from fileserver.model.commands import Cas, Delete, TouchVersion
+from fileserver.model.contents import bytes_of, size_of
 from fileserver.model.errors import Redirect
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.queries import Watch
@@ -55,8 +56,13 @@ Lines: TypeAlias = dict[_LineKey, Line]
 class LockAttempt:
     """One request for a lock."""
 
-    def __init__(self, request: Request, upstream: Upstream, lines: Lines, creation: Cas) -> None:
-        """``creation`` creates the lock's file. All attempts of a gateway share the ``lines``."""
+    def __init__(
+        self, request: Request, upstream: Upstream, lines: Lines, saved_places: SavedPlaces | None, creation: Cas
+    ) -> None:
+        """``creation`` creates the lock's file. All attempts of a gateway share the ``lines`` and ``saved_places``.
+
+        Without ``saved_places``, the request starts at the back, and gives up its place when its time is up.
+        """
         assert request.peer is not None, "the HTTP server provides it"
         self._request: Final = request
         self._peer: Final = request.peer
@@ -64,6 +70,7 @@ class LockAttempt:
         self._unkeyed: Final = upstream.auxiliary()
         request.cleanups.append(self._unkeyed.close)
         self._lines: Final = lines
+        self._saved_places: Final = saved_places
         self._creation: Final = creation
         self._name: Final = creation.name
         self._place: Final = Place(upstream.driver, self._unkeyed.call, creation.name, ENTRY_SECONDS)
@@ -95,20 +102,47 @@ class LockAttempt:
         self._request.admit(_WAITER_BYTES + size_of(self._creation.content))
         token = None
         try:
+            await self._claim_saved_place()
             while token is None and monotonic() < self._deadline:
-                if self._place.is_possible:
+                if self._lacks_entry():
                     await self._place.join()
                 if not self._place.is_possible:
                     token = await self._take()  # If a permission is missing, this reports it without waiting.
                 if token is None:
                     token = await self._wait_in_line()
+            if token is None:
+                await self._save_place()
             return token
         finally:
-            if self._watching is not None:
-                self._watching.cancel()
+            self._stop_watching()
             with suppress(TimeoutError):  # The entry will expire.
                 async with asyncio.timeout(REPLY_SECONDS):
                     await self._place.leave()
+
+    async def _claim_saved_place(self) -> None:
+        if self._saved_places is None:
+            return
+        saved = self._saved_places.claim(self._claimant())
+        if saved is None:
+            return
+        self._place.entry = saved.entry.name
+        self._place.version = saved.entry.version
+        self._waiter.arrival = saved.arrival
+        await self._place.renew()
+
+    async def _save_place(self) -> None:
+        """Leave the entry to the client's next request. It expires soon if there is none."""
+        if self._saved_places is None or not self._place.version or self._is_closing():
+            return
+        entry = Entry(self._place.version, self._place.entry)
+        with suppress(ClientError, TimeoutError):
+            async with asyncio.timeout(REPLY_SECONDS):
+                await self._unkeyed.change(TouchVersion(entry.name, SAVED_SECONDS, entry.version))
+            self._saved_places.add(self._claimant(), SavedPlace(entry, self._waiter.arrival))
+            self._place.forget()
+
+    def _claimant(self) -> Claimant:
+        return Claimant(self._name, self._request.user(), self._request.address, bytes_of(self._creation.content))
 
     async def _wait_in_line(self) -> int | None:
         """Return the token; None if the time is up, or the entry in the queue is lost."""
@@ -119,7 +153,7 @@ class LockAttempt:
         line = self._lines[key]
         line.add(waiter)
         try:
-            while monotonic() < self._deadline and not self._has_lost_entry():
+            while monotonic() < self._deadline and not self._lacks_entry():
                 if waiter.failure is not None:
                     raise waiter.failure
                 if self._is_closing():
@@ -127,6 +161,7 @@ class LockAttempt:
                 # Reset before reading, so that a change right after the read still ends the sleep.
                 waiter.woken = asyncio.get_running_loop().create_future()
                 if line.first is not waiter:
+                    self._stop_watching()  # An earlier arrival may have taken over.
                     await self._sleep_until(self._deadline)
                 elif token := await self._advance(line):
                     return token
@@ -148,7 +183,7 @@ class LockAttempt:
             if monotonic() >= self._deadline:
                 raise
             return None
-        if self._has_lost_entry() or self._is_closing() or line.first is not self._waiter:  # Reading takes time.
+        if self._lacks_entry() or self._is_closing() or line.first is not self._waiter:  # Reading takes time.
             return None
         if is_free and (token := await self._take()):
             return token
@@ -207,7 +242,7 @@ class LockAttempt:
         details = await self._upstream.lookup(entry.name)
         return details is not None and details.file.version == entry.version
 
-    def _has_lost_entry(self) -> bool:
+    def _lacks_entry(self) -> bool:
         return self._place.is_possible and not self._place.version
 
     def _is_closing(self) -> bool:
@@ -220,6 +255,11 @@ class LockAttempt:
         events = self._waiter.woken, self._peer.next_event()
         await asyncio.wait(events, timeout=until - began_at, return_when=asyncio.FIRST_COMPLETED)
         self._request.paused_us += int((monotonic() - began_at) * MICROSECONDS)
+
+    def _stop_watching(self) -> None:
+        if self._watching is not None:
+            self._watching.cancel()
+            self._watching = None
 
     async def _watch(self) -> None:
         """Wake the request whenever its obstacle changes. Poll if the server keeps no history, or the watch fails."""

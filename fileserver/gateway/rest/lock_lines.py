@@ -37,7 +37,7 @@ class Waiter:
 
     def __init__(self, place: Place) -> None:
         self.place: Final = place
-        self.arrival: Final = next(_arrivals)
+        self.arrival = next(_arrivals)
         self.joined_version = 0
         """The version that its entry had when it joined the line; 0 without a queue."""
         self.failure: ClientError | None = None

@@ -15,6 +15,7 @@ from fileserver.gateway.rest import bodies
 from fileserver.gateway.rest.arguments import author, expires_in, file_and_parameters, number
 from fileserver.gateway.rest.idempotency import announce
 from fileserver.gateway.rest.lock_attempt import ACQUIRED, Lines, LockAttempt
+from fileserver.gateway.rest.lock_saved_places import LONG_WAIT_SECONDS, SavedPlaces
 from fileserver.gateway.rest.outcomes import Outcome
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
@@ -27,7 +28,9 @@ _UNSUITABLE_HEADERS: Final = ("If-Match", "If-None-Match", "If-Unmodified-Since"
 _LOST: Final = "nothing was changed: this token doesn't hold the lock, which may have expired or been released"
 
 
-async def acquire(request: Request, upstream: Upstream, lines: Lines, size_max: int) -> Response:
+async def acquire(
+    request: Request, upstream: Upstream, lines: Lines, saved_places: SavedPlaces, size_max: int
+) -> Response:
     """Answer a POST. The body tells others who holds the lock, and defaults to the client's name."""
     name, given = _lock_and_parameters(request, "expires_in", "wait")
     lease_seconds = _lease_seconds(request, given)
@@ -38,7 +41,10 @@ async def acquire(request: Request, upstream: Upstream, lines: Lines, size_max: 
     upstream.author = holder = author(request)
     body = await bodies.receive(request, min(size_max, bodies.SMALL_BYTES_MAX))
     creation = Cas(name, body.content or holder.name[:size_max], 0, lease_seconds, (LOCK_MARK,))
-    token = await LockAttempt(request, upstream, lines, creation).acquire(wait_seconds)
+    # Only the body tells the clients on one machine apart.
+    keeps_place = bool(body.content) and wait_seconds >= LONG_WAIT_SECONDS
+    attempt = LockAttempt(request, upstream, lines, saved_places if keeps_place else None, creation)
+    token = await attempt.acquire(wait_seconds)
     if token is None:
         why = "the lock is held, or others are ahead in its queue; try again, and use wait to queue for it"
         raise Problem(HTTPStatus.CONFLICT, why)

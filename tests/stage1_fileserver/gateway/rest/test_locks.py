@@ -42,11 +42,11 @@ def client(web):
 def queue_up(client, name):
     """A function that sends a waiting request, and returns its connection once it is in the queue."""
 
-    def send(web, wait=60, **headers):
+    def send(web, wait=60, body=None, **headers):
         connection = stack.enter_context(closing(HTTPConnection("127.0.0.1", web.port, timeout=60)))
         while arrivals.wait(0):
             pass
-        connection.request("POST", f"/locks/{name}?expires_in=600&wait={wait}", headers=headers)
+        connection.request("POST", f"/locks/{name}?expires_in=600&wait={wait}", body, headers)
         while arrivals.wait(30).what != "write":
             pass
         return connection
@@ -173,6 +173,36 @@ def test_the_order_of_arrival_holds_if_an_entry_is_written_late(web, client, nam
         for connection in connections:
             release(web, name, token)
             token = token_from(connection)
+
+
+def test_a_client_keeps_its_place_between_long_waits(web, client, name, queue_up, monkeypatch):
+    monkeypatch.setattr(locks, "LONG_WAIT_SECONDS", 1)
+    token = take(web, name)
+    first = queue_up(web, wait=1, body="a")
+    (entry,) = client.list(f"{name}.waiting-")
+    with web_next_to(web.client_port) as other:
+        later = [queue_up(other), queue_up(web)]
+        assert first.getresponse().status == 409
+        later.append(queue_up(web, body="b"))
+        assert web("POST", f"/locks/{name}?expires_in=600&wait=1", "a").status == 409
+        assert client.stat(entry.name).version == entry.version
+        release(web, name, token)
+        token = web("POST", f"/locks/{name}?expires_in=600&wait=20", "a").json["token"]
+        for connection in later:
+            release(web, name, token)
+            token = token_from(connection)
+
+
+def test_only_a_long_wait_with_a_body_saves_a_place_and_only_briefly(web, client, name, monkeypatch):
+    target = f"/locks/{name}?expires_in=600&wait=1"
+    take(web, name)
+    assert web("POST", target, "a").status == 409
+    monkeypatch.setattr(locks, "LONG_WAIT_SECONDS", 1)
+    assert web("POST", target).status == 409
+    assert not client.list(f"{name}.waiting-")
+    assert web("POST", target, "a").status == 409
+    (entry,) = client.list(f"{name}.waiting-")
+    assert 0 < entry.expires_in_seconds <= 3
 
 
 def test_clients_that_disconnect_leave_the_queue(web, client, name, queue_up):
