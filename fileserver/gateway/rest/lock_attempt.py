@@ -41,6 +41,8 @@ from fileserver.model.queries import Watch
 
 ACQUIRED: Final = Outcome(Shape.TOKEN, HTTPStatus.CREATED)
 _POLL_SECONDS: Final = 0.2
+_SILENCE_SECONDS: Final = 1.5 * ENTRY_SECONDS
+"""How long a line waits for the cluster. Its entries have expired by then, whatever `request_timeout` is."""
 _WAITER_BYTES: Final = 32 * 1024
 
 
@@ -174,7 +176,7 @@ class LockAttempt:
     async def _advance(self, line: Line) -> int | None:
         """Take the lock if it is this request's turn. Otherwise wait until that may have changed."""
         try:
-            is_free = await self._is_turn(line) and not await self._is_held()
+            is_free = await self._may_take(line)
         except (NotAppliedError, OutcomeUnknownError) as error:
             if isinstance(error.error, Redirect) or line.has_expired:
                 line.dismiss(error)
@@ -191,6 +193,14 @@ class LockAttempt:
             self._watching = asyncio.create_task(self._watch())
         await self._sleep_until(min(line.renew_at, self._deadline))
         return None
+
+    async def _may_take(self, line: Line) -> bool:
+        try:
+            async with asyncio.timeout(_SILENCE_SECONDS):
+                return await self._is_turn(line) and not await self._is_held()
+        except TimeoutError:
+            why = f"the cluster hasn't answered for {_SILENCE_SECONDS:g} s; ask another server for the lock"
+            raise NotAppliedError(why) from None
 
     async def _is_turn(self, line: Line) -> bool:
         """Return whether nobody is queued ahead of the line. Keep its entries alive, and note the obstacle."""

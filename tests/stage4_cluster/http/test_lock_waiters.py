@@ -33,7 +33,7 @@ def test_waiting_needs_no_history_but_a_permission_to_write():
 @pytest.mark.slow
 def test_a_server_without_a_majority_dismisses_all_its_waiters():
     with (
-        testing.cluster(2, request_timeout=5) as cluster,
+        testing.cluster(2, request_timeout=60) as cluster,
         Client(cluster.servers) as client,
         ThreadPoolExecutor(20) as pool,
     ):

@@ -257,12 +257,12 @@ def test_one_failed_read_after_a_long_outage_dismisses_all_waiters(web, name, qu
 
 
 def test_a_client_that_leaves_just_before_its_turn_gets_no_lock(web, client, name, queue_up, monkeypatch):
-    is_held = LockAttempt._is_held
+    is_held = LockAttempt._is_held  # noqa: SLF001 - no client can hit this moment reliably
 
     async def disconnect_once_free(attempt):
         if await is_held(attempt):
             return True
-        disconnected = attempt._peer.next_event()
+        disconnected = attempt._peer.next_event()  # noqa: SLF001 - as above
         connection.close()
         await disconnected
         return False
