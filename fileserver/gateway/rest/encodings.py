@@ -16,12 +16,14 @@ NAME: Final = "content-encoding"
 """Of both the header and the attribute."""
 CODINGS_PATTERN: Final = "[-A-Za-z0-9_.+, ]{0,255}"
 _is_well_formed: Final = re.compile(CODINGS_PATTERN).fullmatch
+_UNENCODED: Final = frozenset(("", "identity", "none", "binary", "utf-8", "utf8", "us-ascii", "iso-8859-1"))
+"""Many programs put their charset into this header, though their body is plain."""
 _STORED_BYTES: Final = "application/x-quintet-stored"
 """The web page's ``Accept``. The page reads ranges, which a browser would fail to decode."""
 
 
 def _is_encoded(headers: Mapping[str, str]) -> bool:
-    return NAME in headers and headers[NAME].lower() not in ("", "identity")
+    return NAME in headers and headers[NAME].lower() not in _UNENCODED
 
 
 def attributes_for(headers: Mapping[str, str]) -> Attributes:

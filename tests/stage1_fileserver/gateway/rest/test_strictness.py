@@ -27,7 +27,6 @@ OPERATIONS = [
         ("PUT", "If-None-Match: ", "if-none-match"),
         ("DELETE", "If-Match: ", "if-match"),
         ("DELETE", "If-Unmodified-Since: 1994-11-06", "If-Unmodified-Since"),
-        ("PUT", f"If-Modified-Since: {DATE}", "If-Unmodified-Since"),
         ("PUT", 'ETag: "1"', "If-Match"),
         ("PUT", "IfNoneMatch: *", "If-None-Match"),
         ("PUT", "Overwrite: F", "If-None-Match"),
@@ -60,6 +59,37 @@ def test_values_that_ask_for_the_default_are_accepted(web: Web, path: str) -> No
     for value in ("", "True", "1"):
         assert web("POST", f"{path}?append={value}", b"0", Content_Encoding="identity").status == 200
     assert web("POST", f"{path}?append=false&incr").body == b"1001"
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"If-Modified-Since": DATE},
+        {"Content-Encoding": "UTF-8"},
+        {"Idempotency-Key": "both", "X-Idempotency-Key": "both"},
+        {"If-Match": "*", "ETag": '"1"'},
+        {"X-HTTP-Method-Override": "POST"},
+        {"Depth": "0"},
+    ],
+)
+def test_a_header_that_changes_nothing_is_accepted(web: Web, headers: dict[str, str]) -> None:
+    web("PUT", "/files/harmless", b"1")
+    assert web("POST", "/files/harmless?append", b"2", **headers).status == 200
+    assert web("GET", "/files/harmless", X_Idempotency_Key="read").body == b"12"
+
+
+def test_the_same_headers_are_refused_where_they_matter(web: Web) -> None:
+    web("PUT", "/files/deep/file", b"1")
+    assert web("MOVE", "/files/deep/", Destination="/files/moved/", Depth="0").status == 400
+    assert web("DELETE", "/files?prefix=deep/", Depth="0").status == 400
+    assert web("GET", "/delete?key=deep/file", X_Idempotency_Key="change").status == 400
+
+
+def test_a_deletion_ignores_the_defaults_of_a_json_client(web: Web, path: str) -> None:
+    for key, body in enumerate((b"{}", b"null")):
+        web("PUT", path, b"1")
+        for framed in (body, iter([body[:1], body[1:]])):
+            assert web("DELETE", path, framed, File_Mode="0600", Idempotency_Key=f"{path}{key}").status == 204
 
 
 def test_every_operation_takes_a_body_or_refuses_it(web: Web) -> None:
