@@ -18,6 +18,7 @@ from fileserver.host.http.errors import Problem
 from fileserver.model.commands import Command
 
 SMALL_BYTES_MAX: Final = 64 * 1024
+_FORM_DELIMITER: Final = b"--"
 _LOOK_SECONDS: Final = 0.2
 """How often to look whether the server has refused an upload while the client is silent."""
 
@@ -32,6 +33,13 @@ class Body:
     """None if it is small."""
     size: int | None = None
     """The size of large content, if the client has announced one."""
+
+    async def peek(self, size: int) -> Body:
+        """Return a replacement for this body, whose `content` has at least ``size`` bytes if there are that many."""
+        content = self.content
+        while self.rest is not None and len(content) < size and (piece := await anext(self.rest, b"")):
+            content += piece
+        return attrs.evolve(self, content=content)
 
     async def send(self, upstream: Upstream, commands: Sequence[Command]) -> Reply:
         """Execute commands, the last of which has `content`. Large content can be sent only once."""
@@ -89,3 +97,14 @@ async def receive(request: Request, size_max: int, present_bytes: int = 0) -> Bo
         if len(beginning) > SMALL_BYTES_MAX:
             return Body(bytes(beginning), pieces)
     return Body(bytes(beginning))
+
+
+async def receive_file(request: Request, size_max: int, present_bytes: int = 0) -> Body:
+    """Receive content as `receive` does, but refuse a form, whose envelope would end up in the file."""
+    body = await receive(request, size_max, present_bytes)
+    if request.headers.get("content-type", "").startswith("multipart/form-data;"):
+        body = await body.peek(len(_FORM_DELIMITER))
+        if body.content.startswith(_FORM_DELIMITER):
+            why = "the body is a multipart form; send the file's bytes themselves, as with curl -T instead of -F"
+            raise Problem(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, why)
+    return body

@@ -9,6 +9,7 @@ from typing import Final
 
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import has_content
+from fileserver.gateway.rest.bodies import Body
 from fileserver.host.http.errors import Problem
 from fileserver.model.files import Attributes
 
@@ -18,6 +19,8 @@ CODINGS_PATTERN: Final = "[-A-Za-z0-9_.+, ]{0,255}"
 _is_well_formed: Final = re.compile(CODINGS_PATTERN).fullmatch
 _UNENCODED: Final = frozenset(("", "identity", "none", "binary", "utf-8", "utf8", "us-ascii", "iso-8859-1"))
 """Many programs put their charset into this header, though their body is plain."""
+_MAGIC_NUMBERS: Final = {"gzip": b"\x1f\x8b", "zstd": b"\x28\xb5\x2f\xfd"}
+"""Of the encodings whose streams can be concatenated."""
 _STORED_BYTES: Final = "application/x-quintet-stored"
 """The web page's ``Accept``. The page reads ranges, which a browser would fail to decode."""
 
@@ -56,3 +59,16 @@ async def refuse_encoded_body(request: Request) -> None:
     if _is_encoded(request.headers) and await has_content(request):
         why = "only the PUT of a file can have a Content-Encoding; send this body uncompressed, without that header"
         raise Problem(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, why, {"Accept-Encoding": "identity"})
+
+
+async def checked_append(body: Body, attributes: Attributes) -> Body:
+    """Return the body to append to a file. Raises Problem if readers couldn't decode the result."""
+    stored = dict(attributes)
+    if not _is_encoded(stored) or body == Body():
+        return body
+    if magic_number := _MAGIC_NUMBERS.get(stored[NAME].lower()):
+        body = await body.peek(len(magic_number))
+        if body.content.startswith(magic_number):
+            return body
+    why = f"this append would corrupt the file, whose Content-Encoding is {stored[NAME]:.50}; PUT it uncompressed first"
+    raise Problem(HTTPStatus.CONFLICT, why)

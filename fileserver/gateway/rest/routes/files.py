@@ -204,7 +204,7 @@ async def write(request: Request, upstream: Upstream, size_max: int) -> Response
     attribute_headers.after_replacing(name, (), attributes, request.headers)  # A bad header comes before a condition.
     old, required = await look(request, upstream, name)
     attributes = attribute_headers.after_replacing(name, old.attributes, attributes, request.headers)
-    body = await bodies.receive(request, size_max)
+    body = await bodies.receive_file(request, size_max)
     exists = old is not _MISSING
     outcome = _written(upstream, existed=exists)
     if required is not None:
@@ -232,7 +232,9 @@ async def append(request: Request, upstream: Upstream, size_max: int) -> Respons
     seconds = exptime(request, given)
     upstream.author = author(request)
     old, required = await look(request, upstream, name)
-    body = await bodies.receive(request, size_max, old.size)
+    body = await bodies.receive_file(request, size_max, old.size)
+    if old.attributes:
+        body = await encodings.checked_append(body, old.attributes)
     command = Append(name, body.content, size_max, KEEP_EXPTIME if seconds is None else seconds)
     outcome = _written(upstream, Shape.APPENDED, existed=old is not _MISSING)
     return outcome.response(await _conditionally(upstream, required, command, body))

@@ -447,7 +447,11 @@ _OPERATIONS: Final[Json] = {
     ),
     "POST /files/{name} appendOrIncrement": _change(
         "Append to a file or increment a counter, creating it if necessary",
-        {**_WRITTEN, "200": _ok("Changed. After `incr`, the body is the new number.", _PLAIN, "ETag")},
+        {
+            **_WRITTEN,
+            "200": _ok("Changed. After `incr`, the body is the new number.", _PLAIN, "ETag"),
+            "409": _problem("The file has a `Content-Encoding`, and the append would corrupt it."),
+        },
         *("408", "412", "413", "415", "504", "507"),
         parameters=("append", "incr", *_CONDITIONS, "expires_in", "Expires-In", "Client-Name"),
         description="Send either `append` with a body, or `incr` without one.",

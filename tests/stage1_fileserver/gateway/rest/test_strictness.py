@@ -138,6 +138,27 @@ def test_the_encoding_stays_with_the_content(web: Web, path: str, size: int) -> 
     assert "content-encoding" not in web("GET", path).headers
 
 
+@pytest.mark.parametrize("size", [10, 100_000])
+def test_an_append_cannot_corrupt_an_encoded_file(web: Web, size: int) -> None:
+    web("PUT", "/files/packed", gzip.compress(b"one"), Content_Encoding="gzip")
+    assert web("POST", "/files/packed?append", bytes(size)).status == 409
+    assert web("POST", "/files/packed?append", b"").status == 200
+    member = gzip.compress(bytes(size), compresslevel=0)
+    for _ in range(2):
+        assert web("POST", "/files/packed?append", member, Idempotency_Key=f"member {size}").status == 200
+    assert gzip.decompress(web("GET", "/files/packed").body) == b"one" + bytes(size)
+
+
+@pytest.mark.parametrize("size", [10, 100_000])
+def test_the_envelope_of_a_form_is_never_stored(web: Web, size: int) -> None:
+    content_type = "multipart/form-data; boundary=b"
+    form = b'--b\r\nContent-Disposition: form-data; name="file"\r\n\r\n%b\r\n--b--\r\n' % bytes(size)
+    web("PUT", "/files/form", bytes(size), Content_Type=content_type)
+    assert web("PUT", "/files/form", form, Content_Type=content_type).status == 415
+    assert web("POST", "/files/form?append", form, Content_Type=content_type).status == 415
+    assert web("GET", "/files/form").body == bytes(size)
+
+
 def test_an_attribute_cannot_add_a_header(web: Web) -> None:
     with Client(f"127.0.0.1:{web.client_port}") as client:
         client.write("encoded", b"x", attributes={"content-encoding": "gzip\r\nA: b"})
