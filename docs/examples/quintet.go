@@ -21,6 +21,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 )
 
 const (
@@ -259,6 +260,25 @@ func (c *Client) Update(ctx context.Context, path string, edit func(old []byte) 
 // It is a map because a struct with omitempty would drop "version": 0 and "by": 0.
 type Step map[string]any
 
+// validate refuses the values that JSON would silently turn into something else.
+func (s Step) validate() error {
+	for field, value := range s {
+		switch value := value.(type) {
+		case time.Duration:
+			return fmt.Errorf("a step's %s must be a number of seconds, not a time.Duration", field)
+		case []byte:
+			if field != "base64" {
+				return fmt.Errorf(`a step's %s can't be a []byte; put bytes into "base64"`, field)
+			}
+		case string:
+			if !utf8.ValidString(value) {
+				return fmt.Errorf(`a step's %s isn't valid UTF-8; put binary content into "base64"`, field)
+			}
+		}
+	}
+	return nil
+}
+
 // Check requires a file to have a version. With 0, the file must not exist.
 func Check(path string, version int64) Step {
 	return Step{"do": "check", "path": path, "version": version}
@@ -271,6 +291,11 @@ func Write(path string, content []byte) Step {
 
 // Transaction applies all steps or none, and returns the last version. A failed condition is a RefusedError with 412.
 func (c *Client) Transaction(ctx context.Context, steps ...Step) (int64, error) {
+	for _, step := range steps {
+		if err := step.validate(); err != nil {
+			return 0, err
+		}
+	}
 	body, err := json.Marshal(map[string]any{"steps": steps})
 	if err != nil {
 		return 0, err

@@ -40,6 +40,17 @@ func main() {
 	err = client.Watch(ctx, "", version+1, nil)
 	require(quintet.Status(err) == 410, err)
 
+	for _, slip := range []quintet.Step{
+		{"do": "write", "path": "slip", "text": []byte("bytes")},
+		{"do": "write", "path": "slip", "text": "\xff"},
+		{"do": "write", "path": "slip", "text": "", "expires_in": time.Minute},
+	} {
+		_, err = client.Transaction(ctx, slip)
+		require(err != nil, err)
+	}
+	_, err = client.Transaction(ctx, quintet.Step{"do": "write", "path": path, "base64": content})
+	require(err == nil, err)
+
 	err = client.WithLock(ctx, "lock", 10, nil)
 	require(err != nil, err)
 	err = client.WithLock(ctx, path, time.Second, nil)
