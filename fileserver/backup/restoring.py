@@ -277,7 +277,7 @@ def _fits_into(dump: DumpedFiles, cluster_version: int) -> bool:
     if settings.domain is not None and cluster_version < DOMAINS_SINCE:
         return False
     users = [attrs.evolve(user, awaits_key=False) for user in settings.users]  # Losing a reminder does no harm.
-    for record in (*users, *settings.quotas, *records_of(settings.rule_set)):
+    for record in (*users, *settings.revoked, *settings.quotas, *records_of(settings.rule_set)):
         if not schema_of(type(record)).fits_into(record, cluster_version):
             return False
     for page in dump.pages():

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final, TypeAlias
 
+import attrs
+
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import At, Partly
 from fileserver.model.values import value
@@ -147,6 +149,14 @@ class ListUsers:
 @value
 class ListSecrets:
     """Ask which secrets the users of `ListUsers` have, without their values. The answer is a JSON object."""
+
+
+@value
+class CheckSecret:
+    """Ask whether a secret is a user's current token or key, or was revoked. The answer is a JSON object."""
+
+    name: Name
+    secret: bytes = attrs.field(repr=False)
 
 
 @value
@@ -366,6 +376,7 @@ SimpleQuery: TypeAlias = (
     | ListQuotas
     | ListCopyRecords
     | GetRights
+    | CheckSecret
     | GetStatus
 )
 """These have one answer."""

@@ -9,6 +9,7 @@ import attrs
 
 from fileserver.model.domain import Domain
 from fileserver.model.quotas import Quota
+from fileserver.model.revocations import RevokedSecrets
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.users import User
 from fileserver.model.values import frozen
@@ -29,3 +30,4 @@ class ClusterSettings:
     rows: int = 0
     """How many of the backup's files stand for kept versions and tombstones."""
     domain: Domain | None = None
+    revoked: Sequence[RevokedSecrets] = ()

@@ -45,6 +45,7 @@ LIST: Final = b"list"
 PUBLIC_LEVELS: Final = (GET, LIST)
 TOKEN: Final = b"token"
 REQUESTS: Final = b"requests"
+NO_PERMISSIONS: Final = b"no-permissions"
 ANYONE: Final = b"anyone"
 OPERATOR: Final = b"operator"
 """Anyone who can read the files of a server."""
@@ -166,23 +167,26 @@ class Settings:
     requests_per_second: int | None = None
 
     @classmethod
-    def parse(cls, text: bytes) -> Settings:
-        """Read lines of a word and a value. Raises ValueError."""
+    def parse(cls, text: bytes, *, may_clear: bool = False) -> Settings:
+        """Read lines of a word and a value. ``may_clear`` allows `NO_PERMISSIONS`. Raises ValueError."""
         token = requests_per_second = None
         permissions: list[Permission] = []
+        clears = False
         for line in text.splitlines():
             word, _, setting = line.partition(b" ")
             if b" " in setting and word != TOKEN:
                 raise ValueError("a value contains a space")
             if word in LEVELS or (word in BACKUP_LEVELS and not setting):
                 permissions.append((word, setting))
+            elif line == NO_PERMISSIONS and may_clear:
+                clears = True
             elif word == TOKEN:
                 token = setting
             elif word == REQUESTS and setting.isdigit() and len(setting) <= _NUMBER_BYTES_MAX:
                 requests_per_second = min(int(setting), _REQUESTS_MAX)
             else:
                 raise ValueError("a line has an unknown word or a wrong value")
-        return cls(token, tuple(permissions) or None, requests_per_second)
+        return cls(token, tuple(permissions) if permissions or clears else None, requests_per_second)
 
 
 def is_valid_key(key: bytes) -> bool:
@@ -307,12 +311,13 @@ class User:
 
     def credential_of(self, token: bytes) -> int:
         """Return the credential of a token that works, or else 0. This takes the same time for any wrong token."""
-        if _matches(self.token, token):
+        if matches_hash(self.token, token):
             return self.credential
-        return next((it.credential for it in self.old_secrets if not it.is_key and _matches(it.secret, token)), 0)
+        return next((it.credential for it in self.old_secrets if not it.is_key and matches_hash(it.secret, token)), 0)
 
 
-def _matches(stored: bytes, token: bytes) -> bool:
+def matches_hash(stored: bytes, token: bytes) -> bool:
+    """Return whether a salt and hash belong to this token."""
     salt, _, hashed = stored.partition(b" ")
     return hmac.compare_digest(hash_token(salt, token), hashed) and bool(hashed)
 

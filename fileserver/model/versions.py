@@ -178,3 +178,7 @@ RESTORES_RECORDED_SINCE: Final = 9
 """A cluster records when it was restored, and whose S3 keys the backup lacked."""
 DOMAINS_SINCE: Final = 9
 """Snapshots and backups can contain a public name and its certificate (:mod:`fileserver.model.domain`)."""
+REVOCATIONS_RECORDED_SINCE: Final = 9
+"""The store remembers the hashes of revoked secrets (:mod:`fileserver.model.revocations`)."""
+EMPTY_PERMISSIONS_SINCE: Final = 9
+"""A change of a user can remove all of its permissions."""

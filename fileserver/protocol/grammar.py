@@ -474,6 +474,7 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
     Syntax("wrong-signature <name> <address>", requests.ReportSignature, name=CLIENT, address=CLIENT),
     Syntax("rights", queries.GetRights),
     Syntax("secrets", queries.ListSecrets),
+    Syntax("check-secret <name> <token>", queries.CheckSecret, name=CLIENT, secret=WORD),
     Syntax("quotas", queries.ListQuotas),
     Syntax("set-quota <bytes> <files> [<prefix>]", commands.SetQuota,
         bytes_max=QUOTA_LIMIT, files_max=QUOTA_LIMIT, name=QUOTA_PREFIX, defaults={"name": b""}, once=True),

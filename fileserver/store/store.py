@@ -290,6 +290,7 @@ class Store(State):
         self.cluster_version = cluster_version
         self.history.replaced.records_details = cluster_version >= HISTORY_DETAILS_SINCE
         self.kept.upgrade(cluster_version)
+        self.users.cluster_version = cluster_version
         self.meter.is_enforced = cluster_version >= METERED_WORK_SINCE
         if cluster_version >= NAMED_FIELDS_SINCE:
             self.users.use_fingerprint(fingerprint_of)
@@ -432,7 +433,7 @@ class Store(State):
         if self.unfinished_import is not None:
             text += f" {self.unfinished_import}"
         if self.users:
-            text += f" {self.users.last_credential} {self.users.digest}"
+            text += f" {self.users.last_credential} {self.users.digest + self.users.revoked.digest}"
         if any(self.admissions):
             text += f" {self._admissions_text()}"
         if self.last_backup_us:

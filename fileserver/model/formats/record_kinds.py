@@ -17,6 +17,7 @@ from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Gap, KeepRule
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.quotas import Quota
+from fileserver.model.revocations import RevokedSecrets
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.schema import UnknownField, from_json, to_json
@@ -62,6 +63,7 @@ class FileGaps(NamedTuple):
 
 KINDS: Final[dict[str, type]] = {
     "user": User,
+    "revoked": RevokedSecrets,
     "admissions": Admissions,
     "quota": Quota,
     "rule": KeepRule,

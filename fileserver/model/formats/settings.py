@@ -34,6 +34,7 @@ from fileserver.model.formats.released import settings_text
 from fileserver.model.keeping.kept import KeepRule
 from fileserver.model.keeping.lifecycle import is_valid_rule
 from fileserver.model.quotas import Quota
+from fileserver.model.revocations import HASHES_MAX, RevokedSecrets, is_salted_hash
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import (
     ANYONE,
@@ -45,7 +46,7 @@ from fileserver.model.users import (
     User,
     is_valid_key,
 )
-from fileserver.model.versions import DOMAINS_SINCE, NAMED_FIELDS_SINCE, SUPPORTED_VERSION
+from fileserver.model.versions import DOMAINS_SINCE, NAMED_FIELDS_SINCE, REVOCATIONS_RECORDED_SINCE, SUPPORTED_VERSION
 
 _FIRST_WORD: Final = b"records "
 _CREDENTIAL_MAX: Final = 1 << 48
@@ -59,7 +60,8 @@ def settings_lines(settings: ClusterSettings, dump_format: int) -> Iterator[byte
     if not has_named_fields(dump_format):
         return settings_text.settings_lines(settings)
     first_line = b"%b%d\n" % (_FIRST_WORD, settings.rows)
-    records = chain(settings.users, settings.quotas, records_of(settings.rule_set))
+    revoked = settings.revoked if dump_format >= REVOCATIONS_RECORDED_SINCE else ()
+    records = chain(settings.users, revoked, settings.quotas, records_of(settings.rule_set))
     if settings.domain is not None and dump_format >= DOMAINS_SINCE:
         records = chain(records, [settings.domain])
     return chain([first_line], record_lines(records, dump_format))
@@ -79,7 +81,8 @@ def parse_settings(text: bytes, cluster_version: int = SUPPORTED_VERSION) -> Clu
     domain = next((record for record in records if isinstance(record, Domain)), None)
     if domain is not None and cluster_version < DOMAINS_SINCE:
         raise ValueError(f"a domain needs cluster version {DOMAINS_SINCE}")
-    return ClusterSettings(users, quotas, rule_set_among(records), rows, domain=domain)
+    revoked = tuple(record for record in records if isinstance(record, RevokedSecrets))
+    return ClusterSettings(users, quotas, rule_set_among(records), rows, domain=domain, revoked=revoked)
 
 
 def one_line_per_setting(text: bytes) -> bytes:
@@ -112,6 +115,8 @@ def _is_importable(record: object) -> bool:
     match record:
         case User():
             return _is_importable_user(record)
+        case RevokedSecrets(name, hashes):
+            return len(name) <= USER_BYTES_MAX and 0 < len(hashes) <= HASHES_MAX and all(map(is_salted_hash, hashes))
         case Quota():
             is_in_range = max(record.bytes_max, record.files_max) <= MAX_EXPTIME_SECONDS
             return is_in_range and len(record.prefix) <= QUOTA_PREFIX_BYTES_MAX and not _has_separator(record.prefix)

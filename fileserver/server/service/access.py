@@ -62,7 +62,7 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
         case commands.SetUser():
             user = store.users.by_name[command.name]
             details["settings"] = _without_secrets(user.settings)
-            if Settings.parse(content).token is not None:
+            if Settings.parse(content, may_clear=True).token is not None:
                 details["token"] = b"set" if user.token else b"none"
         case commands.RemoveUser(name=b"") | commands.RevokeSecrets(name=b""):
             details["name"] = b"*"

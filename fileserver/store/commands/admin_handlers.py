@@ -117,7 +117,9 @@ def revoke_secrets(command: commands.RevokeSecrets, changes: Changes) -> None:
         return
     state = changes.state_as(Role.OPERATOR)
     revoke_invitations(state)
-    for user in [each for each in state.users.by_name.values() if each.key or each.old_secrets]:
+    # The order decides which revocations are forgotten first, so it must be the same on all servers.
+    users = [state.users.by_name[name] for name in state.users.names]
+    for user in [each for each in users if each.key or each.old_secrets]:
         state.users.revoke(changes.rights, user.name, state.date_us)
 
 
@@ -250,6 +252,8 @@ def end_import(command: commands.EndImport, state: State) -> Work[int]:
         raise Refused(Invalid(Reason.BAD_USER)) from error
     if settings.users:
         state.users.replace_all(settings.users, state.clock_us)
+    for record in settings.revoked:
+        state.users.revoked.add(record.name, record.hashes)
     for quota in settings.quotas:
         yield from state.count_quota(quota)
     if state.cluster_version >= RESTORES_REPLACE_LIFECYCLES_SINCE:

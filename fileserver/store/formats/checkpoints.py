@@ -42,7 +42,8 @@ def checkpoint_of(name: bytes, state: State, rules: bytes) -> CheckpointState:
         settings = released_digests.limits_text(table.quotas.by_prefix.values())
         row_format = WITHOUT_ORIGINS
         details_of = released_digests.details_of
-    summary = f"{state.version} {state.clock_us} {table.digest:x} {state.users.digest:x} {settings}"
+    users_digest = state.users.digest + state.users.revoked.digest
+    summary = f"{state.version} {state.clock_us} {table.digest:x} {users_digest:x} {settings}"
     if state.cluster_version >= REAL_FILES_SINCE:
         summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}"
     else:

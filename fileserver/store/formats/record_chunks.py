@@ -61,6 +61,7 @@ def user_chunks(users: UserTable) -> Iterator[bytes]:
     """Encode the users."""
     yield cbor2.dumps((chunks.LAST_CREDENTIAL, users.last_credential))
     yield from _record_chunks(user for _, user in sorted(users.by_name.items()))
+    yield from _record_chunks(users.revoked.by_name.values())
 
 
 def admissions_chunk(admissions: Admissions) -> bytes:

@@ -34,6 +34,7 @@ from fileserver.model.formats.released.origins import unfold_origin
 from fileserver.model.formats.released.rule_lines import parse_rule_lines
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
+from fileserver.model.revocations import RevokedSecrets
 from fileserver.model.schema import UnknownField
 from fileserver.model.standbys import StandbyRecord
 from fileserver.model.users import User
@@ -373,6 +374,8 @@ class StoreRestore:
             match record:
                 case User():
                     state.users.put(record)
+                case RevokedSecrets():
+                    state.users.revoked.add(record.name, record.hashes)
                 case Quota():
                     state.set_quota(record)  # What follows is counted as it arrives.
                 case Admissions():

@@ -12,6 +12,7 @@ from fileserver.model.contents import (
 )
 from fileserver.model.file_locks import encode_spans
 from fileserver.model.files import Name
+from fileserver.model.schema import fingerprint_of
 from fileserver.model.users import ANYONE, Rights
 from fileserver.store.invariants.violation import require, require_equal, require_same_entries, require_same_order
 from fileserver.store.tables import bucket_table, multipart_table
@@ -85,6 +86,8 @@ def check_users(table: UserTable) -> None:
     require_same_order("the users' names", table.names, sorted(table.by_name))
     require_same_order("the admins", sorted(table._admins), sorted(user.name for user in users if _is_admin(user)))
     require_equal("the users' digest", table.digest, sum(map(table.fingerprint, users)))
+    revoked = table.revoked
+    require_equal("the revocations' digest", revoked.digest, sum(map(fingerprint_of, revoked.by_name.values())))
     require_equal("the bytes of all users", table.size_bytes, sum(user.size_bytes for user in users))
     for user in users:
         require(max(user.credentials) <= table.last_credential, f"a credential of {user.name!r} would be used again")

@@ -15,7 +15,6 @@ Invariants
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Final
@@ -25,6 +24,7 @@ from sortedcontainers import SortedList
 
 from fileserver.model.errors import DENIED, Invalid, Reason
 from fileserver.model.files import Name
+from fileserver.model.revocations import is_salted_hash
 from fileserver.model.schema import fingerprint_of
 from fileserver.model.users import (
     ADMIN,
@@ -46,11 +46,12 @@ from fileserver.model.users import (
     User,
     is_valid_key,
 )
+from fileserver.model.versions import EMPTY_PERMISSIONS_SINCE, REVOCATIONS_RECORDED_SINCE
 from fileserver.store.refused import Refused
+from fileserver.store.tables.revocation_table import RevocationTable
 
 _SHOWN_USERS_MAX: Final = 20
 _EVERYTHING: Final = b""
-_is_hashed_token: Final = re.compile(rb"[!-~]{1,64} [0-9a-f]{64}").fullmatch
 _NOBODY: Final = User(b"", 0, b" " + b"0" * 64, ())
 
 
@@ -77,6 +78,8 @@ class UserTable:
     """No old secret ends earlier. This may be the deadline of one that has been removed."""
     size_bytes: int = 0
     """The sum over all users."""
+    revoked: RevocationTable = attrs.field(factory=RevocationTable)
+    cluster_version: int = 1
     names: SortedList = attrs.field(factory=SortedList, init=False)
     awaiting_keys: dict[Name, None] = attrs.field(factory=dict, init=False)
     """The users with `User.awaits_key`."""
@@ -87,7 +90,7 @@ class UserTable:
 
     def __bool__(self) -> bool:
         """Return whether there are users, or have ever been."""
-        return bool(self.by_name or self.last_credential)
+        return bool(self.by_name or self.last_credential or self.revoked.by_name)
 
     def rights(self, author: Author | None) -> Rights:
         """Return what a client may do; the object `NO_RIGHTS` itself only if its credential isn't valid any more."""
@@ -138,7 +141,7 @@ class UserTable:
         """Add a user with these settings, or change one that exists. Only the admin of a folder has ``own_limit``."""
         old = self.by_name.get(name)
         try:
-            settings = Settings.parse(text)
+            settings = Settings.parse(text, may_clear=self.cluster_version >= EMPTY_PERMISSIONS_SINCE)
         except ValueError as error:
             raise Refused(Invalid(Reason.BAD_USER)) from error
         if not 0 < len(name) <= USER_BYTES_MAX or name == OPERATOR or (name == ANYONE and settings.token):
@@ -201,7 +204,7 @@ class UserTable:
         A secret that works already keeps its credential, so that repeating this signs nobody out.
         """
         user = self._to_change(rights, name)
-        is_well_formed = is_valid_key(secret) if is_key else _is_hashed_token(secret)
+        is_well_formed = is_valid_key(secret) if is_key else is_salted_hash(secret)
         if name == ANYONE or not is_well_formed:
             raise Refused(Invalid(Reason.BAD_KEY if is_key else Reason.BAD_USER))
         credential = user.key_credential if is_key else user.credential
@@ -233,7 +236,7 @@ class UserTable:
     def expire(self, clock_us: int) -> None:
         """Remove the old secrets that have expired."""
         deadlines = [(each.deadline_us, name) for name, user in self.by_name.items() for each in user.old_secrets]
-        for name in {name for deadline_us, name in deadlines if deadline_us <= clock_us}:
+        for name in sorted({name for deadline_us, name in deadlines if deadline_us <= clock_us}):
             user = self.by_name[name]
             remaining = tuple(secret for secret in user.old_secrets if secret.deadline_us > clock_us)
             self.put(attrs.evolve(user, old_secrets=remaining))
@@ -312,6 +315,8 @@ class UserTable:
         else:
             self.digest -= self.fingerprint(old)
             self.size_bytes -= old.size_bytes
+            if self.cluster_version >= REVOCATIONS_RECORDED_SINCE:
+                self.revoked.note_change(old, user)
         self._forget(user.name)
         if user.awaits_key:
             self.awaiting_keys[user.name] = None
@@ -332,7 +337,7 @@ class UserTable:
 
     def copy(self) -> UserTable:
         """Return a copy."""
-        return attrs.evolve(self, by_name=self.by_name.copy(), admins=self._admins.copy())
+        return attrs.evolve(self, by_name=self.by_name.copy(), admins=self._admins.copy(), revoked=self.revoked.copy())
 
     def use_fingerprint(self, fingerprint: Callable[[User], int]) -> None:
         """Compute the digest with this function from now on."""

@@ -34,6 +34,7 @@ from fileserver.model.keeping.kept import NO_RULE_PROTECTION, Gap, Instant, Keep
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.metadata_table import Origin
 from fileserver.model.quotas import Quota
+from fileserver.model.revocations import RevokedSecrets
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.schema import Schema, schema_of
 from fileserver.model.settings import ClusterSettings
@@ -59,6 +60,7 @@ GAPS = (Gap(Instant(3, 4), Instant(5, 6)),)
 DOMAIN = filled(Domain("a.test", ("a.test",), fingerprint="sha256:1", chain="chain", key="key"))
 IN_BACKUPS = [
     filled(User(b"anna", 2, b"salt hash", ((ADMIN, b""),), key_credential=3, key=b"k" * 20, old_secrets=(OLD_KEY,))),
+    RevokedSecrets(b"ben", (b"salt " + b"0" * 64,)),
     filled(Quota(b"s/", 10**9, 10**6)),
     filled(KeepRule(b"s/", RuleState.KEEPING)),
     BucketLifecycle(b"s/", filled(LifecycleRule("id", prefix="a"))),
@@ -82,6 +84,8 @@ def store_with(records):
     for record in records:
         if isinstance(record, User):
             store.users.put(record)
+        elif isinstance(record, RevokedSecrets):
+            store.users.revoked.add(*record)
         elif isinstance(record, Quota):
             store.set_quota(record)
         elif isinstance(record, Admissions):
@@ -104,6 +108,7 @@ def test_a_snapshot_has_every_field():
     store = restored(store_with(ALL).snapshot())
     found = [*store.users.by_name.values(), *store.quotas, *records_of(store.rule_set()), store.admissions]
     found += [*store.standbys, *store.copies.overlapping(), store.domain]
+    found += store.users.revoked.by_name.values()
     assert sorted(found, key=repr) == sorted(ALL, key=repr)
 
 
@@ -128,6 +133,7 @@ def load(address, records):
     users = [EVERYBODY, *(each for each in records if isinstance(each, User))]
     settings = ClusterSettings(users, [each for each in records if isinstance(each, Quota)], rule_set_among(records))
     settings = attrs.evolve(settings, domain=DOMAIN if DOMAIN in records else None)
+    settings = attrs.evolve(settings, revoked=[each for each in records if isinstance(each, RevokedSecrets)])
     text = b"".join(settings_lines(settings, SUPPORTED_VERSION))
     with Client([address]) as client:
         for command in BeginImport(b"backup", 5), EndImport(b"backup", text):
@@ -150,7 +156,7 @@ def test_a_backup_has_every_field(place, tmp_path):
         assert fs(address, "restore", first).returncode == 0
         assert fs(address, "backup", "--with-keys", tmp_path / "second").returncode == 0
     saved = check(tmp_path / "second").settings
-    found = [*saved.users, *saved.quotas, *records_of(saved.rule_set), saved.domain]
+    found = [*saved.users, *saved.revoked, *saved.quotas, *records_of(saved.rule_set), saved.domain]
     assert {*map(repr, map(without_clock, IN_BACKUPS))} <= {*map(repr, map(without_clock, found))}
     assert 0.9 * HOUR_US < saved.users[0].old_secrets[0].deadline_us < HOUR_US
 

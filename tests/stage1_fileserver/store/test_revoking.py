@@ -17,9 +17,11 @@ from fileserver.model.commands import (
 from fileserver.model.dump_formats import WITH_ORIGINS
 from fileserver.model.errors import DENIED, Invalid, Reason
 from fileserver.model.formats.settings import parse_settings
+from fileserver.model.revocations import HASHES_MAX
 from fileserver.model.users import ANONYMOUS, BY_CERTIFICATE, NO_RIGHTS, Author
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
+from fileserver.store.tables import revocation_table
 from tests.stage1_fileserver.store.store_commands import SECOND_US, restored, saved_settings
 from tests.stage1_fileserver.store.test_old_secrets import AS_OPERATOR, hashed
 
@@ -124,3 +126,29 @@ def test_what_a_join_token_was_signed_for_never_comes_back(store, author, ending
     assert run(store, endings[ending], 60) == 0
     assert run(store, SetUser(name, b"admin ", exists=ending != "remove"), 60) == 0
     assert signed_for not in store.users.full_admins()
+
+
+@pytest.mark.covered
+@pytest.mark.parametrize("version", [8, 9])
+def test_revocations_are_recorded_from_version_9(store, version):
+    store.upgrade(version)
+    run(store, RevokeSecrets(b""))
+    record = restored(store.snapshot()).users.revoked.of(b"ben")
+    assert [*map(record.include, (b"old", b"a" * 16, b"b" * 16))] == [version == 9] * 3
+    assert not record.include(b"new")
+    assert (run(store, SetUser(b"ben", b"no-permissions", exists=True)) == 0) == (version == 9)
+
+
+@pytest.mark.covered
+def test_the_oldest_revocations_are_forgotten_and_so_are_reinstated_keys(store, monkeypatch):
+    monkeypatch.setattr(revocation_table, "NAMES_MAX", 1)
+    store.upgrade(9)
+    revoked = store.users.revoked
+    keys = [b"%020d" % number for number in range(HASHES_MAX + 2)]
+    for key in keys:
+        run(store, SetKey(b"ben", key))
+    assert [*filter(revoked.of(b"ben").include, keys)] == keys[1:-1]
+    for key, names in ((keys[0], [b"ben"]), (b"", [b"root"]), (keys[0], [])):
+        run(store, SetKey(b"root", key))
+        assert [*revoked.by_name] == names
+    assert revoked.digest == 0

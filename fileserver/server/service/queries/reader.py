@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hmac
 import re
 import time
 from collections.abc import Callable, Iterator
@@ -32,7 +33,7 @@ from fileserver.model.keeping.kept import At
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.s3.buckets import BucketSettings, is_bucket
 from fileserver.model.status import public_part
-from fileserver.model.users import ANONYMOUS, GET, LEVELS, Author, Rights, User, is_within
+from fileserver.model.users import ANONYMOUS, GET, LEVELS, Author, Rights, User, is_within, matches_hash
 from fileserver.protocol.details import format_date
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.accounting.activity import Activity
@@ -122,6 +123,8 @@ class Reader:
                 return self._may_write(caller, query)
             case queries.Share():
                 return self._share(caller, query)
+            case queries.CheckSecret():
+                return self._check_secret(caller, query)
             case queries.GetRights():
                 return self._get_rights(caller)
             case queries.ListCopyRecords():
@@ -359,6 +362,21 @@ class Reader:
         may_invite = self._admit is not None and Rights.of(user.permissions).has_all
         tokens = {"made_after": format_date(self._store.admissions.revoked_us)} if may_invite else None
         return {"has_key": bool(user.key), **found, "old_secrets": old, "join_tokens": tokens}
+
+    def _check_secret(self, caller: Caller, query: queries.CheckSecret) -> answers.Status | Error:
+        """Compare a secret, but only for an admin who could replace it."""
+        rights = self._access.rights(caller)
+        users = self._store.users
+        user = users.by_name.get(query.name)
+        if not rights.admin or (user is not None and not rights.cover(user.permissions)):
+            return self._access.deny(caller, "check secret", query.name)
+        return answers.Status(
+            {
+                "is_token": user is not None and matches_hash(user.token, query.secret),
+                "is_key": user is not None and hmac.compare_digest(user.key, query.secret),
+                "is_revoked": users.revoked.of(query.name).include(query.secret),
+            }
+        )
 
     def _get_key(self, name: Name) -> answers.Key | answers.Done | Error:
         """Reveal a secret. The front end has made sure that the caller is this server's gateway."""

@@ -356,7 +356,8 @@ class Streams:
             return ClusterSettings([user.dated(lambda _: 0) for user in users], [*store.quotas])
         rule_set = attrs.evolve(store.rule_set(), restored_us={})
         domain = None if store.domain is None else store.domain.for_backup(with_keys=query.with_keys)
-        return ClusterSettings(users, [*store.quotas], rule_set, store.kept.rows, domain=domain)
+        revoked = [*store.users.revoked.by_name.values()]
+        return ClusterSettings(users, [*store.quotas], rule_set, store.kept.rows, domain=domain, revoked=revoked)
 
     def _dump_version(self, caller: Caller, query: Dump) -> Stream:
         if (file := self._store.lookup(query.prefix)) is None or file.version != query.version:

@@ -134,6 +134,7 @@ REQUESTS = {
     b"replicate": b"replicate 0 conf",
     b"digests": b"digests 1 other",
     b"users": b"users",
+    b"check-secret": b"check-secret root guess",
     b"secrets": b"secrets",
     b"revoke-secrets": b"revoke-secrets root",
     b"add-user": user(b"add-user", b"eve", b"read"),
