@@ -10,6 +10,7 @@ from tests.product.model import require
 EVENTS = {
     ("users", "add"): "user set",
     ("users", "change"): "user set",
+    ("users", "set"): "user set",
     ("users", "token"): "user set",
     ("users", "key"): "key set",
     ("users", "remove"): "user removed",
@@ -22,7 +23,7 @@ EVENTS = {
 
 
 def event_of(words: tuple) -> str | None:
-    """Return the event that a command causes if it succeeds."""
+    """Return the event that a command causes if it changes anything."""
     if words[0] == "keep" and "--lock" in words:
         return "rule locked"
     changes = len(words) > 1 and not str(words[1]).startswith("-")

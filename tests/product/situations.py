@@ -14,7 +14,7 @@ ELSEWHERE = "z/b"
 NEIGHBOURS = ("a/d/e", "a/db-wal", "ab", ELSEWHERE)
 """Ordinary files that exist in every situation. They fill more than one page of a listing."""
 
-_INDIFFERENT = {"work_as_anna", "open_to_anyone", "set_quota", "change_rule", "follow_recipe"}
+_INDIFFERENT = {"work_as_anna", "provision_anna", "open_to_anyone", "set_quota", "change_rule", "follow_recipe"}
 """These steps take a path, but the state of its file makes no difference."""
 _SPECIAL_SUBJECTS = {"clocks", "former_locks", "governance", "packing", "protection", "retries"}
 """The steps of these subjects run only in the situations that name them."""

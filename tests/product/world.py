@@ -252,11 +252,14 @@ class World(ExitStack):
         """Run ``bin/fs``, by default as the present user of the present cluster."""
         if self.detour:
             return self.detour(*words, data=data)
+        if words[0] in ("keep", "quota") and audit.event_of(words) and "--json" not in words:
+            words += ("--json",)  # The output then says whether the audit log must have a new line.
         options = self._note_fs(words, on, user, f"{data.command} |" if data else "", f"> {into}" if into else "")
         cluster, event = on or self.here, audit.event_of(words)
         before = audit.changes(cluster) if event else set()
         result = self.run("fs", *options, *words, content=data.content if data else b"")
-        if event and not result.status and not cluster.model.lacks_room:
+        is_repetition = result.output == b'{"changed": false}\n'
+        if event and not result.status and not is_repetition and not cluster.model.lacks_room:
             audit.check_recorded(cluster, event, before)
         if into:
             into.write_bytes(result.output)

@@ -101,7 +101,10 @@ class AsyncUsers:
             token = random_token()
         else:
             token = ""
-        settings = [*_permissions(read, write, admin, backup=backup, backup_keys=backup_keys), token_setting(token)]
+        settings = [
+            *permission_settings(read, write, admin, backup=backup, backup_keys=backup_keys),
+            token_setting(token),
+        ]
         if requests_per_second:
             settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
         await self._set(name, settings, exists=False)
@@ -119,7 +122,7 @@ class AsyncUsers:
         requests_per_second: int | None = None,
     ) -> None:
         """Replace all permissions if any are given, and the limit if there is one."""
-        settings = _permissions(read, write, admin, backup=backup, backup_keys=backup_keys)
+        settings = permission_settings(read, write, admin, backup=backup, backup_keys=backup_keys)
         if requests_per_second is not None:
             settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
         await self._set(name, settings, exists=True)
@@ -287,7 +290,7 @@ def random_key() -> str:
     return secrets.token_hex(_KEY_BYTES)
 
 
-def _permissions(*levels: Prefixes, backup: bool, backup_keys: bool) -> list[bytes]:
+def permission_settings(*levels: Prefixes, backup: bool, backup_keys: bool) -> list[bytes]:
     """Return the settings for the prefixes of each level, and for backups."""
     settings: list[bytes] = []
     for level, prefixes in zip(LEVELS, levels, strict=True):

@@ -173,3 +173,44 @@ def set_quota(world, folder, limit):
     if limit:
         world.expect(world.manage("quota", world.top + folder, *limit), Intent())
         world.model.quotas[folder] = limit
+
+
+@step("users set", weight=0.7, level=("write", "read", "admin"), folder=FOLDERS)
+def provision_anna(world, level, folder):
+    """Set anna's permission and her current secrets, as a playbook does on each run."""
+    assume(not world.model.lacks_room and not world.unchecked)
+    files = world.here.directory
+    secrets = "--from", files / "anna.token", "--key-from", files / "anna.key"
+    differs = world.model.permissions.get("anna") != (level, folder)
+    changed = _run_twice(world, "users", "set", "anna", f"--{level}", world.top + folder, *secrets)
+    require(changed == differs, f"users set reports changed: {changed}")
+    world.model.permissions["anna"] = level, folder
+
+
+@step("users set", weight=0.5, kind=("token", "key"))
+def provision_revoked_secret(world, kind):
+    replace_secret(world, kind)
+    option = "--from" if kind == "token" else "--key-from"
+    result = world.fs("users", "set", "anna", option, world.here.directory / f"anna.old.{kind}", user="admin")
+    require(result.status and "revoked" in result.errors, "users set accepts a revoked secret")
+
+
+@step("keep", "quota", "users set", "users remove", weight=0.5, subject=("keep", "quota", "users"))
+def set_up_and_remove_twice(world, subject):
+    assume(not world.model.lacks_room)
+    unused = f"{world.top.rstrip('/')}-unused/"
+    commands = {
+        "keep": [(unused, "--days", 3), (unused, "--off", "--if-exists")],
+        "quota": [(unused, "--files", 3), (unused, "--none")],
+        "users": [("set", "guest", "--read", unused), ("remove", "guest", "--if-exists")],
+    }
+    for words in commands[subject]:
+        require(_run_twice(world, subject, *words), "the first run reports no change")
+
+
+def _run_twice(world, *words):
+    """Return whether a command has changed anything, after checking that repeating it doesn't."""
+    (first,) = json_lines(world.manage(*words, "--json"))
+    (second,) = json_lines(world.manage(*words, "--json"))
+    require(second == {"changed": False}, f"the repetition reports {second}")
+    return first["changed"]

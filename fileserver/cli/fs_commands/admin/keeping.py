@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, nullcontext, suppress
 from itertools import islice
 from typing import Final
 
@@ -18,6 +18,7 @@ from fileserver.cli.fs_commands.admin.rule_changes import (
     confirm_unlock,
     counted,
     describe_limits,
+    is_in_place,
     print_preview,
     set_rule,
 )
@@ -70,6 +71,7 @@ _ONLY_HISTORY: Final = "0 that a rule had kept, and all that the history had"
     is_flag=True,
     help="Disable the rule. Versions that it already kept remain, subject to its limits.",
 )
+@click.option("--if-exists", is_flag=True, help="With --off, don't fail if there is no such rule.")
 @click.option(
     "--leave-out", "is_left_out", is_flag=True, help="Keep no new versions here, even if a broader rule applies."
 )
@@ -84,6 +86,7 @@ def keep(
     days: float | None,
     versions: int | None,
     is_off: bool,
+    if_exists: bool,
     is_left_out: bool,
     locks: bool,
     unlocks: bool,
@@ -101,6 +104,8 @@ def keep(
     changes_rule = has_limits or is_off or is_left_out or locks or dry_run
     if prefix is None and (changes_rule or unlocks):
         raise click.UsageError("name the PREFIX of the rule; '' stands for all files")
+    if if_exists and not is_off:
+        raise click.UsageError("--if-exists needs --off")
     if is_off and has_limits:
         raise click.UsageError("--off can't be combined with --days or --versions")
     if is_left_out and (has_limits or is_off):
@@ -116,9 +121,7 @@ def keep(
             return
         name = encode_prefix(os.fsencode(prefix))
         if unlocks:
-            confirm_unlock(name)
-            client.unlock(name)
-            warn(f"versions in {shown_prefix(name)} are no longer protected; purge removes them")
+            _unlock(client, name, as_json=as_json)
             return
         if is_off:
             change = SetRule(name, int(RuleState.ENDED))
@@ -126,18 +129,46 @@ def keep(
             change = leave_out_command(name, run(list_rules(client.session, name)).rules)
         else:
             change = _with_limits(name, days, versions)
-        if dry_run:
-            print_preview(client, change, locks=locks, as_json=as_json)
-        elif is_off:
-            confirm(client, change)
-            client.stop_keeping(name)
-        elif is_left_out:
-            confirm(client, change)
-            client.leave_out(name)
-        else:
-            set_rule(client, change, locks=locks)
+        with _allowing_missing_rule(as_json=as_json) if if_exists else nullcontext():
+            if dry_run:
+                print_preview(client, change, locks=locks, as_json=as_json)
+            else:
+                _apply(client, change, locks=locks, as_json=as_json)
         if not is_off:
             warn_unless_folder("the rule for", prefix)
+
+
+def _unlock(client: Client, prefix: bytes, *, as_json: bool) -> None:
+    confirm_unlock(prefix)
+    client.unlock(prefix)
+    warn(f"versions in {shown_prefix(prefix)} are no longer protected; purge removes them")
+    if as_json:
+        print_json(changed=True)
+
+
+@contextmanager
+def _allowing_missing_rule(*, as_json: bool) -> Iterator[None]:
+    try:
+        yield
+    except NoSuchFileError:
+        if as_json:
+            print_json(changed=False)
+
+
+def _apply(client: Client, change: SetRule, *, locks: bool, as_json: bool) -> None:
+    changed = True
+    if change.state == RuleState.ENDED:
+        confirm(client, change)
+        client.stop_keeping(change.name)
+    elif is_in_place(client, change, locks=locks):
+        changed = False
+    elif change.state == RuleState.SUSPENDED:
+        confirm(client, change)
+        client.leave_out(change.name)
+    else:
+        set_rule(client, change, locks=locks)
+    if as_json:
+        print_json(changed=changed)
 
 
 def _with_limits(prefix: bytes, days: float | None, versions: int | None) -> SetRule:

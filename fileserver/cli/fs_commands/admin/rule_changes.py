@@ -50,6 +50,18 @@ def print_preview(client: Client, change: SetRule, *, locks: bool, as_json: bool
         print_line(f"would protect {_describe_protection(change)}")
 
 
+def is_in_place(client: Client, change: SetRule, *, locks: bool) -> bool:
+    """Return whether a rule is already as requested, and the caller would be allowed to set it."""
+    with suppress(DeniedError):  # Setting the rule will be denied too, with a better message.
+        for rule in run(list_rules(client.session, change.name)).rules:
+            is_same = SetRule(rule.prefix, int(rule.state), rule.age_us, rule.versions) == change
+            is_fully_locked = rule.protection.is_locked and not rule.protection.unlocked
+            if is_same and (is_fully_locked or not locks):
+                run(preview_rule(client.session, change))  # Listing rules doesn't need an admin, but this does.
+                return True
+    return False
+
+
 def set_rule(client: Client, change: SetRule, *, locks: bool) -> None:
     """Create or replace a rule. Ask a person before anything irreversible, and warn a script afterwards."""
     rules: Sequence[KeepRule] = ()

@@ -19,18 +19,20 @@ from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess, secret_of
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import shown
+from fileserver.cli.outcome import CHANGED_JSON
 from fileserver.cli.terminal import is_terminal, one_line, visible
 from fileserver.cli.units import Count, Size, WholeDuration
 from fileserver.client import BadRequestError, Client, DeniedError
-from fileserver.client.access.users import User
+from fileserver.client.access.provisioning import WantedUser, plan_user, state_of_secret
+from fileserver.client.access.users import User, permission_settings
 from fileserver.client.arguments import encode_client, encode_prefix
 from fileserver.client.session import expect, run
 from fileserver.host.process.programs import as_typed
 from fileserver.model.answers import Status
-from fileserver.model.commands import Proposal, RevokeSecrets
+from fileserver.model.commands import Proposal, RevokeSecrets, SetKey
 from fileserver.model.errors import Reason
-from fileserver.model.queries import ListSecrets
-from fileserver.model.users import ANYONE
+from fileserver.model.queries import GetRights, ListSecrets
+from fileserver.model.users import ANYONE, Settings
 
 _ANYONE: Final = User(ANYONE.decode(), (), (), (), has_token=False, requests_per_second=0)
 _FOR_BACKUPS: Final = ("backup", "backup_keys")
@@ -40,6 +42,12 @@ _FROM: Final = click.option(
     type=PathOption(allow_dash=True),
     metavar="FILE",
     help="Read the secret from FILE, or - for standard input. It needs at least 20 random characters.",
+)
+_CERTIFICATE: Final = click.option(
+    "--certificate", is_flag=True, help="Create no token: the user signs in with a client certificate for this name."
+)
+_STILL_OPEN: Final = (
+    "everybody can still read and write all files without signing in, until you run bin/fs users remove anyone"
 )
 _KEEP_OLD: Final = click.option(
     "--keep-old",
@@ -178,9 +186,7 @@ def _print_secrets(name: str, own: dict[str, Any], *, has_token: bool) -> None:
 @users.command()
 @click.argument("name")
 @_permissions
-@click.option(
-    "--certificate", is_flag=True, help="Create no token: the user signs in with a client certificate for this name."
-)
+@_CERTIFICATE
 @_FROM
 @click.pass_obj
 def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, permissions: dict[str, Any]) -> None:
@@ -192,16 +198,12 @@ def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, 
     With --from, nothing is printed, and the command also succeeds if the user already exists with the same token and
     permissions.
     """
-    if certificate and file is not None:
-        raise click.UsageError("--certificate makes no token, so it can't be combined with --from")
-    chosen = secret_of("--from", file)
+    chosen = _chosen_token(file, certificate=certificate)
     has_token = not certificate and name != _ANYONE.name
     with cluster.connected() as client:
         try:
-            is_first = not client.users.list()
-            if is_first and b"" not in permissions["admin"]:
-                how = as_typed(f"bin/fs users add {shlex.quote(name)} --admin ''")
-                fail(f"the first user has to be an admin of all files: {how}")
+            is_first = _check_first_user(client, name, permissions)
+            _warn_if_revoked(client, name, chosen, is_key=False)
             token = client.users.add(name, has_token=has_token, token=chosen, **permissions)
         except BadRequestError as error:
             # Whoever has added the first user without signing in is denied the second time.
@@ -216,10 +218,95 @@ def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, 
     if token and chosen is None:
         print(token)
     if is_first:
-        note = (
-            "everybody can still read and write all files without signing in, until you run bin/fs users remove anyone"
+        warn(as_typed(_STILL_OPEN))
+
+
+def _chosen_token(file: str | None, *, certificate: bool) -> str | None:
+    if certificate and file is not None:
+        raise click.UsageError("--certificate makes no token, so it can't be combined with --from")
+    return secret_of("--from", file)
+
+
+def _check_first_user(client: Client, name: str, permissions: dict[str, Any]) -> bool:
+    """Return whether the cluster has no users yet. If so, exit unless the new one is an admin of all files."""
+    is_first = not client.users.list()
+    if is_first and b"" not in permissions["admin"]:
+        how = as_typed(f"bin/fs users add {shlex.quote(name)} --admin ''")
+        fail(f"the first user has to be an admin of all files: {how}")
+    return is_first
+
+
+def _warn_if_revoked(client: Client, name: str, secret: str | None, *, is_key: bool) -> None:
+    if secret is None:
+        return
+    with suppress(BadRequestError):  # Older servers lack the request, and the change itself reports other mistakes.
+        if run(state_of_secret(client.session, name, secret, is_key=is_key)).is_revoked:
+            kind = "key" if is_key else "token"
+            warn(
+                f"warning: this {kind} of {name} was revoked earlier; if it may have leaked, replace it with a new one"
+            )
+
+
+@users.command("set")
+@click.argument("name")
+@_permissions
+@_CERTIFICATE
+@_FROM
+@click.option(
+    "--key-from",
+    "key_file",
+    type=PathOption(allow_dash=True),
+    metavar="FILE",
+    help="Read the S3 secret key from FILE, or - for standard input.",
+)
+@CHANGED_JSON
+@click.pass_obj
+def set_user(
+    cluster: ClusterAccess,
+    name: str,
+    certificate: bool,
+    file: str | None,
+    key_file: str | None,
+    as_json: bool,
+    permissions: dict[str, Any],
+) -> None:
+    """Create a user, or give it exactly these permissions and this rate limit.
+
+    --from sets the token, and --key-from the S3 key. Secrets that you omit stay as they are, and revoked ones are
+    refused. A new user without --from gets a random token, which is printed once. If nothing differs, nothing changes.
+    """
+    if file == key_file == "-":
+        raise click.UsageError("only one of --from and --key-from can read standard input; use a file for the other")
+    chosen = _chosen_token(file, certificate=certificate)
+    chosen_key = secret_of("--key-from", key_file)
+    with cluster.connected() as client:
+        is_first = _check_first_user(client, name, permissions)
+        prefixes = [permissions[level] for level in ("read", "write", "admin")]
+        lines = permission_settings(*prefixes, backup=permissions["backup"], backup_keys=permissions["backup_keys"])
+        wanted = WantedUser(
+            name,
+            Settings.parse(b"\n".join(lines)).permissions or (),
+            permissions.get("requests_per_second"),
+            has_token=not certificate and name != _ANYONE.name,
+            token=chosen,
+            key=chosen_key,
         )
-        click.echo(as_typed(note), err=True)
+        plan = run(plan_user(client.session, wanted, cluster.user))
+        for command in plan.commands:
+            if is_first and plan.new_token and isinstance(command, SetKey):  # Only the new user is an admin now.
+                with cluster.client_with((name, plan.new_token)) as admin:
+                    run(admin.session.call(Proposal((command,))))
+            else:
+                run(client.session.call(Proposal((command,))))
+    if plan.new_token:
+        _update_own_login(cluster, name, plan.new_token)
+    generated = {"token": plan.new_token} if plan.new_token and chosen is None else {}
+    if as_json:
+        print_json(changed=bool(plan.commands), **generated)
+    elif generated:
+        print(plan.new_token)
+    if is_first:
+        warn(as_typed(_STILL_OPEN))
 
 
 def _exists_already(cluster: ClusterAccess, name: str, token: str, permissions: dict[str, Any]) -> bool:
@@ -262,14 +349,19 @@ def token(cluster: ClusterAccess, name: str, keep_old: int, file: str | None) ->
     """
     chosen = secret_of("--from", file)
     with cluster.connected() as client:
+        _warn_if_revoked(client, name, chosen, is_key=False)
         new = client.users.new_token(name, token=chosen, keep_old_seconds=keep_old)
+    _update_own_login(cluster, name, new)
+    if chosen is None:
+        print(new)
+
+
+def _update_own_login(cluster: ClusterAccess, name: str, new: str) -> None:
     if cluster.login is not None and cluster.login.user == name:
         try:
             cluster.update_login(cluster.login._replace(token=new))
         except (OSError, ValueError) as error:
             warn(as_typed(f"warning: the stored login still has the old token ({error}): run bin/fs login again"))
-    if chosen is None:
-        print(new)
 
 
 @users.command()
@@ -290,6 +382,7 @@ def key(cluster: ClusterAccess, name: str, is_none: bool, keep_old: int, file: s
         if is_none:
             client.users.remove_key(name)
             return
+        _warn_if_revoked(client, name, chosen, is_key=True)
         new = client.users.new_key(name, key=chosen, keep_old_seconds=keep_old)
     if chosen is None:
         print(new)
@@ -313,19 +406,37 @@ def revoke(cluster: ClusterAccess, name: str | None, all_users: bool) -> None:
 @users.command()
 @click.argument("name", required=False)
 @click.option("--all", "all_users", is_flag=True, help="Remove all users, which gives everyone full access again.")
+@click.option("--if-exists", is_flag=True, help="Don't fail if there is no such user.")
+@CHANGED_JSON
 @click.pass_obj
-def remove(cluster: ClusterAccess, name: str | None, all_users: bool) -> None:
+def remove(cluster: ClusterAccess, name: str | None, all_users: bool, if_exists: bool, as_json: bool) -> None:
     """Remove a user, who loses all permissions at once."""
     if all_users is (name is not None):
         raise click.UsageError("name a user, or use --all")
     with cluster.connected() as client:
-        if name is None:
-            client.users.remove_all()
-            warn("there are no users now: anybody may read, change and administer everything without signing in")
-            return
-        if name == _ANYONE.name:
-            _warn_of_public_files(client)
+        changed = _remove_all(client) if name is None else _remove(client, name, if_exists=if_exists)
+    if as_json:
+        print_json(changed=changed)
+
+
+def _remove_all(client: Client) -> bool:
+    had_users = bool(client.users.list())
+    if had_users:
+        client.users.remove_all()
+    warn("there are no users now: anybody may read, change and administer everything without signing in")
+    return had_users
+
+
+def _remove(client: Client, name: str, *, if_exists: bool) -> bool:
+    if name == _ANYONE.name:
+        _warn_of_public_files(client)
+    try:
         client.users.remove(name)
+    except BadRequestError as error:
+        if if_exists and error.reason is Reason.NO_USER:
+            return False
+        raise
+    return True
 
 
 def _warn_of_public_files(client: Client) -> None:
@@ -360,21 +471,30 @@ def quota(
                     print_json(**attrs.asdict(each))
                     continue
                 print(shown_prefix(each.prefix), each.used_bytes, each.bytes_max, each.used_files, each.files_max)
-        elif is_none:
-            client.users.set_quota(os.fsencode(prefix))
-        elif size is None and files is None:
+            return
+        if not is_none and size is None and files is None:
             raise click.UsageError("say what the quota is, with --bytes or --files, or remove it with --none")
-        else:
-            _change_quota(client, encode_prefix(os.fsencode(prefix)), size, files)
-            warn_unless_folder("the quota for", prefix)
+        changed = _change_quota(client, encode_prefix(os.fsencode(prefix)), size, files, removes=is_none)
+    if not is_none:
+        warn_unless_folder("the quota for", prefix)
+    if as_json:
+        print_json(changed=changed)
 
 
-def _change_quota(client: Client, prefix: bytes, size: int | None, files: int | None) -> None:
+def _change_quota(client: Client, prefix: bytes, size: int | None, files: int | None, *, removes: bool) -> bool:
+    """Set or remove a quota, and return whether that was a change."""
     old = next((each for each in client.users.quotas() if each.prefix == prefix), None)
+    old_size, old_files = (old.bytes_max, old.files_max) if old else (0, 0)
     if size is None:
-        size = old.bytes_max if old else 0
+        size = old_size
     if files is None:
-        files = old.files_max if old else 0
-    if not (size or files):
+        files = old_files
+    if removes:
+        size = files = 0
+    elif not (size or files):
         raise BadRequestError("a quota needs a limit; remove it with --none")
+    is_same = (size, files) == (old_size, old_files)
+    if is_same and expect(Status, run(client.session.call(GetRights()))).values["is_admin"]:  # Others are denied below.
+        return False
     client.users.set_quota(prefix, bytes_max=size, files_max=files)
+    return True

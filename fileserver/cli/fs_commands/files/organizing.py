@@ -21,6 +21,7 @@ from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target
 from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
+from fileserver.cli.outcome import CHANGED_JSON
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, VersionError
 from fileserver.client.selection.clashes import find_obstacles, obstacles_among
 from fileserver.client.session import run
@@ -138,8 +139,9 @@ def rm(
 @click.command()
 @click.argument("folders", nargs=-1, required=True, metavar="FOLDER...", shell_complete=complete_name)
 @click.option("-p", "--parents", "may_exist", is_flag=True, help="Don't fail if the folder already exists.")
+@CHANGED_JSON
 @click.pass_obj
-def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool) -> None:
+def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool, as_json: bool) -> None:
     """Create empty folders.
 
     You don't need to create a folder before writing files to it. A folder created with mkdir remains after its last
@@ -148,6 +150,7 @@ def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool) -> No
     for folder in folders:
         refuse_local_target(cluster, (), folder)
     exit_status = Exit.OK
+    changed = False
     with cluster.connected() as client:
         prefixes = [with_slash(_name(client, each, destroys=True)) for each in folders]
         _check_clashes(client, [_Selection(each, [each], each) for each in prefixes])
@@ -156,11 +159,14 @@ def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool) -> No
             try:
                 if is_new or may_exist:
                     client.cas(prefix, 0, b"")  # An existing folder keeps its mode.
+                    changed = True
             except VersionError:
                 is_new = False
             if not is_new and not may_exist:
                 warn(f"the folder {shown(prefix.decode(), sys.stderr)} exists: add -p to accept that")
                 exit_status = Exit.CONFLICT
+    if as_json:
+        print_json(changed=changed)
     sys.exit(exit_status)
 
 

@@ -1,0 +1,116 @@
+"""Bring a user to a given state, and send only the changes that this takes."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import attrs
+
+from fileserver.client.access.chosen_secrets import check_secret
+from fileserver.client.access.users import random_token, token_setting
+from fileserver.client.arguments import encode_client
+from fileserver.client.core.messages import expect
+from fileserver.client.core.session import Session
+from fileserver.client.errors import BadRequestError
+from fileserver.model import answers
+from fileserver.model.commands import SetKey, SetUser
+from fileserver.model.queries import CheckSecret, ListUsers
+from fileserver.model.users import ANYONE, NO_PERMISSIONS, REQUESTS, Permission, Rights, User
+
+
+@attrs.frozen
+class WantedUser:
+    """The state that a user should have. A secret that is None stays as it is."""
+
+    name: str
+    permissions: tuple[Permission, ...]
+    requests_per_second: int | None
+    """None stands for the limit that a new user would get."""
+    has_token: bool
+    token: str | None = attrs.field(repr=False)
+    key: str | None = attrs.field(repr=False)
+
+
+class Plan(NamedTuple):
+    """The commands that lead to a `WantedUser`, in order."""
+
+    commands: list[SetUser | SetKey]
+    new_token: str | None
+
+
+class SecretState(NamedTuple):
+    """What a secret is to a user."""
+
+    is_current: bool
+    is_revoked: bool
+
+
+async def state_of_secret(session: Session, name: str, secret: str, *, is_key: bool) -> SecretState:
+    """Ask the cluster about a chosen token or key. Raises BadRequestError if it is malformed or too weak."""
+    query = CheckSecret(encode_client(name), check_secret(secret, is_key=is_key).encode())
+    found = expect(answers.Status, await session.call(query)).values
+    is_current = bool(found["is_key" if is_key else "is_token"])
+    return SecretState(is_current, is_revoked=bool(found["is_revoked"]) and not is_current)
+
+
+async def plan_user(session: Session, wanted: WantedUser, caller: str | None) -> Plan:
+    """Compare a user with the wanted state, and change nothing. Raises BadRequestError for an unusable secret."""
+    name = encode_client(wanted.name)
+    if name == ANYONE and (wanted.token is not None or wanted.key is not None):
+        raise BadRequestError("the user anyone stands for clients that don't sign in, so it can't have a secret")
+    listed = expect(answers.Users, await session.call(ListUsers(is_complete=True)))
+    users = {user.name: user for user in listed.users}
+    old = users.get(name)
+    token = await _if_new(session, wanted.name, wanted.token, is_key=False)
+    key = await _if_new(session, wanted.name, wanted.key, is_key=True)
+    if old is None and wanted.has_token and token is None:
+        token = random_token()
+    limit = wanted.requests_per_second
+    if limit is None:
+        limit = _default_limit(name, old, users.get((caller or "").encode()))
+
+    settings = _differences(old or User(name, 0, b"", ()), wanted, limit, token)
+    commands: list[SetUser | SetKey] = []
+    if settings or old is None:
+        commands.append(SetUser(name, b"\n".join(settings), exists=old is not None))
+    if key is not None:
+        commands.append(SetKey(name, key.encode()))
+    if old is not None and wanted.name == caller:
+        commands.reverse()  # A new token signs the caller out, so it has to come last.
+    return Plan(commands, token)
+
+
+async def _if_new(session: Session, name: str, secret: str | None, *, is_key: bool) -> str | None:
+    """Return a secret unless the user already has it."""
+    if secret is None:
+        return None
+    state = await state_of_secret(session, name, secret, is_key=is_key)
+    if state.is_revoked:
+        raise BadRequestError(
+            f"this {'key' if is_key else 'token'} of {name} was revoked, so nothing was changed: "
+            "generate a new one, for example with openssl rand -hex 20"
+        )
+    return None if state.is_current else secret
+
+
+def _default_limit(name: bytes, old: User | None, caller: User | None) -> int:
+    """Return the rate limit to use if none was given. Folder admins pass on their own, and can't change anyone's."""
+    if caller is None or Rights.of(caller.permissions).has_all:
+        return 0
+    if name == ANYONE:
+        return old.requests_per_second if old else 0
+    return caller.requests_per_second
+
+
+def _differences(old: User, wanted: WantedUser, limit: int, new_token: str | None) -> list[bytes]:
+    """Return the lines of the settings that have to change."""
+    settings = []
+    if {*old.permissions} != {*wanted.permissions}:
+        settings = [b"%b %b" % each for each in wanted.permissions] or [NO_PERMISSIONS]
+    if limit != old.requests_per_second:
+        settings.append(b"%b %d" % (REQUESTS, limit))
+    if new_token is not None:
+        settings.append(token_setting(new_token))
+    elif old.token and not wanted.has_token:
+        settings.append(token_setting(""))
+    return settings
