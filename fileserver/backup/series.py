@@ -39,6 +39,7 @@ from fileserver.platforms.owners import hand_tree_to
 
 LATEST: Final = "latest"
 _TIME: Final = "%Y-%m-%dT%H%M%SZ"
+_DAY_SECONDS: Final = 24 * 3600
 _UPLOAD_SECONDS: Final = 30
 _INCOMPLETE: Final = ".incomplete-"
 _is_incomplete: Final = re.compile(re.escape(_INCOMPLETE) + "[0-9a-f]{16}").fullmatch
@@ -169,6 +170,11 @@ class Series:
             why = f"this backup has only {latest}, so it may be of an abandoned, a new or another cluster"
             advice = "--keep removes no backup with a higher version; move those away if you don't need them"
             self._warn(f"warning: {path} has version {version}, but {why}. {advice}")
+
+    def recent(self, versions: range) -> Path | None:
+        """Return the newest backup from the last day that has one of these versions. This needs no lock."""
+        since = time.strftime(_TIME, time.gmtime(time.time() - _DAY_SECONDS))
+        return next((it.path for it in self._members() if it.name > since and it.summary.version in versions), None)
 
     def _paths(self) -> list[Path]:
         return [path for path in self._directory.iterdir() if _match_name(path.name) and not path.is_symlink()]

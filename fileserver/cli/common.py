@@ -9,7 +9,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from types import FrameType
@@ -155,9 +155,19 @@ def explain(error: OSError) -> str:
 def warn(message: str) -> None:
     """Print one line on standard error, if that is possible."""
     try:
-        click.echo(one_line(advice_as_typed(message), sys.stderr), err=True)
+        click.echo(_journal_priority() + one_line(advice_as_typed(message), sys.stderr), err=True)
     except OSError:  # The exiting interpreter would try to write it again, and change the exit status.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stderr.fileno())
+
+
+def _journal_priority() -> str:
+    """If standard error is systemd's journal, return the prefix that it converts to the priority of a warning."""
+    if journal := os.environ.get("JOURNAL_STREAM"):
+        with suppress(OSError, ValueError, AttributeError):  # The stream may be closed or replaced.
+            stream = os.fstat(sys.stderr.fileno())
+            if journal == f"{stream.st_dev}:{stream.st_ino}":
+                return "<4>"
+    return ""
 
 
 def fail(message: str, status: Exit = Exit.UNUSABLE) -> NoReturn:

@@ -17,6 +17,7 @@ import click
 from click.core import ParameterSource
 
 from fileserver.cli.common import PathOption, ended_as_by_interrupt, explain, fail, warn
+from fileserver.cli.outcome import CHANGED_JSON, Outcome, reporting
 from fileserver.cli.units import WholeDuration
 from fileserver.client.access.authority import fingerprint
 from fileserver.client.errors import BadRequestError
@@ -92,6 +93,7 @@ def _machine_options(command: Callable[..., None]) -> Callable[..., None]:
             is_flag=True,
             help="Also install and start the server under systemd, and wait until it is healthy. This needs root.",
         ),
+        CHANGED_JSON,
     ]
     for option in reversed(options):
         command = option(command)
@@ -126,6 +128,7 @@ def init(
     listen: str | None,
     encrypted_disks: bool,
     as_service: bool,
+    as_json: bool,
     aliases: tuple[str, ...],
     admin_token_file: str | None,
     lifetime_seconds: int,
@@ -137,7 +140,7 @@ def init(
     """
     from fileserver.setup import addresses, founding  # noqa: PLC0415
 
-    with _setting_up(directory, listen, as_service=as_service):
+    with reporting(as_json=as_json) as outcome, _setting_up(directory, listen, outcome, as_service=as_service):
         if config := prepared(directory):
             if config.wants_vote:
                 raise SetupError(f"the server in {directory} has joined a cluster: choose another --dir for a new one")
@@ -151,8 +154,13 @@ def init(
             config, join_token = founding.found(
                 directory, server, listening, admin_token, lifetime_seconds, aliases, encrypted_disks=encrypted_disks
             )
-            print(f"admin token: {admin_token if admin_token_file is None else f'(in {admin_token_file})'}")
-            print(f"join token: {join_token.text()}")
+            outcome.changed = True
+            if not as_json:
+                print(f"admin token: {admin_token if admin_token_file is None else f'(in {admin_token_file})'}")
+                print(f"join token: {join_token.text()}")
+            elif admin_token_file is None:  # Otherwise the caller wants to keep secrets out of its log.
+                outcome.details |= {"admin_token": admin_token, "join_token": join_token.text()}
+        outcome.details["fingerprint"] = fingerprint(_authority(config))
         login = (
             f"{config.servers[0].client} --user {founding.ADMIN_NAME} --fingerprint {fingerprint(_authority(config))}"
         )
@@ -184,36 +192,41 @@ def join(
     listen: str | None,
     encrypted_disks: bool,
     as_service: bool,
+    as_json: bool,
     replaces: int | None,
 ) -> None:
     """Prepare an additional server, using a join token from init or bin/fs members invite.
 
     The server becomes a voter once it is running and has caught up. If the directory is already prepared, nothing
-    changes.
+    changes, and the token is optional.
     """
     from fileserver.setup import addresses, joining  # noqa: PLC0415
 
-    with _setting_up(directory, listen, as_service=as_service):
-        token = _join_token(token_words, token_file)
+    with reporting(as_json=as_json) as outcome, _setting_up(directory, listen, outcome, as_service=as_service):
         if config := prepared(directory):
-            if pin_of(_authority(config)) != token.pin:
-                raise SetupError(f"{directory} has a server of another cluster: move it away, or choose another --dir")
-            joining.check_membership(config, token)
+            if token_words or token_file is not None or os.environ.get(TOKEN_VARIABLE):
+                token = _join_token(token_words, token_file)
+                if pin_of(_authority(config)) != token.pin:
+                    advice = "move it away, or choose another --dir"
+                    raise SetupError(f"{directory} has a server of another cluster: {advice}")
+                joining.check_membership(config, token)
             if replaces is not None:
                 joining.check_replacement(config, replaces)
             _confirm_unchanged(config, host, port, encrypted_disks=encrypted_disks)
         else:
+            token = _join_token(token_words, token_file)
             server, listening = addresses.new_server(host, port or DEFAULT_PORT, listen)
             config = joining.join(directory, server, listening, token, replaces or 0, encrypted_disks=encrypted_disks)
+            outcome.changed = True
             print(f"joined as server {config.servers[0].server_id} at {server.client}")
 
 
-def _starter(directory: Path, listen: str | None, *, as_service: bool) -> Callable[[], None]:
+def _starter(directory: Path, listen: str | None, outcome: Outcome, *, as_service: bool) -> Callable[[], None]:
     """Return what starts the server, or says how. End the program now if its service couldn't run."""
     if as_service:
         from fileserver.cli import service_option  # noqa: PLC0415
 
-        return partial(service_option.run, service_option.planned(directory, listen))
+        return partial(service_option.run, service_option.planned(directory, listen), outcome)
     with suppress(OSError):  # In a container, the first process is the server.
         if {b"--wait", bytes(directory.absolute())} <= {*Path("/proc/1/cmdline").read_bytes().split(b"\0")}:
             return partial(print, "the server of this container starts by itself")
@@ -224,9 +237,9 @@ def _starter(directory: Path, listen: str | None, *, as_service: bool) -> Callab
 
 
 @contextmanager
-def _setting_up(directory: Path, listen: str | None, *, as_service: bool) -> Iterator[None]:
+def _setting_up(directory: Path, listen: str | None, outcome: Outcome, *, as_service: bool) -> Iterator[None]:
     """Start the server after the ``with`` block, or say how. End the program if the machine can't be prepared."""
-    start = _starter(directory, listen, as_service=as_service)
+    start = _starter(directory, listen, outcome, as_service=as_service)
     try:
         with ended_as_by_interrupt(), handed_back(directory):
             yield

@@ -12,6 +12,7 @@ from typing import Final
 import attrs
 
 from fileserver.cli.common import explain, fail, warn
+from fileserver.cli.outcome import Outcome
 from fileserver.client import Client, ClientError
 from fileserver.host.process.exit_status import Exit
 from fileserver.local_cluster.local_server import LocalServer
@@ -45,15 +46,25 @@ def planned(directory: Path, listen: str | None) -> SystemService:
         return SystemService.plan(directory, listen)
 
 
-def run(planned_service: SystemService) -> None:
+def run(planned_service: SystemService, outcome: Outcome) -> None:
     """Install and start the service, and wait until its server is healthy. Otherwise end the program."""
     sys.stdout.flush()  # The tokens must get out even if somebody ends the wait.
     with explained():
+        was_running = service.state().is_running
+        outcome.changed |= not was_running or not service.is_installed({NAME: planned_service.unit.text()})
         if planned_service.install():
             warn(f"{service.UNIT_FILE} has changed, which takes effect with `systemctl restart {NAME}`")
         service.start()
         _wait_until_healthy(planned_service.unit.directory)
+        if not was_running:
+            print_warnings(NAME)
     print(f"{NAME} is running and healthy, and starts at boot")
+
+
+def print_warnings(unit: str) -> None:
+    """Repeat what a service has warned of since it was started."""
+    for line in dict.fromkeys(service.logged(unit, "warning")):
+        warn(line)
 
 
 def obstacle_in(status: ServerStatus) -> Obstacle | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import Final
@@ -68,6 +68,22 @@ class Job:
             logins.append(JobLogin(f"/var/lib/{self.name}/standby", f"{_LOGIN}@standby-{self.short_name}"))
         return logins
 
+    @property
+    def _unfinished(self) -> Path:
+        """Exists from the first change of an installation until that has succeeded."""
+        return Path(self.logins[0].home, "installing")
+
+    def is_in_place(self) -> bool:
+        """Return whether the job is completely installed with exactly these units, and is running or scheduled."""
+        if self._unfinished.exists() or not service.is_installed(self.units):
+            return False
+        for directory in self.directories:
+            if requirements.run_as(self.system_user, "test", "-w", str(directory)).returncode != 0:
+                return False
+        first, *others = self.units
+        helpers = [each for each in others if each.endswith((".path", "-members.service"))]
+        return all(map(service.is_active, (first, *helpers)))
+
     def prepare(self) -> None:
         """Create the system user and the directories. The job of an earlier run may still be running."""
         os.umask(0o022)  # Root's own umask may close new parents.
@@ -76,6 +92,7 @@ class Job:
             self._provide(login.path.parent)
         for directory in self.directories:
             self._provide(directory)
+        write_durably(self._unfinished, "")
 
     def _provide(self, directory: Path) -> None:
         """Create a directory that the job can write to, also on a share that squashes root or has fixed owners."""
@@ -108,7 +125,7 @@ class Job:
         return attrs.evolve(self, units=units)
 
     @contextmanager
-    def starting(self) -> Iterator[None]:
+    def starting(self, *, runs_now: bool) -> Iterator[None]:
         """Replace the previous job, run the block once it has exited, and wait for the mount or the first backup."""
         for login in self.logins:
             if f"{login.watcher}.path" not in self.units:
@@ -119,12 +136,15 @@ class Job:
         service.enable(self.units, *(each.path for each in self.logins))
         if f"{self.name}.timer" in self.units:
             service.run("systemctl", "restart", f"{self.name}.timer")
-        with service.restarting(f"{self.name}.service"):
+        with service.restarting(f"{self.name}.service") if runs_now else nullcontext():
             yield
+        self._unfinished.unlink(missing_ok=True)
 
     def last_line(self) -> str:
-        """Return what the job has logged last."""
+        """Return what the job has logged last, apart from warnings."""
         unit = f"{self.name}.service"
+        if lines := service.logged(unit, "info"):
+            return lines[-1]
         return service.last_words(service.state(unit).invocation, unit)
 
 

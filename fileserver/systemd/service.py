@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -73,7 +74,8 @@ class SystemService:
         hand_over(self.unit.directory)
         text = self.unit.text()
         is_changed = not UNIT_FILE.exists() or UNIT_FILE.read_text("utf-8") != text
-        enable({NAME: text}, self.unit.directory)
+        if not (is_installed({NAME: text}) and state().is_running):
+            enable({NAME: text}, self.unit.directory)
         return is_changed and state().is_running
 
 
@@ -102,6 +104,34 @@ def enable(units: Mapping[str, str], *directories: Path) -> None:
     write(units)
     run("systemctl", "enable", next(iter(units)))  # This reloads the units too.
     run("sync", "-f", str(UNITS), *map(str, directories))
+
+
+def is_installed(units: Mapping[str, str]) -> bool:
+    """Return whether `enable` would change nothing."""
+    for name, text in units.items():
+        if not (UNITS / name).is_file() or (UNITS / name).read_bytes() != os.fsencode(text):
+            return False
+    values = run("systemctl", "show", "--property=UnitFileState,NeedDaemonReload", next(iter(units))).split()
+    return {*values} == {"UnitFileState=enabled", "NeedDaemonReload=no"}
+
+
+def is_active(name: str) -> bool:
+    """Return whether a service runs, or a timer or a path unit is waiting."""
+    return requirements.captured(["systemctl", "is-active", name]).returncode == 0
+
+
+def has_failed(name: str) -> bool:
+    """Return whether a service's last run has failed, even if systemd is going to retry it."""
+    return run("systemctl", "show", "--value", "--property=Result", name).strip() != "success"
+
+
+def logged(name: str, priority: str) -> list[str]:
+    """Return the lines of exactly this priority from a service's last start."""
+    run("journalctl", "--sync")
+    match = f"_SYSTEMD_INVOCATION_ID={state(name).invocation}"
+    return run(
+        "journalctl", "--quiet", "--all", "--output=cat", f"--priority={priority}..{priority}", match
+    ).splitlines()
 
 
 def stop(*names: str) -> None:

@@ -17,7 +17,8 @@ from fileserver.cli.fs_commands.admin.users import shown_prefix
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.job_logins import is_safe_source
-from fileserver.client import Client, ClientError, DeniedError
+from fileserver.client import BadRequestError, Client, ClientError, DeniedError
+from fileserver.client.access.provisioning import state_of_secret
 from fileserver.client.access.users import User
 from fileserver.client.options import setting, variable_for
 from fileserver.client.session import Session, run
@@ -30,7 +31,7 @@ from fileserver.model.commands import Proposal, RetireStandby
 from fileserver.model.status import ServerStatus
 from fileserver.platforms import probes
 from fileserver.systemd import jobs
-from raftnode.network.tls.files import TlsContents, TlsFiles
+from raftnode.network.tls.files import CertificateError, TlsContents, TlsFiles
 
 _OVERLAP_SECONDS: Final = 10 * 365 * 24 * 3600
 """How long the previous job's token stays valid if the command is interrupted and never repeated."""
@@ -50,6 +51,16 @@ class Need:
     def rights(self) -> dict[str, Any]:
         """The permission as arguments for `Users.add`."""
         return {self.level: True if self.prefix is None else [self.prefix]}
+
+    def is_all_of(self, user: User) -> bool:
+        """Return whether a user has this permission and no other."""
+        granted = {
+            "read": [*user.read],
+            "write": [*user.write],
+            "admin": [*user.admin],
+            "backup_keys" if user.backup_keys else "backup": user.backup,
+        }
+        return {level: value for level, value in granted.items() if value} == self.rights
 
     def __str__(self) -> str:
         """Return the permission as an option of ``users add``."""
@@ -72,6 +83,7 @@ class JobAccess:
         self._certificate: Final = place.path.with_name("client.pem")
         self._client: Final = stack.enter_context(cluster.connected())
         status = ServerStatus.parse(self._client.status())
+        self.version: Final = status.version or 0
         self._users: Final = self._client.users.list()
         # Only admins can list an admin, and there always is one.
         self._is_admin: Final = any(each.admin for each in self._users)
@@ -120,6 +132,39 @@ class JobAccess:
             else:
                 warn(f"the job ignores later changes of {path}, which is temporary or can be replaced by other users")
         return job.watching(self._place, watched, arguments) if watched else job
+
+    def is_in_place(self, job: jobs.Job) -> bool:
+        """Return whether the job's stored login works, and is what `grant` and `save` would provide."""
+        try:
+            stored = login_file.load(self._place.path)
+            if stored is None or not self._has_same_servers(stored) or not self._has_same_tls(stored):
+                return False
+        except (ValueError, CertificateError):
+            return False
+        if not self._is_admin:
+            return (stored.user, stored.token) == (self.login.user, self.login.token)
+        user = next((each for each in self._users if each.name == _user_for(job)), None)
+        if user is None or stored.user != user.name or not stored.token or not self._need.is_all_of(user):
+            return False
+        with suppress(BadRequestError):  # Older servers lack the request.
+            return run(state_of_secret(self.session, user.name, stored.token, is_key=False)).is_current
+        return False
+
+    def _has_same_servers(self, stored: Login) -> bool:
+        """Ignore changes of members, which the job follows by itself."""
+        new = self.login
+        if stored.cluster_id != new.cluster_id or {*stored.servers}.isdisjoint(new.servers):
+            return False
+        members = {*stored.members, *stored.removed, *new.members}
+        return {*stored.named} - members == {*new.named} - members
+
+    def _has_same_tls(self, stored: Login) -> bool:
+        new = self._files
+        if stored.tls is None or new is None:
+            return stored.tls is None and new is None
+        old = stored.tls.read()
+        certificate = self._certificate.read_text("utf-8") if stored.tls.cert else ""
+        return old.ca == new.ca and certificate == new.cert + new.key
 
     def grant(self, job: jobs.Job) -> None:
         """If the caller is an admin, give the job's own user the permission and a token. Revoke nothing."""

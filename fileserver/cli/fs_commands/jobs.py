@@ -11,53 +11,100 @@ from typing import Final
 
 import click
 
+from fileserver.backup.series import Series
 from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.backups.standby import CAUGHT_UP, RETRYING
 from fileserver.cli.fs_commands.backups.target import target_access, warn_of_missing_settings
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.job_access import JobAccess, Need
-from fileserver.cli.service_option import PATIENCE_SECONDS, explained
+from fileserver.cli.outcome import reporting
+from fileserver.cli.service_option import PATIENCE_SECONDS, explained, print_warnings
 from fileserver.client import ClientError, DeniedError
 from fileserver.client.arguments import encode_prefix
 from fileserver.config import Address
+from fileserver.host.durable_file import write_durably
 from fileserver.host.process.exit_status import Exit
 from fileserver.local_cluster import login_file
 from fileserver.local_cluster.login_file import Login
 from fileserver.model.names import name_of
+from fileserver.store.tables.imports import SKIPPED_VERSIONS
 from fileserver.systemd import jobs, service
 from raftnode.network.tls.files import TlsFiles
 
-_NOT_PASSED_ON: Final = ("--service", "--to", "--to-ca", "--to-cert")
+_NOT_PASSED_ON: Final = ("--service", "--json", "--to", "--to-ca", "--to-cert")
 _POLL_SECONDS: Final = 0.5
 
 
-def install_backup(cluster: ClusterAccess, directory: Path, *, with_keys: bool) -> None:
+def install_backup(cluster: ClusterAccess, directory: Path, *, with_keys: bool, as_json: bool) -> None:
     """Install the present command as the nightly job, and wait for its first backup. Otherwise end the program."""
-    with explained(), ExitStack() as stack:
+    with reporting(as_json=as_json) as outcome, explained(), ExitStack() as stack:
         job = jobs.plan_backup(directory.resolve(), [*_arguments(cluster)])
         cluster.apply_login_before_sudo()
         need = Need(cluster, "backup_keys" if with_keys else "backup")
-        _install(job, [JobAccess(need, job.logins[0], stack)])
-        print(f"{job.last_line()}\n{job.name}.timer repeats this every night at 02:00 UTC")
+        access = JobAccess(need, job.logins[0], stack)
+        job = access.watched(job)
+        unit = f"{job.name}.service"
+        # A backup doesn't name its cluster, so record which one the job has saved to this directory.
+        record = Path(job.logins[0].home, "backed-up")
+        subject = f"{access.login.cluster_id} {str(directory.resolve())!a}\n"
+        has_run = record.exists() and record.read_text("utf-8") == subject
+        recent = _recent_backup(directory, access.version) if has_run else None
+        is_running = service.state(unit).is_starting
+        if _is_in_place(job, [access]):
+            runs_now = recent is None and not (has_run and is_running)
+            outcome.changed = runs_now
+            if runs_now:
+                with service.restarting(unit):
+                    pass
+        else:
+            runs_now = recent is None or is_running  # A running backup is about to lose its token.
+            outcome.changed = True
+            _install(job, [access], runs_now=runs_now)
+        if runs_now:
+            write_durably(record, subject)
+            print_warnings(unit)
+            print(job.last_line())
+        else:
+            print(f"{recent} is less than a day old, so no backup was taken" if recent else "a backup is in progress")
+            if service.has_failed(unit):
+                warn(f"warning: the job's last run has failed: see `journalctl -u {unit}`, and then restart that unit")
+        print(f"{job.name}.timer repeats this every night at 02:00 UTC")
 
 
-def install_mount(cluster: ClusterAccess, folder: str, directory: Path, spool: Path | None, level: str) -> None:
+def _recent_backup(directory: Path, version: int) -> Path | None:
+    """Return a backup from the last day, unless the cluster was restored since, which skips many versions."""
+    with suppress(OSError):  # The directory may be gone, or on a share that shuts root out.
+        return Series(directory, warn).recent(range(version - SKIPPED_VERSIONS + 1, version + 1))
+    return None
+
+
+def install_mount(
+    cluster: ClusterAccess, folder: str, directory: Path, spool: Path | None, level: str, *, as_json: bool
+) -> None:
     """Install the present command as a mount, and wait until it works. Otherwise end the program."""
-    with explained(), ExitStack() as stack:
+    with reporting(as_json=as_json) as outcome, explained(), ExitStack() as stack:
         job = jobs.plan_mount(directory, spool, [*_arguments(cluster), "--allow-other", "--", folder, str(directory)])
         cluster.apply_login_before_sudo()
         need = Need(cluster, level, name_of(os.fsencode(folder)))
         access = JobAccess(need, job.logins[0], stack)
         jobs.prepare_for_mounts()
-        _install(job, [access])
-        print(f"{job.last_line()}\n{job.name}.service starts at boot, and lets in all local users as the modes allow")
+        job = access.watched(job)
+        outcome.changed = not _is_in_place(job, [access])
+        if outcome.changed:
+            _install(job, [access])
+            print_warnings(f"{job.name}.service")
+        print(job.last_line() if outcome.changed else f"already mounted on {directory}")
+        print(f"{job.name}.service starts at boot, and lets in all local users as the modes allow")
 
 
-def install_copy(cluster: ClusterAccess, targets: tuple[Address, ...], tls: TlsFiles | None, prefix: str) -> None:
+def install_copy(
+    cluster: ClusterAccess, targets: tuple[Address, ...], tls: TlsFiles | None, prefix: str, *, as_json: bool
+) -> None:
     """Install the present command as a copy, and wait until the standby has caught up. Otherwise end the program."""
-    with explained(), ExitStack() as stack:
+    with reporting(as_json=as_json) as outcome, explained(), ExitStack() as stack:
         to = ",".join(map(str, targets))
-        job = jobs.plan_copy(prefix, [*_arguments(cluster), f"--to={to}", "--", prefix])
+        log_format = ["--json"] if as_json else []
+        job = jobs.plan_copy(prefix, [*_arguments(cluster), *log_format, f"--to={to}", "--", prefix])
         own_login, standby_login = job.logins
         cluster.apply_login_before_sudo()
         other = target_access(cluster, targets, tls, asks_for_token=True)
@@ -75,8 +122,13 @@ def install_copy(cluster: ClusterAccess, targets: tuple[Address, ...], tls: TlsF
         unit = f"{job.name}.service"
         _refuse_second_standby(unit, standby_login, target.login)
         warn_of_missing_settings(source.session, target.session, name)
-        _install(job, [source, target])
+        job = target.watched(source.watched(job))
+        outcome.changed = not _is_in_place(job, [source, target])
+        if outcome.changed:
+            _install(job, [source, target])
         print(f"{_wait_until_caught_up(unit)}\n{unit} keeps the standby up to date, and starts at boot")
+        if outcome.changed:
+            print_warnings(unit)
         source.retire_replaced_copy(targets)
 
 
@@ -130,7 +182,11 @@ def _arguments(cluster: ClusterAccess) -> Iterator[str]:
             yield f"{name}={value}"
 
 
-def _install(job: jobs.Job, accesses: Sequence[JobAccess]) -> None:
+def _is_in_place(job: jobs.Job, accesses: Sequence[JobAccess]) -> bool:
+    return job.is_in_place() and all(access.is_in_place(job) for access in accesses)
+
+
+def _install(job: jobs.Job, accesses: Sequence[JobAccess], *, runs_now: bool = True) -> None:
     """Start a job with a login for each of its clusters.
 
     The command may be killed after any step, so no step takes anything from a job that is running. Its token and its
@@ -138,10 +194,9 @@ def _install(job: jobs.Job, accesses: Sequence[JobAccess]) -> None:
     """
     job.prepare()
     for access in accesses:
-        job = access.watched(job)
         access.grant(job)
     for access in accesses:
         access.save()
-    with job.starting():
+    with job.starting(runs_now=runs_now):
         for access in accesses:
             access.revoke_previous()

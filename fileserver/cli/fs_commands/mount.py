@@ -20,6 +20,7 @@ from fileserver.cli.common import PathOption, check_directory, discard_output, f
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN
+from fileserver.cli.outcome import SERVICE_JSON
 from fileserver.cli.terminal import one_line
 from fileserver.client.options import ClientOptions
 from fileserver.client.plain_asyncio import asyncio_session
@@ -58,6 +59,7 @@ _DISK_TEMPORARY: Final = "/var/tmp"
 @click.option(
     "--service", is_flag=True, help="Mount now and at boot, under systemd. Implies --allow-other; needs root."
 )
+@SERVICE_JSON
 @click.pass_obj
 def mount(
     cluster: ClusterAccess,
@@ -69,6 +71,7 @@ def mount(
     skips_unknown: bool,
     spool: Path | None,
     service: bool,
+    as_json: bool,
 ) -> None:
     """Mount a folder as a local directory.
 
@@ -79,6 +82,8 @@ def mount(
     The command stays in the foreground. ^C, SIGTERM or fusermount3 -u DIR flushes pending writes and unmounts. The exit
     status is 5 if writes couldn't be saved.
     """
+    if as_json and not service:
+        raise click.UsageError("--json needs --service")
     if len(paths) not in {1, 2} or not paths[-1]:
         raise click.UsageError("name a directory, or a folder and a directory, such as: shop/ /mnt/shop")
     folder = f"{paths[0].strip('/')}/".lstrip("/") if paths[1:] else ""
@@ -92,7 +97,8 @@ def mount(
         if service:
             from fileserver.cli.fs_commands import jobs  # noqa: PLC0415 - it takes time, and few need it
 
-            jobs.install_mount(cluster, folder, Path(paths[-1]).resolve(), spool, "read" if read_only else "write")
+            level = "read" if read_only else "write"
+            jobs.install_mount(cluster, folder, Path(paths[-1]).resolve(), spool, level, as_json=as_json)
             return
         spool = (spool or _default_spool()).absolute()
         directory = checked_directory(paths[-1], [str(spool), *credential_files])

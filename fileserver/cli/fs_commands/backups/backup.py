@@ -21,6 +21,7 @@ from fileserver.cli.fs_commands.backups.reporting import Bar, counted, counted_s
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.files.targets import refuse_remote_target
+from fileserver.cli.outcome import SERVICE_JSON
 from fileserver.cli.terminal import is_terminal, one_line
 from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.session import run
@@ -53,6 +54,7 @@ _WHEN_FULL: Final = ": remove the oldest backups there with rm -r, since --keep 
     help="Include the S3 secret keys. Anyone who can read the backup can then impersonate their users.",
 )
 @click.option("--service", is_flag=True, help="With --into, back up now and every night, under systemd. Requires root.")
+@SERVICE_JSON
 @click.pass_obj
 def backup(
     cluster: ClusterAccess,
@@ -62,6 +64,7 @@ def backup(
     overwrite: bool,
     with_keys: bool,
     service: bool,
+    as_json: bool,
 ) -> None:
     """Back up all files, users and quotas to FILE, or into DIR.
 
@@ -78,6 +81,8 @@ def backup(
     previous backup is hard-linked instead of transferred. Each run verifies a thirtieth of it, and downloads corrupt
     files again. --keep never removes a backup whose version is higher than the cluster's.
     """
+    if as_json and not service:
+        raise click.UsageError("--json needs --service")
     query = replace(EVERYTHING, with_keys=with_keys)
     refuse_remote_target(str(into or file or ""))
     if service and (refusal := support.needs_linux("--service")):
@@ -90,7 +95,7 @@ def backup(
         if service:
             from fileserver.cli.fs_commands import jobs  # noqa: PLC0415 - it takes time, and few need it
 
-            jobs.install_backup(cluster, into, with_keys=with_keys)
+            jobs.install_backup(cluster, into, with_keys=with_keys, as_json=as_json)
         else:
             _back_up_into(cluster, into, keep, query)
         return

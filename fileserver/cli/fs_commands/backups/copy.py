@@ -100,7 +100,7 @@ def copy(
         raise click.UsageError("--dry-run lists the changes of one pass, so it can't have --follow")
     tls = None if to_ca is None else TlsFiles(to_cert, ca=to_ca)
     if service:
-        _install(cluster, targets, tls, prefix, follows=follow)
+        _install(cluster, targets, tls, prefix, follows=follow, as_json=as_json)
         return
     cluster.follow_rotations(waits=follow)
     other = target_access(cluster, targets, tls)
@@ -220,7 +220,13 @@ async def _report_omissions(pair: Pair, once: Pass, changing: Sequence[Name]) ->
 
 
 def _install(
-    cluster: ClusterAccess, targets: tuple[Address, ...], tls: TlsFiles | None, prefix: str, *, follows: bool
+    cluster: ClusterAccess,
+    targets: tuple[Address, ...],
+    tls: TlsFiles | None,
+    prefix: str,
+    *,
+    follows: bool,
+    as_json: bool,
 ) -> None:
     if not follows:
         raise click.UsageError("--service needs --follow")
@@ -228,4 +234,4 @@ def _install(
         fail(f"{refusal}, or use this system's own service manager")
     from fileserver.cli.fs_commands import jobs  # noqa: PLC0415 - it takes time, and few need it
 
-    jobs.install_copy(cluster, targets, tls, prefix)
+    jobs.install_copy(cluster, targets, tls, prefix, as_json=as_json)
