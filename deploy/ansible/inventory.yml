@@ -1,0 +1,21 @@
+# An example for playbook.yml. Keep the variables that begin with vault_ in a file that ansible-vault has encrypted.
+quintet:
+  hosts: # One or three. The first also takes the nightly backup.
+    10.0.0.1:
+    10.0.0.2:
+    10.0.0.3:
+  vars:
+    quintet_admin_token: "{{ vault_admin_token }}"
+    quintet_buckets: [photos/, invoices/]
+    quintet_users: # The options of `users set`.
+      shop: --write photos/ --write invoices/
+      reports: --read invoices/
+    quintet_keys:
+      shop: "{{ vault_shop_key }}"
+      reports: "{{ vault_reports_key }}"
+    quintet_removed_users: []
+    quintet_rules: # The options of `keep`. To remove a rule, use --off --if-exists.
+      invoices/: --days 90
+    quintet_quotas: # The options of `quota`. To remove a quota, use --none.
+      photos/: --bytes 100GiB
+    quintet_backup: --into /backups/quintet --keep 30

@@ -1,0 +1,146 @@
+# Sets up Quintet on Debian or Ubuntu, from this checkout's last commit. See docs/setup.md and inventory.yml.
+- name: Servers
+  hosts: quintet
+  tags: servers
+  become: true
+  gather_facts: false
+  any_errors_fatal: true # An unreachable machine may hold the cluster, so don't create another.
+  vars:
+    commit: "{{ lookup('pipe', 'git -C ' ~ playbook_dir | quote ~ ' rev-parse HEAD') }}"
+    source: /usr/local/src/quintet-{{ commit }}
+    options: --host {{ quintet_host | default(inventory_hostname) }} --service --json
+    members: "{{ groups.quintet | map('extract', hostvars) | selectattr('prepared.rc', 'eq', 0) }}"
+    first: "{{ (members | map(attribute='inventory_hostname') | list + groups.quintet) | first }}"
+  tasks:
+    - name: Install Python's venv module
+      ansible.builtin.shell: python3 -c 'import ensurepip' || { apt-get update && apt-get install -y python3-venv; }
+      register: result
+      changed_when: result.stdout != ''
+
+    - name: Pack the source
+      ansible.builtin.shell:
+        cmd: mkdir -p build && git archive --prefix={{ source | basename }}/ -o build/source.tar HEAD ':!tests'
+        chdir: "{{ playbook_dir }}/../.."
+      delegate_to: localhost
+      become: false
+      run_once: true
+      changed_when: false
+
+    - name: Copy the source
+      ansible.builtin.unarchive:
+        src: "{{ playbook_dir }}/../../build/source.tar"
+        dest: "{{ source | dirname }}"
+        creates: "{{ source }}/requirements.lock"
+
+    - name: Install Quintet
+      ansible.builtin.command: "{{ source }}/bin/install"
+      register: result
+      changed_when: "'is already installed' not in result.stdout"
+
+    - name: Look for a server
+      ansible.builtin.command: test -e /var/lib/quintet/cluster.json -a ! -e /var/lib/quintet/unfinished
+      register: prepared
+      changed_when: false
+      failed_when: prepared.rc not in [0, 1]
+
+    - name: Keep the existing servers running
+      ansible.builtin.command: quintet-fileserver join {{ options }}
+      when: prepared.rc == 0
+      register: result
+      changed_when: &changed result.rc == 0 and (result.stdout | from_json).changed
+
+    - name: Create the cluster
+      # The next play replaces this random token, so the task has no secret to hide.
+      ansible.builtin.shell: head -c 24 /dev/urandom | base64 | quintet-fileserver init --admin-token-file - {{ options }}
+      when: prepared.rc != 0 and inventory_hostname == first
+
+    - name: Add the other servers
+      when: prepared.rc != 0 and inventory_hostname != first
+      block:
+        - name: Invite
+          ansible.builtin.command: quintet-fs --user operator members invite
+          environment: &local {QUINTET_DIR: /var/lib/quintet}
+          delegate_to: "{{ first }}"
+          register: invitation
+          no_log: true
+        - name: Join
+          ansible.builtin.command:
+            cmd: quintet-fileserver join --token-file - {{ options }}
+            stdin: "{{ invitation.stdout.split() | last }}"
+          register: joined
+          failed_when: false
+          no_log: true
+        - name: Show the error that no_log has hidden
+          ansible.builtin.fail:
+            msg: "{{ joined.stderr }}"
+          when: joined.rc != 0
+
+- name: Settings
+  hosts: quintet[0]
+  become: true
+  gather_facts: false
+  environment: *local
+  vars:
+    fs: quintet-fs --user operator
+  tasks:
+    - name: Admin
+      ansible.builtin.command:
+        cmd: "{{ fs }} users set admin --admin '' --from - --json"
+        stdin: "{{ quintet_admin_token }}"
+      register: admin
+      changed_when: admin.rc == 0 and (admin.stdout | from_json).changed
+      failed_when: false
+      no_log: true # Ansible would write the secret to the machine's journal.
+
+    - name: Users
+      ansible.builtin.command:
+        cmd: "{{ fs }} users set {{ item | quote }} {{ quintet_users[item] }} --key-from - --json"
+        stdin: "{{ quintet_keys[item] }}"
+      loop: "{{ quintet_users | list }}"
+      register: result
+      changed_when: *changed
+      failed_when: false
+      no_log: true
+
+    - name: Show the errors that no_log has hidden
+      ansible.builtin.fail:
+        msg: "{{ errors }}"
+      vars:
+        errors: "{{ ([admin] + result.results) | rejectattr('rc', 'eq', 0) | map(attribute='stderr') | list }}"
+      when: errors | length > 0
+
+    - name: Removed users
+      ansible.builtin.command: "{{ fs }} users remove {{ item | quote }} --if-exists --json"
+      loop: "{{ quintet_removed_users }}"
+      register: result
+      changed_when: *changed
+
+    - name: Buckets
+      ansible.builtin.command: "{{ fs }} mkdir -p {{ item | quote }} --json"
+      loop: "{{ quintet_buckets }}"
+      register: result
+      changed_when: *changed
+
+    - name: Retention rules
+      ansible.builtin.command:
+        cmd: "{{ fs }} keep {{ item | quote }} {{ quintet_rules[item] }} --json"
+        stdin: "\n" # On the terminal that SSH allocates, keep would wait for a confirmation.
+      loop: "{{ quintet_rules | list }}"
+      register: result
+      changed_when: *changed
+
+    - name: Quotas
+      ansible.builtin.command: "{{ fs }} quota {{ item | quote }} {{ quintet_quotas[item] }} --json"
+      loop: "{{ quintet_quotas | list }}"
+      register: result
+      changed_when: *changed
+
+    - name: Nightly backup
+      ansible.builtin.command: "{{ fs }} backup {{ quintet_backup }} --service --json"
+      register: result
+      changed_when: *changed
+
+    - name: Show the backup's warnings
+      ansible.builtin.debug:
+        var: result.stderr_lines
+      when: "'warning' in result.stderr"
