@@ -453,7 +453,8 @@ def test_jobs_with_other_options_and_with_mistakes(make_machines: MakeMachines, 
 
     folder, directory = shlex.quote("-a \"b' $c %d\\;/"), "'/mnt/new/my files'"
     again = f"umask 077; {mount} --spool /var/spool/shop -- {folder} {directory}"
-    machine.run(f"{again}; echo blue >{directory}/b; chown -R nobody {directory}; {again}")
+    machine.run(f"{again}; echo blue >{directory}/b; chown -R nobody {directory}")
+    machine.run(again.replace("--spool", "--cached --spool"))  # Only a change installs the job again.
     assert machine.run(f"find {directory} ! -user nobody") == ""
     assert machine.run(f"{fs} get -- {folder}b copy >/dev/null; cat copy") == "blue"
     machine.run(f"{fs} keep ''; {mount} --at now -- {folder} {directory}; {fs} write -- {folder}b later")
@@ -566,6 +567,7 @@ def test_jobs_survive_a_killed_command_and_a_reboot(make_machines: MakeMachines)
     machine.run(f"mkdir killer; echo '{killer}' | tee killer/systemctl killer/sync; chmod +x killer/*")
     for step in ("sync*", "*enable*", "*restart*.service"):
         killed = f"STEP='{step}' PATH=~/killer:$PATH quintet-fs"
+        machine.run("rm -r /backups/quintet/*")  # With a recent backup, the command wouldn't restart the service.
         assert not machine.succeeds(f"{killed} backup --into /backups/quintet --with-keys --service")
         assert show(machine, "ActiveState", "quintet-backup.timer") == ["active"]
         machine.run("systemctl start quintet-backup")
