@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import Annotated, Final
 
 import attrs
 
 from fileserver.model.commands import DOMAIN_BYTES_MAX
-from fileserver.model.schema import from_json
+from fileserver.model.schema import Since, from_json
 from fileserver.model.values import frozen
+from fileserver.model.versions import DOMAINS_SINCE
 
 _NAME_CHARACTERS_MAX: Final = 253
 _YEAR_10000_US: Final = 253_402_300_800 * 10**6
@@ -28,13 +29,13 @@ class Domain:
     The client extracts the certificate's details. The store never parses it, because TLS libraries can disagree.
     """
 
-    name: str
-    hosts: tuple[str, ...] = ()
+    name: Annotated[str, Since(DOMAINS_SINCE)]
+    hosts: Annotated[tuple[str, ...], Since(DOMAINS_SINCE)] = ()
     """The DNS names in the certificate, in lower case. They can begin with a wildcard."""
-    expires_us: int = 0
-    fingerprint: str = ""
-    chain: str = attrs.field(default="", repr=False)
-    key: str = attrs.field(default="", repr=False)
+    expires_us: Annotated[int, Since(DOMAINS_SINCE)] = 0
+    fingerprint: Annotated[str, Since(DOMAINS_SINCE)] = ""
+    chain: Annotated[str, Since(DOMAINS_SINCE)] = attrs.field(default="", repr=False)
+    key: Annotated[str, Since(DOMAINS_SINCE)] = attrs.field(default="", repr=False)
     """Both are in PEM format."""
 
     @classmethod

@@ -79,8 +79,6 @@ def parse_settings(text: bytes, cluster_version: int = SUPPORTED_VERSION) -> Clu
         raise ValueError("a user is there twice")
     quotas = [record for record in records if isinstance(record, Quota)]
     domain = next((record for record in records if isinstance(record, Domain)), None)
-    if domain is not None and cluster_version < DOMAINS_SINCE:
-        raise ValueError(f"a domain needs cluster version {DOMAINS_SINCE}")
     revoked = tuple(record for record in records if isinstance(record, RevokedSecrets))
     return ClusterSettings(users, quotas, rule_set_among(records), rows, domain=domain, revoked=revoked)
 

@@ -50,5 +50,5 @@ def test_an_invalid_record_enters_neither_directly_nor_through_a_backup(fields):
 def test_the_previous_version_never_sees_a_domain():
     settings = ClusterSettings(domain=DOMAIN)
     assert b"domain" not in b"".join(settings_lines(settings, 8))
-    with pytest.raises(ValueError, match="needs cluster version 9"):
+    with pytest.raises(ValueError, match="unknown field"):
         parse_settings(b"".join(settings_lines(settings, 9)), 8)
