@@ -11,6 +11,11 @@ from tests.product.steps import COMMANDS_WITHOUT_STEP, call
 from tests.product.world import World
 
 RARE_EXAMPLES = {
+    "a certificate is renewed, and the servers are compared": [
+        call("change_domain", action="remove"),
+        call("change_domain", action="renew"),
+        call("inspect_servers", command="verify"),
+    ],
     "a signal arrives after a revert has removed its folder": [
         call("set_versioning", status="Enabled"),
         call("write", way="fs", name="a/b"),

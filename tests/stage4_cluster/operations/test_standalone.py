@@ -28,8 +28,12 @@ from fileserver.setup.standalone.environment import Environment, read_environmen
 from fileserver.setup.standalone.volume import open_volume
 from tests.project.deploy.test_deployment import instruction
 from tests.support.clusters import program_command, program_environment, run_program
+from tests.support.mounts import until
 from tests.support.ports import free_cluster
+from tests.support.prepared_servers import PATIENCE_SECONDS, Site
 from tests.support.processes import Process
+from tests.support.programs import invoke
+from tests.support.public_clients import NAME, PublicCa, Visitor
 
 pytestmark = pytest.mark.linux("namespaces")
 
@@ -527,3 +531,27 @@ def test_a_copied_volume_starts_elsewhere(set_variables, tmp_path):
         container.get("http://s3/")
         assert container.fs("read photos/cat") == "meow"
         container.run(sys.executable, *instruction("HEALTHCHECK")[1:])
+
+
+@pytest.mark.slow
+def test_credentials_survive_the_move_to_a_server_with_a_public_name(local_volume, set_variables, tmp_path):
+    """Follow "Moving from the standalone container" in docs/one-server.md."""
+    set_variables(dir=local_volume)
+    with served(local_volume) as server, server.admin() as admin:
+        admin.write("shop/a", "draft")
+        command = program_command("fs", "backup", "--with-keys", "-")
+        saved = subprocess.run(command, env=program_environment(), capture_output=True, check=False)
+        assert saved.returncode == 0, saved.stderr
+    (tmp_path / "backup").write_bytes(saved.stdout)
+    ca = PublicCa(tmp_path / "ca")
+    with Site(tmp_path) as site:
+        new = site.found()
+        set_variables(dir=new.directory, admin_secret="")
+        new.start()
+        until(lambda: new.status().get("cluster_version", 0) >= 9, PATIENCE_SECONDS)
+        for words in (("domain", NAME, *ca.files("public")), ("restore", tmp_path / "backup")):
+            done = invoke("fs", *words)
+            assert done.returncode == 0, done.stderr
+        site.admin_token = SECRET
+        link = site.fs(new, "share", "shop/a").stdout.decode().strip()
+        Visitor(str(ca.root), "127.0.0.1", str(new.port + 100), str(new.port + 300), SECRET, SECRET).visit(link)
