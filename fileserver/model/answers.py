@@ -13,7 +13,6 @@ import attrs
 
 from fileserver.model.blobs import Location
 from fileserver.model.contents import Content
-from fileserver.model.copy_records import CopyRecord
 from fileserver.model.events import Amendment, Event
 from fileserver.model.file_locks import Claim
 from fileserver.model.files import DATE_US_MAX, File, Name
@@ -24,7 +23,8 @@ from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import User
 from fileserver.model.values import value
 
-if TYPE_CHECKING:  # Few programs need rules, and loading them slows down every start.
+if TYPE_CHECKING:  # Few programs need these, and loading them slows down every start.
+    from fileserver.model.copy_records import CopyRecord
     from fileserver.model.rule_set import RuleSet
 
 

@@ -34,7 +34,6 @@ from fileserver.model import answers
 from fileserver.model.answers import DONE, Contents, EventPage, Excerpt, FilePage
 from fileserver.model.blobs import BlobId, Location
 from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.copy_records import CopyRecord
 from fileserver.model.errors import Error
 from fileserver.model.events import Amendment, Event
 from fileserver.model.file_locks import Claim, parse_spans
@@ -452,6 +451,8 @@ def _locks(_size: bytes, content: bytes) -> answers.Locks:
 
 
 def _copy_records(_size: bytes, content: bytes) -> answers.CopyRecords:
+    from fileserver.model.copy_records import CopyRecord  # noqa: PLC0415 - it takes time, and only copy needs it
+
     return answers.CopyRecords([from_json(CopyRecord, line) for line in content.splitlines()])
 
 
