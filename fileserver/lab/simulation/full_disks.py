@@ -91,6 +91,7 @@ class _Trial:
         self._rng = Random(f"filling {environment.seed}")
         self._filling = self._rng.choice(list(_Filling))
         self._is_taking_space = False
+        self._is_set_up = False
         self._written = 0
         self._sign_in = b"act-as %b 0\r\n" % _AUTHOR
         environment.consistency.updaters |= {_AUTHOR, OPERATOR}  # The model still checks each result.
@@ -101,6 +102,7 @@ class _Trial:
             server.blob_files.has_been_full = True
             server.start()
         self._store_state()
+        self._is_set_up = True
         self._fill()
         for number in range(ROUNDS):
             for _ in range(RENEWALS_PER_ROUND):
@@ -211,10 +213,13 @@ class _Trial:
         return reply.word == b"OK"
 
     def _demand(self, *requests: bytes, words: tuple[bytes, ...] = (b"OK",)) -> None:
-        """Repeat requests until the last one gets one of these replies. A lack of space is no excuse."""
+        """Repeat requests until the last one gets one of these replies.
+
+        A lack of space is no excuse, except that the set-up's writes may have to wait for the first snapshot.
+        """
         deadline_us = self._loop.now_us + PATIENCE_US
         while (reply := self._ask(*requests)).word not in words:
-            is_refused = reply.word == b"ERR_INTERNAL" and _NO_ROOM in reply.line
+            is_refused = self._is_set_up and reply.word == b"ERR_INTERNAL" and _NO_ROOM in reply.line
             may_pass = reply.word in (b"ERR_BUSY", b"ERR_INTERNAL") and not is_refused
             if not may_pass or self._loop.now_us >= deadline_us:
                 what = requests[-2:][0][:40]
