@@ -107,6 +107,10 @@ class StateMeasures(NamedTuple):
     """How much it can still grow by the changes that a full disk accepts."""
     attachments: int = 0
     """How many files may have to be created for it."""
+    repeated: Sequence[int] = ()
+    """Totals of what a snapshot saves a second time. Their growth comes on top of the log's."""
+    shared_bytes: int = 0
+    """How much the last snapshot may have saved only once, although the next one has to repeat it."""
 
 
 @attrs.define(eq=False)
@@ -137,7 +141,7 @@ class SnapshotKeeper:
     _measure_state: Callable[[], StateMeasures] = attrs.field(default=StateMeasures, init=False)
     _has_changed_much: Callable[[], bool] = attrs.field(default=lambda: True, init=False)
     _measured_at_bytes: int = attrs.field(default=0, init=False)
-    _covered_measures: Sequence[int] = attrs.field(default=(), init=False)
+    _covered_measures: StateMeasures = attrs.field(factory=StateMeasures, init=False)
     _snapshot_bytes: int = attrs.field(default=0, init=False)
     _unfreed_log_bytes: int = attrs.field(default=0, init=False)
     """How much log the last early snapshot has left, because there was no room for a new segment."""
@@ -189,9 +193,11 @@ class SnapshotKeeper:
         measures = self._measure_state()
         self._measured_at_bytes = self._applied_bytes
         logged_bytes = self._applied_bytes - self._covered_bytes
-        grown_bytes = max(map(sub, measures.totals, self._covered_measures), default=0)
-        unlogged_bytes = max(grown_bytes - logged_bytes, 0) + self.count_uncovered_changes() * CHANGE_BYTES
-        margin_bytes = 2 * unlogged_bytes
+        covered = self._covered_measures
+        grown_bytes = max(map(sub, measures.totals, covered.totals), default=0)
+        repeated_bytes = sum(max(growth, 0) for growth in map(sub, measures.repeated, covered.repeated))
+        unlogged_bytes = max(grown_bytes - logged_bytes, repeated_bytes) + self.count_uncovered_changes() * CHANGE_BYTES
+        margin_bytes = 2 * unlogged_bytes + measures.shared_bytes
         estimated_bytes = EMPTY_SNAPSHOT_BYTES + self._snapshot_bytes + logged_bytes + margin_bytes
         reserve = self._storage.reserve
         reserve.holds_second = not self._snapshot_bytes
@@ -208,7 +214,7 @@ class SnapshotKeeper:
         """
         self._measure_state = measure
         self._has_changed_much = has_changed_much
-        self._covered_measures = measure().totals
+        self._covered_measures = measure()
         self._size_reserve()
 
     @property
@@ -413,7 +419,7 @@ class SnapshotKeeper:
         """Make a snapshot, and then shorten the log. Raises DiskFull, DiskFailed."""
         covered_bytes = self._applied_bytes
         changes = self._count_changes()
-        measures = self._measure_state().totals
+        measures = self._measure_state()
         estimate = {"estimated_bytes": self._size_reserve(), "log_bytes": covered_bytes - self._covered_bytes}
         attachment_bytes = 0 if self.attachments is None else self.attachments.created_bytes
         self._storage.snapshots.needed = frozenset(
@@ -539,7 +545,7 @@ class SnapshotKeeper:
         self._step(SnapshotInstalled(meta.index, meta.term, meta.size_bytes, self._replica.members))
         self._covered_bytes = self._applied_bytes
         self._covered_changes = self._count_changes()
-        self._covered_measures = self._measure_state().totals
+        self._covered_measures = self._measure_state()
         self._size_reserve()
         self._restored()
         self._say("snapshot installed", index=meta.index, bytes=meta.size_bytes)

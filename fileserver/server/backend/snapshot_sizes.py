@@ -48,8 +48,11 @@ def growth_from_deletes(store: Store, disk_bytes: int) -> int:
     files = len(table.files)
     short_bytes = min(table.resident_bytes, files * SHARED_BYTES_MIN)
     current_rows = store.kept.rows - store.kept.versions - store.kept.tombstones
-    affordable_bytes = current_rows * SHARED_BYTES_MIN + disk_bytes // _DISK_FRACTION
-    repeated_bytes = min(short_bytes, affordable_bytes, store.history.limit_bytes)
+    # Longer content is shared, except with the write that created it, while the history still has that.
+    twice_bytes = max(short_bytes, min(table.resident_bytes, store.history.small_bytes))
+    with_rows_bytes = max(current_rows * SHARED_BYTES_MIN, twice_bytes * current_rows // max(files, 1))
+    affordable_bytes = with_rows_bytes + disk_bytes // _DISK_FRACTION
+    repeated_bytes = min(twice_bytes, affordable_bytes, store.history.limit_bytes)
     growth_bytes = files * DELETION_BYTES + 2 * table.metadata_bytes + repeated_bytes
     if packed.files:  # Pages are compressed, whereas rows aren't.
         packable_bytes = table.metadata_bytes + short_bytes
@@ -86,7 +89,8 @@ class SnapshotSizes:
         table = store.table
         rough_bytes = store.version * _UNMEASURED_CHANGE_BYTES + store.history.slots_bytes + store.clients.size_bytes
         rough_bytes += table.content_bytes + table.changed_metadata_bytes + self._blobs.writer.sealed_bytes
-        rough_bytes += store.stagings.added_bytes + store.multipart.loose_bytes + store.unshared_bytes
+        rough_bytes += store.stagings.added_bytes + store.multipart.loose_bytes
+        rough_bytes += store.unshared_bytes + store.history.lineages.edited_bytes
         if -_UNMEASURED_BYTES_MAX < rough_bytes - self._measured_at_bytes < _UNMEASURED_BYTES_MAX:
             return False
         self._measured_at_bytes = rough_bytes
@@ -101,7 +105,16 @@ class SnapshotSizes:
         allowance_bytes = max(self._clients_bytes_max - clients_bytes, 0) + _RATIONED_CLIENTS_BYTES
         growth_bytes = growth_from_deletes(self._store, node.disk_space.capacity_bytes) + allowance_bytes
         growth_bytes += growth_of_copy_records(self._store)
-        return StateMeasures(self._totals(), growth_bytes, self._count_blobs())
+        history = self._store.history
+        # A copy, a rename or an append shares a small write with the history only while the first file is unchanged.
+        shared_bytes = min(history.lineages.loose_bytes, history.small_bytes)
+        shared_bytes += history.lineages.edited_bytes  # Patches copy the pieces that they touch.
+        return StateMeasures(self._totals(), growth_bytes, self._count_blobs(), self._repeated(), shared_bytes)
+
+    def _repeated(self) -> tuple[int, ...]:
+        """Return totals of what a snapshot saves in addition to the history's writes, which the log accounts for."""
+        store = self._store
+        return 2 * store.table.changed_metadata_bytes, store.kept.resident_bytes, store.unshared_bytes
 
     def _totals(self) -> tuple[int, ...]:
         """Return totals that grow with a snapshot: for the files, and for the history, which shares much content.
@@ -117,7 +130,7 @@ class SnapshotSizes:
         content_bytes = store.table.resident_bytes + kept.resident_bytes + self._blobs.writer.sealed_bytes
         contents = (content_bytes, history.small_bytes, history.replaced.size_bytes)
         upload_bytes = store.stagings.count_loose_bytes() + store.multipart.loose_bytes
-        return tuple(metadata_bytes + upload_bytes + store.unshared_bytes + size_bytes for size_bytes in contents)
+        return tuple(metadata_bytes + upload_bytes + size_bytes for size_bytes in contents)
 
     def _count_blobs(self) -> int:
         """Count the blobs that may have to be written before a snapshot can replace the log that has their content."""

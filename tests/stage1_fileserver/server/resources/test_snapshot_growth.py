@@ -46,3 +46,15 @@ def test_the_estimate_covers_the_names_that_a_standby_records():
     run(store, *(propose(Touch(name, 200)) for name in names), **NOW)
     grown_bytes = sum(map(len, store.snapshot())) - before_bytes
     assert grown_bytes <= estimated_bytes <= 3 * grown_bytes
+
+
+def test_the_estimate_covers_longer_content_that_the_history_repeats():
+    store = new_store()
+    run(store, propose(SetRule(b"d/", RuleState.KEEPING.value, 0, 0)), **NOW)
+    for number in range(FILES):
+        run(store, propose(Write(b"d/%d" % number, Random(number).randbytes(4000))), **NOW)
+    estimated_bytes = growth_from_deletes(store, disk_bytes=16 << 20)
+    before_bytes = sum(map(len, store.snapshot()))
+    run(store, delete_all(b"d/"), **NOW)
+    grown_bytes = sum(map(len, store.snapshot())) - before_bytes
+    assert grown_bytes <= estimated_bytes <= 3 * grown_bytes
