@@ -139,6 +139,16 @@ def stderr_in_use() -> int | None:
     return _STANDARD_ERROR if is_used else None
 
 
+def _is_bad_server_name(error: BaseException) -> bool:
+    """Return whether a TLS client has asked for a name that isn't ASCII, which anybody could do to flood the log.
+
+    :mod:`ssl` refuses the handshake before it calls ``sni_callback``, and reports the error as unraisable.
+    """
+    trace = error.__traceback__
+    is_in_handshake = trace is not None and trace.tb_frame.f_code.co_name == "do_handshake"
+    return is_in_handshake and isinstance(error, UnicodeDecodeError)
+
+
 @contextmanager
 def _uncaught_logged() -> Iterator[None]:
     """Log exceptions that end the ``with`` block or a thread, or that can't be raised, as in ``__del__``."""
@@ -147,7 +157,7 @@ def _uncaught_logged() -> Iterator[None]:
 
     def log_crash(arguments: threading.ExceptHookArgs | sys.UnraisableHookArgs) -> None:
         error = arguments.exc_value
-        if error is not None and not isinstance(error, SystemExit):
+        if error is not None and not isinstance(error, SystemExit) and not _is_bad_server_name(error):
             log.error("crashed", exc_info=error)
 
     threading.excepthook = sys.unraisablehook = log_crash

@@ -126,6 +126,21 @@ def test_the_name_doesnt_bypass_client_certificates_and_a_bad_key_does_no_harm(s
         assert probe(connection) == 200
 
 
+def test_a_malformed_server_name_isnt_logged_as_a_crash(site, ca):
+    first = started(site)
+    fs(site, first, "domain", NAME, *ca.files("first"))
+    until(lambda: shown(first, NAME, ca.root) == {"first"}, PATIENCE_SECONDS)
+    hello = ssl.MemoryBIO()
+    with pytest.raises(ssl.SSLWantReadError):
+        ssl.create_default_context().wrap_bio(ssl.MemoryBIO(), hello, server_hostname=NAME).do_handshake()
+    with socket.create_connection(("127.0.0.1", first.port + 100), PATIENCE_SECONDS) as plain:
+        plain.sendall(hello.read().replace(b"files", "f\xe4ls".encode()))
+        assert plain.recv(1) == b"\x15", "the server sends an alert"
+    first.process.terminate()
+    first.process.wait(PATIENCE_SECONDS)
+    assert "crashed" not in (first.directory / "server-1" / "server.log").read_text()
+
+
 def test_check_config_tells_the_servers_own_ports_from_those_of_other_programs(site):
     first = started(site)
     check = "fileserver", "--dir", first.directory, "--check-config"
