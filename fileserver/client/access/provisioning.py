@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 import attrs
@@ -14,8 +15,10 @@ from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError
 from fileserver.model import answers
 from fileserver.model.commands import SetKey, SetUser
-from fileserver.model.queries import CheckSecret, ListUsers
+from fileserver.model.queries import CheckSecret, GetStatus, ListUsers
+from fileserver.model.status import ServerStatus
 from fileserver.model.users import ANYONE, NO_PERMISSIONS, REQUESTS, Permission, Rights, User
+from fileserver.model.versions import EMPTY_PERMISSIONS_SINCE, REVOCATIONS_RECORDED_SINCE
 
 
 @attrs.frozen
@@ -36,6 +39,7 @@ class Plan(NamedTuple):
 
     commands: list[SetUser | SetKey]
     new_token: str | None
+    warnings: list[str]
 
 
 class SecretState(NamedTuple):
@@ -58,8 +62,7 @@ async def plan_user(session: Session, wanted: WantedUser, caller: str | None) ->
     name = encode_client(wanted.name)
     if name == ANYONE and (wanted.token is not None or wanted.key is not None):
         raise BadRequestError("the user anyone stands for clients that don't sign in, so it can't have a secret")
-    listed = expect(answers.Users, await session.call(ListUsers(is_complete=True)))
-    users = {user.name: user for user in listed.users}
+    users = await _list_users(session)
     old = users.get(name)
     token = await _if_new(session, wanted.name, wanted.token, is_key=False)
     key = await _if_new(session, wanted.name, wanted.key, is_key=True)
@@ -77,7 +80,49 @@ async def plan_user(session: Session, wanted: WantedUser, caller: str | None) ->
         commands.append(SetKey(name, key.encode()))
     if old is not None and wanted.name == caller:
         commands.reverse()  # A new token signs the caller out, so it has to come last.
-    return Plan(commands, token)
+    warnings = []
+    if old is not None and commands:
+        warnings = await _check_version(session, old, wanted, sets_secret=bool(token or key))
+    if not (token and key):
+        warnings += _promotion_warnings(users, name, wanted.permissions)
+    return Plan(commands, token, warnings)
+
+
+async def promotion_warnings(session: Session, name: str, permissions: Sequence[Permission]) -> list[str]:
+    """Return a warning if a folder admin could gain these permissions through a user's existing secrets."""
+    return _promotion_warnings(await _list_users(session), encode_client(name), permissions)
+
+
+async def _list_users(session: Session) -> dict[bytes, User]:
+    listed = expect(answers.Users, await session.call(ListUsers(is_complete=True)))
+    return {user.name: user for user in listed.users}
+
+
+def _promotion_warnings(users: Mapping[bytes, User], name: bytes, permissions: Sequence[Permission]) -> list[str]:
+    old = users.get(name)
+    if old is None or name == ANYONE or not permissions:
+        return []
+    for other in users.values():
+        rights = Rights.of(other.permissions)
+        if other is not old and rights.cover(old.permissions) and not rights.cover(permissions):
+            admin, user = (each.decode(errors="replace") for each in (other.name, name))
+            why = f"the folder admin {admin} may know the secrets of the existing user {user}"
+            return [f"{why}, whose new permissions reach further: replace them with `users token` and `users key`"]
+    return []
+
+
+async def _check_version(session: Session, old: User, wanted: WantedUser, *, sets_secret: bool) -> list[str]:
+    """Refuse a change that the cluster version doesn't allow, and return warnings about what it can't check."""
+    status = expect(answers.Status, await session.call(GetStatus()))
+    version = ServerStatus.parse(status.values).cluster_version
+    if version < EMPTY_PERMISSIONS_SINCE and old.permissions and not wanted.permissions:
+        raise BadRequestError(
+            f"removing all permissions of {wanted.name} needs cluster version {EMPTY_PERMISSIONS_SINCE}, and the "
+            f"cluster uses {version}: list the permissions that it should keep, or remove the user"
+        )
+    if version < REVOCATIONS_RECORDED_SINCE and sets_secret:
+        return [f"cluster version {version} doesn't record revoked secrets: check that you haven't reinstated one"]
+    return []
 
 
 async def _if_new(session: Session, name: str, secret: str | None, *, is_key: bool) -> str | None:

@@ -167,3 +167,26 @@ def test_init_and_join_report_changes(site, new_secret):
     quiet = fourth.prepare("init", "--json", "--admin-token-file", new_secret("token"))
     assert changed(quiet)
     assert b"token" not in quiet.stdout + quiet.stderr
+
+
+@pytest.mark.parametrize("verb", ["set", "change"])
+def test_promoting_a_folder_admins_user_warns_about_its_secrets(fs, verb):
+    fs(f"users add boss-{verb} --admin {verb}/")
+    fs(f"users add job-{verb} --read {verb}/")
+    for options, warns in ((f"--write {verb}/", False), ("--backup-keys", True), ("--backup-keys", False)):
+        done = fs(f"users {verb} job-{verb} {options}")
+        assert done.returncode == 0, done.stderr
+        assert (f"boss-{verb} may know the secrets" in done.stderr.decode()) is warns
+
+
+@pytest.mark.usefixtures("released_only")
+def test_users_set_says_what_cluster_version_8_lacks(tmp_path, new_secret):
+    with Site(tmp_path) as site:
+        first = site.found()
+        first.start()
+        set_app = first, "users", "set", "app"
+        assert site.fs(*set_app, "--read", "a/").stderr == b""
+        assert b"needs cluster version 9" in site.fs(*set_app).stderr
+        with_key = *set_app, "--read", "a/", "--key-from", new_secret("key")
+        assert b"doesn't record revoked secrets" in site.fs(*with_key).stderr
+        assert site.fs(*with_key).stderr == b""

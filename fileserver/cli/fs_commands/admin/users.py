@@ -23,7 +23,7 @@ from fileserver.cli.outcome import CHANGED_JSON
 from fileserver.cli.terminal import is_terminal, one_line, visible
 from fileserver.cli.units import Count, Size, WholeDuration
 from fileserver.client import BadRequestError, Client, DeniedError
-from fileserver.client.access.provisioning import WantedUser, plan_user, state_of_secret
+from fileserver.client.access.provisioning import WantedUser, plan_user, promotion_warnings, state_of_secret
 from fileserver.client.access.users import User, permission_settings
 from fileserver.client.arguments import encode_client, encode_prefix
 from fileserver.client.session import expect, run
@@ -32,7 +32,7 @@ from fileserver.model.answers import Status
 from fileserver.model.commands import Proposal, RevokeSecrets, SetKey
 from fileserver.model.errors import Reason
 from fileserver.model.queries import GetRights, ListSecrets
-from fileserver.model.users import ANYONE, Settings
+from fileserver.model.users import ANYONE, Permission, Settings
 
 _ANYONE: Final = User(ANYONE.decode(), (), (), (), has_token=False, requests_per_second=0)
 _FOR_BACKUPS: Final = ("backup", "backup_keys")
@@ -281,11 +281,9 @@ def set_user(
     chosen_key = secret_of("--key-from", key_file)
     with cluster.connected() as client:
         is_first = _check_first_user(client, name, permissions)
-        prefixes = [permissions[level] for level in ("read", "write", "admin")]
-        lines = permission_settings(*prefixes, backup=permissions["backup"], backup_keys=permissions["backup_keys"])
         wanted = WantedUser(
             name,
-            Settings.parse(b"\n".join(lines)).permissions or (),
+            _as_stored(permissions),
             permissions.get("requests_per_second"),
             has_token=not certificate and name != _ANYONE.name,
             token=chosen,
@@ -298,6 +296,8 @@ def set_user(
                     run(admin.session.call(Proposal((command,))))
             else:
                 run(client.session.call(Proposal((command,))))
+    for warning in plan.warnings:
+        warn(f"warning: {warning}")
     if plan.new_token:
         _update_own_login(cluster, name, plan.new_token)
     generated = {"token": plan.new_token} if plan.new_token and chosen is None else {}
@@ -307,6 +307,12 @@ def set_user(
         print(plan.new_token)
     if is_first:
         warn(as_typed(_STILL_OPEN))
+
+
+def _as_stored(permissions: dict[str, Any]) -> tuple[Permission, ...]:
+    prefixes = [permissions[level] for level in ("read", "write", "admin")]
+    lines = permission_settings(*prefixes, backup=permissions["backup"], backup_keys=permissions["backup_keys"])
+    return Settings.parse(b"\n".join(lines)).permissions or ()
 
 
 def _exists_already(cluster: ClusterAccess, name: str, token: str, permissions: dict[str, Any]) -> bool:
@@ -334,7 +340,12 @@ def change(cluster: ClusterAccess, name: str, permissions: dict[str, Any]) -> No
     if not any(permissions.values()) and "requests_per_second" not in permissions:
         raise click.UsageError("say what the user may do, with --read, --write, --admin, --backup or --requests")
     with cluster.connected() as client:
+        warnings = []
+        with suppress(BadRequestError, DeniedError, ValueError):  # The change itself reports these better.
+            warnings = run(promotion_warnings(client.session, name, _as_stored(permissions)))
         client.users.change(name, **permissions)
+    for warning in warnings:
+        warn(f"warning: {warning}")
 
 
 @users.command()
