@@ -194,8 +194,8 @@ class SnapshotKeeper:
         self._measured_at_bytes = self._applied_bytes
         logged_bytes = self._applied_bytes - self._covered_bytes
         covered = self._covered_measures
-        grown_bytes = max(map(sub, measures.totals, covered.totals), default=0)
-        repeated_bytes = sum(max(growth, 0) for growth in map(sub, measures.repeated, covered.repeated))
+        grown_bytes: int = max(map(sub, measures.totals, covered.totals), default=0)
+        repeated_bytes: int = sum(max(growth, 0) for growth in map(sub, measures.repeated, covered.repeated))
         unlogged_bytes = max(grown_bytes - logged_bytes, repeated_bytes) + self.count_uncovered_changes() * CHANGE_BYTES
         margin_bytes = 2 * unlogged_bytes + measures.shared_bytes
         estimated_bytes = EMPTY_SNAPSHOT_BYTES + self._snapshot_bytes + logged_bytes + margin_bytes
