@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator, Sequence
 from itertools import islice
-from operator import itemgetter
+from operator import itemgetter, methodcaller
 from typing import Final
 
 import attrs
@@ -24,7 +24,7 @@ NAMES_MIN: Final = 10
 _BYTES_PER_CHANGE: Final = 100
 
 
-@attrs.define
+@attrs.define(eq=False)
 class _Entry:
     head: CopyRecord
     """The record without its changes."""
@@ -85,14 +85,25 @@ class CopyTable:
         self, names: Sequence[Name], date_us: int, files: Container[Name], source_id: bytes | None = None
     ) -> None:
         """Record changes before they reach ``files``. ``source_id`` is set if they come from a copy of that cluster."""
-        tick = self.next_tick(date_us)
-        for entry in self._covering(names):
-            self.last_tick = tick
-            is_foreign = source_id is None or not entry.head.admits(source_id)
-            if is_foreign and not self._name_all(entry, names, tick, files):
-                entry.head = entry.head._replace(tick=tick, overflow_tick=tick)
-            else:
-                entry.head = entry.head._replace(tick=tick)
+        entries = [*self._covering(names)]
+        if not entries:
+            return
+        # Each change gets its own tick, so that it doesn't matter how the changes are grouped into calls.
+        prefixes = tuple(entry.head.prefix for entry in entries)
+        covered = names if b"" in prefixes else [*filter(methodcaller("startswith", prefixes), names)]
+        first_tick = self.next_tick(date_us)
+        self.last_tick = first_tick + len(covered) - 1
+        foreign = [entry for entry in entries if source_id is None or not entry.head.admits(source_id)]
+        if not all(entry.head.overflow_tick for entry in foreign):
+            for tick, name in enumerate(covered, first_tick):
+                for entry in foreign:
+                    self._name(entry, name, tick, files)
+        for entry in entries:
+            head = entry.head
+            later_changes = next(at for at, name in enumerate(reversed(covered)) if name.startswith(head.prefix))
+            tick = self.last_tick - later_changes
+            is_unnamed = head.overflow_tick and entry in foreign
+            entry.head = head._replace(tick=tick, overflow_tick=tick if is_unnamed else head.overflow_tick)
 
     def note_replaced(self, names: Sequence[Name], source_id: bytes) -> None:
         """Forget the foreign changes of files that a copy has overwritten or deleted."""
@@ -109,20 +120,18 @@ class CopyTable:
                 if len(prefix) == length:
                     yield self.by_prefix[prefix]
 
-    def _name_all(self, entry: _Entry, names: Sequence[Name], tick: int, files: Container[Name]) -> bool:
-        """Add those of the names that an entry covers, and return whether all of them fit."""
-        if entry.head.overflow_tick:
-            return False
-        for name in names:
-            if earlier := entry.changes.get(name):
-                entry.changes[name] = ForeignChange(earlier.name, tick, earlier.is_new)
-            elif name.startswith(entry.head.prefix):
-                if self._is_full(entry):
-                    for dropped in [*islice(entry.changes, NAMES_MIN, None)]:
-                        self._remove_change(entry, dropped)
-                    return False
-                self._add_change(entry, ForeignChange(name, tick, is_new=name not in files))
-        return True
+    def _name(self, entry: _Entry, name: Name, tick: int, files: Container[Name]) -> None:
+        """Add a foreign change to an entry that covers it, or let the entry overflow."""
+        if entry.head.overflow_tick or not name.startswith(entry.head.prefix):
+            return
+        if earlier := entry.changes.get(name):
+            entry.changes[name] = ForeignChange(earlier.name, tick, earlier.is_new)
+        elif self._is_full(entry):
+            for dropped in [*islice(entry.changes, NAMES_MIN, None)]:
+                self._remove_change(entry, dropped)
+            entry.head = entry.head._replace(overflow_tick=tick)
+        else:
+            self._add_change(entry, ForeignChange(name, tick, is_new=name not in files))
 
     def _is_full(self, entry: _Entry) -> bool:
         is_over_budget = entry.names_bytes >= RECORD_NAMES_BYTES_MAX or self.names_bytes >= ALL_NAMES_BYTES_MAX
