@@ -84,6 +84,7 @@ class JobAccess:
         self._client: Final = stack.enter_context(cluster.connected())
         status = ServerStatus.parse(self._client.status())
         self.version: Final = status.version or 0
+        self.last_backup: Final = status.last_backup
         self._users: Final = self._client.users.list()
         # Only admins can list an admin, and there always is one.
         self._is_admin: Final = any(each.admin for each in self._users)
@@ -149,6 +150,14 @@ class JobAccess:
         with suppress(BadRequestError):  # Older servers lack the request.
             return run(state_of_secret(self.session, user.name, stored.token, is_key=False)).is_current
         return False
+
+    def has_same_cluster(self) -> bool:
+        """Return whether the job has a stored login for this cluster."""
+        try:
+            stored = login_file.load(self._place.path)
+        except ValueError:
+            return False
+        return stored is not None and stored.cluster_id == self.login.cluster_id
 
     def _has_same_servers(self, stored: Login) -> bool:
         """Ignore changes of members, which the job follows by itself."""

@@ -48,6 +48,9 @@ def install_backup(cluster: ClusterAccess, directory: Path, *, with_keys: bool, 
         record = Path(job.logins[0].home, "backed-up")
         subject = f"{access.login.cluster_id} {str(directory.resolve())!a}\n"
         has_run = record.exists() and record.read_text("utf-8") == subject
+        if not has_run and _is_saving_cluster(job, access):  # Earlier releases and interrupted commands left no record.
+            write_durably(record, subject)
+            has_run = True
         recent = _recent_backup(directory, access.version) if has_run else None
         is_running = service.state(unit).is_starting
         if _is_in_place(job, [access]):
@@ -69,6 +72,12 @@ def install_backup(cluster: ClusterAccess, directory: Path, *, with_keys: bool, 
             if service.has_failed(unit):
                 warn(f"warning: the job's last run has failed: see `journalctl -u {unit}`, and then restart that unit")
         print(f"{job.name}.timer repeats this every night at 02:00 UTC")
+
+
+def _is_saving_cluster(job: jobs.Job, access: JobAccess) -> bool:
+    """Return whether the same job is installed for this cluster and hasn't failed, and the cluster was backed up."""
+    is_same_job = access.has_same_cluster() and service.is_installed(job.units)
+    return is_same_job and access.last_backup is not None and not service.has_failed(f"{job.name}.service")
 
 
 def _recent_backup(directory: Path, version: int) -> Path | None:
