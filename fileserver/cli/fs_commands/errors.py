@@ -16,7 +16,13 @@ from fileserver.config import Address
 from fileserver.config.addresses import is_loopback
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
-from fileserver.local_cluster.registry import USUAL_SERVERS, unreadable_service
+from fileserver.local_cluster.registry import (
+    DIRECTORY_VARIABLE,
+    USUAL_SERVERS,
+    default_servers,
+    named_directory,
+    unreadable_service,
+)
 from raftnode.network.tls.files import CertificateError
 
 _EXITS: Final[dict[type[library.ClientError], Exit]] = {
@@ -45,6 +51,8 @@ def hidden_cluster() -> str | None:
 
 def how_to_reach(servers: Sequence[Address]) -> str:
     """Say what to do if none of these servers answers."""
+    if named_directory() and {*servers} <= {*default_servers()}:
+        return f"start the cluster of {named_directory()}, which {DIRECTORY_VARIABLE} names, or unset that variable"
     if {*servers} == {*USUAL_SERVERS} and (cause := hidden_cluster()):
         return cause
     if not all(is_loopback(each.host) for each in servers):

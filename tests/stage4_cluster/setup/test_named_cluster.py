@@ -44,6 +44,7 @@ def test_a_server_that_is_down_and_whose_address_is_taken_over(production, how, 
         eventually(LocalServer.read(directory).cluster_id, "the server doesn't save its cluster's id")
         getattr(staging, how)()
         assert_nothing_is_reached()
+        assert f"start the cluster of {staging.directory}" in invoke("fs", "--timeout", "0.5", "ls").stderr.decode()
         taken_over = Address.parse(production.servers[0])
         LocalServer(directory, taken_over, taken_over, None).write()
         assert_nothing_is_reached()
