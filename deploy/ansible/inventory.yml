@@ -10,7 +10,7 @@ quintet:
     quintet_users: # The options of `users set`.
       shop: --write photos/ --write invoices/
       reports: --read invoices/
-    quintet_keys:
+    quintet_keys: # Leave out users who need no S3 key, such as anyone.
       shop: "{{ vault_shop_key }}"
       reports: "{{ vault_reports_key }}"
     quintet_removed_users: []

@@ -8,14 +8,20 @@
   vars:
     commit: "{{ lookup('pipe', 'git -C ' ~ playbook_dir | quote ~ ' rev-parse HEAD') }}"
     source: /usr/local/src/quintet-{{ commit }}
-    options: --host {{ quintet_host | default(inventory_hostname) }} --service --json
+    options: --host {{ quintet_host | default(inventory_hostname) }} {{ quintet_options | default('') }} --service --json
     members: "{{ groups.quintet | map('extract', hostvars) | selectattr('prepared.rc', 'eq', 0) }}"
     first: "{{ (members | map(attribute='inventory_hostname') | list + groups.quintet) | first }}"
   tasks:
-    - name: Install Python's venv module
-      ansible.builtin.shell: python3 -c 'import ensurepip' || { apt-get update && apt-get install -y python3-venv; }
+    - name: Install Python
+      # A minimal Debian lacks the Python that other modules need, and a new machine may still be upgrading itself.
+      ansible.builtin.raw: >-
+        python3 -c 'import ensurepip' ||
+        { apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y python3-venv; }
       register: result
-      changed_when: result.stdout != ''
+      changed_when: "'python3-venv' in result.stdout"
+      until: result is succeeded
+      retries: 12
+      delay: 15
 
     - name: Pack the source
       ansible.builtin.shell:
@@ -94,13 +100,22 @@
 
     - name: Users
       ansible.builtin.command:
-        cmd: "{{ fs }} users set {{ item | quote }} {{ quintet_users[item] }} --key-from - --json"
-        stdin: "{{ quintet_keys[item] }}"
+        cmd: "{{ fs }} users set {{ item | quote }} {{ quintet_users[item] }} {{ key_option }} --json"
+        stdin: "{{ quintet_keys[item] if key_option else '' }}"
+      vars:
+        key_option: "{{ '--key-from -' if item in quintet_keys else '' }}"
       loop: "{{ quintet_users | list }}"
       register: result
       changed_when: *changed
       failed_when: false
       no_log: true
+
+    - name: Show the warnings that no_log has hidden
+      ansible.builtin.debug:
+        msg: "{{ warnings }}"
+      vars:
+        warnings: "{{ ([admin] + result.results) | selectattr('rc', 'eq', 0) | map(attribute='stderr') | select | list }}"
+      when: warnings | length > 0
 
     - name: Show the errors that no_log has hidden
       ansible.builtin.fail:
@@ -129,18 +144,28 @@
       register: result
       changed_when: *changed
 
+    - &show_warnings
+      name: Show their warnings
+      ansible.builtin.debug:
+        msg: "{{ warnings }}"
+      vars:
+        warnings: "{{ result.results | map(attribute='stderr') | select | list }}"
+      when: warnings | length > 0
+
     - name: Quotas
       ansible.builtin.command: "{{ fs }} quota {{ item | quote }} {{ quintet_quotas[item] }} --json"
       loop: "{{ quintet_quotas | list }}"
       register: result
       changed_when: *changed
 
+    - *show_warnings
+
     - name: Nightly backup
       ansible.builtin.command: "{{ fs }} backup {{ quintet_backup }} --service --json"
       register: result
       changed_when: *changed
 
-    - name: Show the backup's warnings
+    - name: Show the backup's output
       ansible.builtin.debug:
         var: result.stderr_lines
-      when: "'warning' in result.stderr"
+      when: result.changed or 'warning' in result.stderr

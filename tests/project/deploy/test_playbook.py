@@ -42,6 +42,7 @@ class Playbook:
 
     def __init__(self, directory: Path) -> None:
         self.variables = {f"vault_{name}": secrets.token_hex(20) for name in ("admin_token", "shop_key", "reports_key")}
+        self.output = ""
         self._directory = directory
         environment = Path(test_under_systemd.DIRECTORY, "ansible").resolve()
         self._program = environment / "bin/ansible-playbook"
@@ -68,6 +69,7 @@ class Playbook:
         command.append(ROOT / "deploy/ansible/playbook.yml")
         done = subprocess.run(command, env=os.environ | settings, input="", capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stdout[-4000:] + done.stderr
+        self.output = done.stdout
         logs = done.stdout + machines[0].run("journalctl --all")
         assert not any(secret in logs for name, secret in self.variables.items() if name.startswith("vault_"))
         tasks = done.stdout.split("TASK [")[1:]
@@ -129,6 +131,31 @@ def test_the_playbook_reports_exactly_what_it_changes(make_machines, tmp_path):
     playbook.variables |= {"quintet_users": {"shop": "--write photos/"}, "quintet_removed_users": ["reports"]}
     assert playbook.run(machines) == ["Users", "Removed users"]
     assert events(first) == [*logged, ("user set", "shop"), ("user removed", "reports")]
+
+
+def test_the_playbook_shows_warnings_and_resumes_an_interrupted_setup(make_machines, tmp_path):
+    (machine,) = make_machines(1, installed=False)
+    playbook = Playbook(tmp_path)
+    playbook.variables |= {"quintet_options": "--listen '*'"}
+    playbook.run([machine], "--tags", "servers")
+    assert "--listen" in machine.run("systemctl show --property=ExecStart quintet")
+    machine.run(f"{OPERATOR} users set lead --admin photos/ && {OPERATOR} users set shop --read photos/")
+    is_starting = "systemctl show --property=SubState quintet-backup | grep -q =start"
+    machine.run(f"{BACKUP.removeprefix('sudo ')} & until {is_starting}; do sleep 0.1; done; kill -9 $!")
+    machine.run(f"while {is_starting}; do sleep 0.1; done; test ! -e /var/lib/quintet-backup/backed-up")
+    backups = machine.run("ls -d /backups/quintet/2*")
+
+    playbook.variables |= {
+        "quintet_users": {"shop": "--write invoices/", "anyone": "--read photos/"},
+        "quintet_rules": {},
+        "quintet_quotas": {"photos": "--files 5"},
+    }
+    assert playbook.run([machine], "--skip-tags", "servers").count("Users") == 2
+    shown = "".join(task for task in playbook.output.split("TASK [") if task.startswith("Show"))
+    assert "lead may know the secrets" in shown
+    assert "the quota for" in shown
+    assert machine.run("ls -d /backups/quintet/2*") == backups
+    machine.run("systemctl start quintet-backup && test -d /backups/quintet/latest/files/photos")
 
 
 def test_a_lost_cluster_returns_from_its_nightly_backup(make_machines, tmp_path):
