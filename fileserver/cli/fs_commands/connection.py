@@ -148,7 +148,7 @@ class ClusterAccess:
     def _apply_standalone_admin(self) -> None:
         """In the container of ``standalone``, sign in as its admin, unless servers or a user were named."""
         has_secret = setting("admin-secret") or setting("admin-secret-file")
-        if not has_secret or not self.is_guess or self.user is not None:
+        if not (has_secret and self.is_guess and self.servers) or self.user is not None:
             return
         from fileserver.setup.standalone.login import admin_credentials  # noqa: PLC0415 - few commands need it
 

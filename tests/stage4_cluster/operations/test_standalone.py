@@ -113,9 +113,7 @@ def started() -> Iterator[Container]:
     has_tools = all(map(shutil.which, ("ip", "unshare", "nsenter")))
     if not has_tools or subprocess.run([*ISOLATED, "true"], check=False).returncode:
         pytest.skip("namespaces aren't available")
-    options = [
-        each.replace("/var/lib/quintet", os.environ["_QUINTET_DEFAULT_DIR"]) for each in instruction("ENTRYPOINT")[1:]
-    ]
+    options = [each.replace("/var/lib/quintet", os.environ["QUINTET_DIR"]) for each in instruction("ENTRYPOINT")[1:]]
     script = 'ip link set lo up; read outer_pid rest </proc/self/stat; echo $outer_pid; exec "$@"'
     command = [*ISOLATED, "sh", "-ec", script, "sh", *program_command("fileserver", *options, "standalone")]
     with Process(command, env=program_environment(), stdout=subprocess.PIPE) as process:

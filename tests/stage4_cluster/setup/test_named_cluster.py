@@ -30,6 +30,7 @@ def assert_nothing_is_reached():
 def test_a_directory_without_a_server(monkeypatch, tmp_path):
     assert invoke("fs", "backup", tmp_path / "backup").returncode == 0
     monkeypatch.setenv("QUINTET_DIR", str(tmp_path / "typo"))
+    monkeypatch.setenv("QUINTET_ADMIN_SECRET", "as in the standalone container")
     assert_nothing_is_reached()
     assert b"typo, but no server has run there" in invoke("fs", "ls").stderr
     assert invoke("fs", "restore", "--check", tmp_path / "backup").returncode == 0
