@@ -18,7 +18,7 @@ from fileserver.model.checksums import ALGORITHMS
 class _Rule(NamedTuple):
     advice: str
     operations: tuple[str, ...] = ()
-    """Those that honour the header. A method alone stands for all of its routes."""
+    """The operations that honour the header. A method alone stands for all of its routes."""
     harmless_value: str | None = None
     """Asks for what happens anyway."""
     correct_header: str | None = None
