@@ -17,7 +17,8 @@ from fileserver.client.selection.choosing import select
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.session import run
 from fileserver.client.sync.transfer import Transfer
-from fileserver.model.commands import ANY_VERSION, Proposal, SetBucket
+from fileserver.model.commands import ANY_VERSION, AcceptChanges, Proposal, SetBucket, TrackChanges
+from fileserver.model.files import VERSION_MAX
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import GET, LIST
 from tests.stage1_fileserver.cli.syncing import client, command_for, fs, paths, running, write  # noqa: F401 - fixtures
@@ -234,7 +235,13 @@ def test_copy_displaces_no_lock_and_carries_one_with_its_expiry(fs, client, guar
     assert (operator.read("t/ours").content, operator.stat("t/a").size_bytes) == (b"data", size_bytes)
 
 
+def forget_earlier_tests(target):
+    """Accept the deletions of the fixtures, which would stop a copy to a server that earlier tests have copied to."""
+    run(target.session.call_idempotent([TrackChanges(b"t/"), AcceptChanges(b"t/", b"-", VERSION_MAX)]))
+
+
 def test_a_standby_neither_replaces_nor_deletes_its_own_locks(client, operator):
+    forget_earlier_tests(operator)
     write(client, {"t/a": b"1", "t/f": b"1"})
     with following(client, operator, "t/") as standby:
         with operator.lock("t/a") as a, operator.lock("t/own") as own:
@@ -249,6 +256,7 @@ def test_a_standby_neither_replaces_nor_deletes_its_own_locks(client, operator):
 
 
 def test_a_standby_gets_no_lock_without_expiry_from_a_kept_version(client, operator):
+    forget_earlier_tests(operator)
     client.keep("t/")
     with following(client, operator, "t/") as standby:
         catch_up(standby, client)
@@ -266,6 +274,7 @@ def test_copy_warns_if_it_can_read_only_a_part(as_anna, client, running, operato
 
 
 def test_a_standby_needs_the_whole_prefix_for_as_long_as_it_runs(as_anna, client, guarded, operator):
+    forget_earlier_tests(client)
     with Client(guarded[0].servers, auth=("anna", guarded[2])) as anna:
         with pytest.raises(DeniedError, match="read all of t/"), following(anna, client, "t/") as standby:
             run(standby.step())
