@@ -22,6 +22,8 @@ from tests.support.processes import Process
 
 _HEARTBEAT_WAIT_SECONDS = 0.7
 """Long enough for a standby to report to its source, with the interval in ``limits``."""
+_UNDO_ATTEMPTS = 31
+"""An undo is conditional, so it can lose against each of the writes that a running copy has yet to send."""
 _CHANGES = (
     "write",
     "append",
@@ -514,7 +516,11 @@ def _await_recovery(world):
 
 def _ask(world, cluster, method, *arguments, **options):
     with world.using(cluster):
-        require(not world.via("client", method, *arguments, **options).status, f"{method} is refused")
+        for _ in range(_UNDO_ATTEMPTS if method == "undo" else 1):
+            result = world.via("client", method, *arguments, **options)
+            if "VersionError" not in result.errors:
+                break
+        require(not result.status, f"{method} is refused")
 
 
 def _change_standby(world, change, path):
