@@ -2,8 +2,19 @@
 
 import pytest
 
-from fileserver.model.commands import BeginImport, EndImport, RemoveUser, ReplaceSecret, RevokeSecrets, SetKey
+from fileserver.model.commands import (
+    BeginImport,
+    EndImport,
+    RemoveUser,
+    ReplaceSecret,
+    RevokeSecrets,
+    SetDomain,
+    SetKey,
+)
+from fileserver.model.domain import Domain
 from fileserver.model.formats.settings import settings_lines
+from fileserver.model.revocations import RevokedSecrets, working_hashes
+from fileserver.model.schema import to_json
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import ADMIN, BY_SERVER, OPERATOR, Author, User
 from tests.stage1_fileserver.store.store_commands import by, new_store, propose, restored, run
@@ -32,3 +43,25 @@ def test_the_date_and_the_missing_keys_survive_a_restart(remedy):
     assert store.users.first_awaiting_keys() == ["shop"]
     run(store, by(Author(OPERATOR, BY_SERVER), propose(remedy)))
     assert store.users.first_awaiting_keys() == []
+
+
+def load(store, settings):
+    text = b"".join(settings_lines(settings, store.cluster_version))
+    assert run(store, propose(BeginImport(b"backup", 5)), propose(EndImport(b"backup", text)))[-1] == 0
+
+
+def test_a_backup_without_keys_does_not_replace_the_new_certificate():
+    domain = Domain("a.test", ("a.test",), 1, "sha256:1", "the chain", "the secret")
+    saved = domain.for_backup(with_keys=False)
+    assert not saved.key
+    store = new_store()
+    run(store, propose(SetDomain(to_json(domain))))
+    load(store, ClusterSettings(domain=saved))
+    assert store.domain == domain
+
+
+def test_a_revoked_key_stays_revoked():
+    hashes = working_hashes(User(b"shop", 0, b"", (), key_credential=2, key=KEY))
+    store = new_store()
+    load(store, ClusterSettings(revoked=[RevokedSecrets(b"shop", tuple(hashes))]))
+    assert store.users.revoked.by_name[b"shop"].include(KEY)
