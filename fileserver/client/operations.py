@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import builtins
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
-from itertools import starmap
 from os import PathLike
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -42,7 +41,7 @@ from fileserver.client.arguments import (
     write_command,
 )
 from fileserver.client.core.call import Call
-from fileserver.client.core.messages import expect, files_in, rule_set_in, versions_in
+from fileserver.client.core.messages import expect, files_in, pages_in, rule_set_in, versions_in
 from fileserver.client.core.session import Session, raise_if_unsupported
 from fileserver.client.errors import BadRequestError, ClientError, GoneError, NoSuchFileError
 from fileserver.client.history.past import (
@@ -64,6 +63,7 @@ from fileserver.client.results import (
     NamedFile,
     Rule,
     described,
+    described_files,
     returned_name,
     ruled,
     versioned,
@@ -72,7 +72,7 @@ from fileserver.client.streaming.local_file import Readable, Writable, inline_co
 from fileserver.client.streaming.transfers import download, upload
 from fileserver.model import files
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
-from fileserver.model.answers import Contents, Details, Excerpt, Metadata, Status
+from fileserver.model.answers import Contents, Details, Excerpt, FilePage, Metadata, Status
 from fileserver.model.commands import (
     ANY_VERSION,
     Append,
@@ -305,7 +305,7 @@ class Operations:
         else:
             reply = await self._send_at(self.session.call, query, at)
         details = expect(Details, reply)
-        return described(details.name, details.file)
+        return described(details.name, details.file, details.fate)
 
     async def share(
         self, name: AnyName, *, expires_in_seconds: Seconds = DEFAULT_LINK_SECONDS, endpoint: str | None = None
@@ -329,7 +329,7 @@ class Operations:
     ) -> tuple[FileInfo, ...]:
         """Return the files and folders in a folder such as ``"photos/"``, at one instant and sorted by path."""
         query = ListFiles(encode_prefix(prefix), with_details=True, with_folders=not recursive)
-        return tuple(starmap(described, await self._list(query, after, limit, at, skip_unknown)))
+        return tuple(described_files([await self._list(query, after, limit, at, skip_unknown)]))
 
     async def list(
         self,
@@ -341,9 +341,10 @@ class Operations:
         skip_unknown: bool = False,
     ) -> tuple[ListedFile, ...]:
         """Return the files whose names start with a prefix, sorted by path: up to ``limit``, ``after`` a name."""
+        page = await self._list(ListFiles(encode_prefix(prefix)), after, limit, at, skip_unknown)
         return tuple(
             ListedFile(returned_name(name), file.version, file.size, file.deadline_us // MICROSECONDS)
-            for name, file in await self._list(ListFiles(encode_prefix(prefix)), after, limit, at, skip_unknown)
+            for name, file in page.files
         )
 
     async def update(
@@ -499,7 +500,7 @@ class Operations:
 
     async def _list(
         self, query: ListFiles, after: AnyName, limit: int | None, at: When | None, skips_unknown: bool
-    ) -> Sequence[tuple[bytes, files.File]]:
+    ) -> FilePage:
         start = encode_name(after) if after else b""
         if limit is not None:
             limit = check_count("limit", limit)
@@ -508,17 +509,19 @@ class Operations:
             asked = min(limit + 1, VERSION_MAX)
         query = replace(query, start=start, limit=asked)
         if at is None:
-            listed = files_in(await self.session.call(query))
+            reply = await self.session.call(query)
         elif skips_unknown:
             instant = await find_instant(self.session, query.prefix, at, is_prefix=True, partly=True)
-            listed = await list_known(self.session, query, instant.version)
+            reply = await list_known(self.session, query, instant.version)
         else:
             async with explaining_gaps(self.session, query.prefix, at, is_prefix=True):
                 version = await version_at(self.session, query.prefix, at, is_prefix=True)
-                listed = files_in(await self.session.call(replace(query, at=version, with_details=True)))
+                reply = await self.session.call(replace(query, at=version, with_details=True))
+        listed = files_in(reply)
         if not listed and not start:
             _warn_of_pattern(query.prefix)
-        return [(name, file) for name, file in listed if name != start][:limit]
+        fates = {name: fate for page in pages_in(reply) for name, fate in page.fates.items()}
+        return FilePage([(name, file) for name, file in listed if name != start][:limit], 0, fates)
 
     async def _explain(self, error: GoneError, name: bytes, version: int | None) -> None:
         """Add to an error why the file's rule doesn't have a version."""

@@ -7,20 +7,22 @@ reject subclasses. `text_name` and a mirror's keys are always plain: programs se
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 from typing import Final
 
 import attrs
 
 from fileserver.model import files
+from fileserver.model.answers import FilePage
 from fileserver.model.contents import bytes_of
+from fileserver.model.dates import date_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS
+from fileserver.model.keeping.fate import FATE_FIELDS, NO_FATE, Fate
 from fileserver.model.keeping.kept import KeepRule, Unknown, Version, VersionKind
 from fileserver.model.names import path_of
 from fileserver.model.values import frozen
-from fileserver.protocol.details import date_of
 
 _WHAT = {kind: kind.name.lower() for kind in EventKind}
 _PERCENT: Final = ord("%")
@@ -123,8 +125,8 @@ class NamedFile(ListedFile):
 
 
 @frozen
-class FileInfo(_Named):
-    """The result of `info`, or an entry in that of `dir`."""
+class FileInfo(_Named, Fate):
+    """The result of `info`, or an entry in that of `dir`. It also has the fields of `Fate`."""
 
     name: bytes
     version: int
@@ -250,13 +252,22 @@ class Summary:
     warnings: list[str] = attrs.Factory(list)
 
 
-def described(name: bytes, file: files.File) -> FileInfo:
+def described(name: bytes, file: files.File, fate: Fate = NO_FATE) -> FileInfo:
     """Return the result for a file or folder in a reply with details."""
     seconds = file.deadline_us // MICROSECONDS
     attributes = dict(file.attributes)
     identity = file.identity
     name = returned_name(name)
-    return FileInfo(name, file.version, file.size, seconds, date_of(file.modified_us), attributes, identity=identity)
+    modified = date_of(file.modified_us)
+    fate_fields = {} if fate is NO_FATE else {field.name: getattr(fate, field.name) for field in FATE_FIELDS}
+    return FileInfo(name, file.version, file.size, seconds, modified, attributes, identity=identity, **fate_fields)
+
+
+def described_files(pages: Iterable[FilePage]) -> Iterator[FileInfo]:
+    """Yield the results for the files and folders of a listing with details."""
+    for page in pages:
+        for name, file in page.files:
+            yield described(name, file, page.fates.get(name, NO_FATE))
 
 
 def watched(event: Event, *, ends_transaction: bool) -> Change:
@@ -279,7 +290,7 @@ def logged(event: Event) -> LoggedChange:
 
 def versioned(version: Version) -> FileVersion:
     """Return the result for a version in a reply."""
-    fields = attrs.asdict(described(version.name, version.file), recurse=False)
+    fields = attrs.asdict(described(version.name, version.file, version.fate), recurse=False)
     if version.kind not in (VersionKind.CURRENT, VersionKind.KEPT):
         fields["identity"] = 0  # A deletion has none, and the history doesn't have it.
     return FileVersion(

@@ -16,6 +16,7 @@ from fileserver.model.contents import Content
 from fileserver.model.events import Amendment, Event
 from fileserver.model.file_locks import Claim
 from fileserver.model.files import DATE_US_MAX, File, Name
+from fileserver.model.keeping.fate import NO_FATE, Fate
 from fileserver.model.keeping.kept import Instant, Unknown, Version
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.quotas import Quota
@@ -71,6 +72,7 @@ class Details:
     name: Name
     file: File
     clock_us: int
+    fate: Fate = NO_FATE
 
     def renamed_us_of(self, earlier: File) -> int:
         """Return `renamed_us` for a file that was read a moment ago. If it is outdated, no date is recent enough."""
@@ -222,6 +224,8 @@ class FilePage:
 
     files: Sequence[tuple[Name, File]]
     clock_us: int
+    fates: Mapping[Name, Fate] = attrs.field(factory=dict)
+    """Of the files that have any, in a list with details."""
 
 
 @value

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 from codecs import BOM_UTF8
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from functools import lru_cache
 from itertools import repeat
 from json.encoder import encode_basestring as _quoted
 from typing import Any, Final
 
+from fileserver.model.answers import Details, FilePage
+from fileserver.model.dates import EPOCH, MICROSECOND
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
     DATE_US_MAX,
@@ -21,6 +23,7 @@ from fileserver.model.files import (
     PackedOrigin,
     attributes_bytes,
 )
+from fileserver.model.keeping.fate import NO_FATE, Fate
 from fileserver.model.keeping.kept import (
     FOREVER,
     UNPROTECTED,
@@ -35,6 +38,7 @@ from fileserver.model.metadata_table import FIELDS, HIDDEN_ATTRIBUTES, SERVER_SE
 from fileserver.model.names import path_of
 from fileserver.model.schema import encode_json, schema_of
 from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.protocol.fates import encode_fate, fate_in
 
 JSON_BYTES_MAX: Final = 100_000
 """Enough for the longest name and the most attributes, with all their escapes."""
@@ -44,8 +48,6 @@ _REFUSED: Final = SERVER_SET_ATTRIBUTES | {_EMPTY_KEY}
 _UNSHOWN: Final = HIDDEN_ATTRIBUTES | {_EMPTY_KEY}
 _SHOWN_FIELDS: Final = {name.removesuffix("_us"): name for name in Origin._fields if not FIELDS[name].is_hidden}
 """The fields of an origin by their keys. Those whose names end in ``_us`` are shown as dates."""
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_MICROSECOND: Final = timedelta(microseconds=1)
 _MALFORMED: Final = (KeyError, TypeError, AttributeError, OverflowError, RecursionError)
 _KINDS: Final = {
     (True, False): VersionKind.KEPT,
@@ -65,11 +67,6 @@ def _in_one_line(text: str) -> str:
     return text.replace("\x85", r"\u0085").replace("\u2028", r"\u2028").replace("\u2029", r"\u2029")
 
 
-def date_of(date_us: int) -> datetime | None:
-    """Return a date in UTC; None for 0."""
-    return _EPOCH + min(date_us, DATE_US_MAX) * _MICROSECOND if date_us > 0 else None
-
-
 def format_date(date_us: int) -> str | None:
     """Return a date as RFC 3339 has it; None for 0."""
     seconds, fraction = divmod(min(date_us, DATE_US_MAX), MICROSECONDS)
@@ -78,7 +75,7 @@ def format_date(date_us: int) -> str | None:
 
 @lru_cache(maxsize=256)
 def _format_seconds(seconds: int) -> str:
-    return (_EPOCH + timedelta(seconds=seconds)).isoformat().removesuffix("+00:00")
+    return (EPOCH + timedelta(seconds=seconds)).isoformat().removesuffix("+00:00")
 
 
 def encode_attributes(attributes: Attributes, *, is_request: bool = False) -> bytes:
@@ -127,7 +124,7 @@ def attributes_of(values: Any) -> Attributes:
     return attributes
 
 
-def encode_entry(name: Name, file: File, clock_us: int, *, with_renamed: bool = True) -> bytes:
+def encode_entry(name: Name, file: File, clock_us: int, fate: Fate = NO_FATE, *, with_renamed: bool = True) -> bytes:
     """Return a file or `FOLDER` as a JSON object in one line."""
     quoted_name = _quoted(name.decode("utf-8", "replace"))
     quoted_path = _quoted(path_of(name).decode("utf-8", "replace"))
@@ -136,10 +133,11 @@ def encode_entry(name: Name, file: File, clock_us: int, *, with_renamed: bool = 
         return f'{{{names}, "folder": true}}'.encode()
     modified = format_date(file.modified_us)
     origin = _encode_origin(file.origin, with_renamed=with_renamed) if file.origin else ""
+    fate_members = "" if fate is NO_FATE else encode_fate(fate)
     return (
         f'{{{names}, "version": {file.version}, "size": {file.size}, '
         f'"expires_in": {file.exptime(clock_us) or "null"}, "modified": {_quoted(modified) if modified else "null"}, '
-        f'{origin}"attributes": '
+        f'{origin}{fate_members}"attributes": '
     ).encode() + b"%b}" % encode_attributes_of(file)
 
 
@@ -170,10 +168,32 @@ def _origin_in(values: Any) -> PackedOrigin:
     return Origin(**fields).packed if fields else ()
 
 
-def parse_entry(line: bytes) -> tuple[Name, File]:
+def parse_entry(line: bytes) -> Details:
     """Return what `encode_entry` was given, without content and for the clock 0. Raises ValueError."""
     try:
-        return _entry_in(_decode_json(line.decode()))
+        values = _decode_json(line.decode())
+        return Details(*_entry_in(values), 0, fate_in(values))
+    except _MALFORMED as error:
+        raise ValueError(f"not the description of a file: {error}") from error
+
+
+def encode_entries(page: FilePage) -> bytes:
+    """Return a line for each file or folder of a listing."""
+    fates = page.fates
+    lines = []
+    for name, file in page.files:
+        fate = fates.get(name, NO_FATE) if fates else NO_FATE
+        lines.append(encode_entry(name, file, page.clock_us, fate, with_renamed=False) + b"\n")
+    return b"".join(lines)
+
+
+def parse_entries(lines: bytes) -> FilePage:
+    """Return what `encode_entries` was given, from lines without the last line end. Raises ValueError."""
+    try:
+        entries = [*map(_decode_json, lines.decode().split("\n"))]
+        files = [*map(_entry_in, entries)]
+        fates = zip(files, map(fate_in, entries), strict=True)
+        return FilePage(files, 0, {name: fate for (name, _), fate in fates if fate is not NO_FATE})
     except _MALFORMED as error:
         raise ValueError(f"not the description of a file: {error}") from error
 
@@ -191,7 +211,7 @@ def _entry_in(values: Any) -> tuple[Name, File]:
 
 def encode_version(version: Version, clock_us: int) -> bytes:
     """Return a version as `encode_entry` does, with more keys. Those that would be false or unknown are left out."""
-    entry = encode_entry(version.name, version.file, clock_us)
+    entry = encode_entry(version.name, version.file, clock_us, version.fate)
     kind = version.kind
     if kind is VersionKind.FOLDER:
         return entry
@@ -211,8 +231,6 @@ def encode_version(version: Version, clock_us: int) -> bytes:
     if version.protection.mode:
         more["retention"] = version.protection.mode.name.lower()
         more["retain_until"] = format_date(version.protection.until_us)
-    if version.protection.is_held:
-        more["legal_hold"] = True
     if version.clock_us:
         more["age"] = max(clock_us - version.clock_us, 0) // MICROSECONDS
     return b"%b, %b" % (entry[:-1], _in_one_line(_encode_json(more)).encode()[1:])
@@ -238,7 +256,8 @@ def parse_version(line: bytes) -> Version:
         protection = UNPROTECTED
         if "retention" in values:
             protection = Protection(RetentionMode[values["retention"].upper()], _microseconds(values["retain_until"]))
-        if "legal_hold" in values:
+        fate = fate_in(values)
+        if fate.legal_hold:
             protection = protection._replace(is_held=True)
         return Version(
             name,
@@ -253,6 +272,7 @@ def parse_version(line: bytes) -> Version:
             since_us=_microseconds(values["since"]) if "since" in values else 0,
             ttl_seconds=ttl_seconds,
             protection=protection,
+            fate=fate,
         )
     except _MALFORMED as error:
         raise ValueError(f"not the description of a version: {error}") from error
@@ -260,4 +280,4 @@ def parse_version(line: bytes) -> Version:
 
 @lru_cache(maxsize=256)
 def _microseconds(date: str) -> int:
-    return (datetime.fromisoformat(date) - _EPOCH) // _MICROSECOND
+    return (datetime.fromisoformat(date) - EPOCH) // MICROSECOND

@@ -36,7 +36,13 @@ from fileserver.model.queries import Dump, ListAllVersions, ListFiles, ListRules
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.schema import to_json
 from fileserver.model.users import TOKEN, User
-from fileserver.protocol.details import encode_attributes, encode_attributes_of, encode_entry, encode_version
+from fileserver.protocol.details import (
+    encode_attributes,
+    encode_attributes_of,
+    encode_entries,
+    encode_entry,
+    encode_version,
+)
 from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY
 
 DIR_BYTES_MAX: Final = 512 << 20
@@ -156,8 +162,8 @@ def encode_answer(answer: answers.Answer) -> bytes | Sequence[Piece]:  # noqa: C
             return _encode_excerpt(answer)
         case answers.Metadata(file, clock_us):
             return b"STAT %d %d %d\r\n" % (file.version, file.size, file.exptime(clock_us))
-        case answers.Details(name, file, clock_us):
-            return b"".join(_sized(b"INFO", [encode_entry(name, file, clock_us)]))
+        case answers.Details(name, file, clock_us, fate):
+            return b"".join(_sized(b"INFO", [encode_entry(name, file, clock_us, fate)]))
         case answers.FoundVersion(version, clock_us):
             return b"".join(_sized(b"VERSION", [encode_version(version, clock_us)]))
         case answers.Locks(claims):
@@ -307,8 +313,8 @@ def _encode_instant(found: answers.FoundInstant) -> Sequence[bytes]:
 
 def _lines_of(page: _Page, *, with_details: bool) -> bytes:
     match page:
-        case answers.FilePage(files, clock_us) if with_details:
-            return b"".join([encode_entry(name, file, clock_us, with_renamed=False) + b"\n" for name, file in files])
+        case answers.FilePage() if with_details:
+            return encode_entries(page)
         case answers.FilePage():
             return encode_listed_files(page)
         case answers.EventPage(events, clock_us):

@@ -46,7 +46,7 @@ from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, BucketSetting
 from fileserver.model.schema import UnknownField, from_json
 from fileserver.model.users import BACKUP_LEVELS, LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
-from fileserver.protocol.details import parse_attributes, parse_entry, parse_version
+from fileserver.protocol.details import parse_attributes, parse_entries, parse_entry, parse_version
 from fileserver.protocol.error_parser import AbortedAt, parse_error
 from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError, NewerDumpError, ReplyBuffer, malformed
@@ -520,7 +520,7 @@ _FORMS: Final = {
     b"QUEUED": _Form(b"QUEUED", Queued),
     b"CONTENTS": _Form(b"CONTENTS <n> <size> <n>[ <n>][ #<n>][ =<n>][ @<n> <json>]", _contents, is_file=True),
     b"STAT": _Form(b"STAT <n> <n> <n>", _metadata),
-    b"INFO": _Form(b"INFO <size>", lambda _size, line: answers.Details(*parse_entry(line), 0)),
+    b"INFO": _Form(b"INFO <size>", lambda _size, line: parse_entry(line)),
     b"VERSION": _Form(b"VERSION <size>", lambda _size, line: answers.FoundVersion(parse_version(line), 0)),
     b"INSTANT": _Form(b"INSTANT <n> @<n>", lambda *numbers: answers.FoundInstant(Instant(*map(int, numbers)))),
     b"REMOVALS": _Form(b"REMOVALS <n> <n>", lambda *numbers: answers.Removals(*map(int, numbers))),
@@ -549,7 +549,7 @@ _FORMS: Final = {
 }
 _LISTINGS: Final[dict[bytes, Callable[[bytes], answers.StreamItem]]] = {
     b"LIST": _file_page,
-    b"DIR": lambda lines: FilePage([*map(parse_entry, lines.split(b"\n"))], 0),
+    b"DIR": parse_entries,
     b"LOG": _event_page,
     b"VERSIONS": lambda lines: answers.VersionPage([*map(parse_version, lines.split(b"\n"))], 0),
     b"RULES": _rule_page,

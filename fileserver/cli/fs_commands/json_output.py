@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 import sys
-from datetime import datetime
 from typing import Any, Final
 
 import click
 
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import FileInfo
+from fileserver.protocol.fates import fate_as_json, json_date
 
 JSON: Final = click.option("--json", "as_json", is_flag=True, help="Print JSON, one object per line.")
 
@@ -24,7 +24,7 @@ def print_json(**values: Any) -> None:
 
 
 def fields_of(file: FileInfo) -> dict[str, Any]:
-    """Return a file or folder as the line protocol's ``dir`` describes it."""
+    """Return a file or folder as the line protocol's ``dir`` describes it, but with all fields of its fate."""
     names = {"name": file.text_name, "path": file.path}
     if file.is_folder:
         return names | {"folder": True}
@@ -34,10 +34,6 @@ def fields_of(file: FileInfo) -> dict[str, Any]:
         "expires_in": file.expires_in_seconds or None,
         "modified": json_date(file.modified),
         **({} if file.identity in (0, file.version) else {"identity": file.identity}),
+        **fate_as_json(file),
         "attributes": file.attributes,
     }
-
-
-def json_date(date: datetime | None) -> str | None:
-    """Return a date in UTC as the line protocol has it."""
-    return None if date is None else f"{date:%Y-%m-%dT%H:%M:%S.%fZ}"

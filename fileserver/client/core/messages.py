@@ -83,6 +83,11 @@ def files_in(listing: Reply) -> list[tuple[Name, File]]:
     return [each for page in expect(list, listing) for each in expect(FilePage, page).files]
 
 
+def pages_in(listing: Reply) -> list[FilePage]:
+    """Return the pages of a reply. Raises ProtocolError."""
+    return [expect(FilePage, page) for page in expect(list, listing)]
+
+
 def versions_in(listing: Reply) -> list[Version]:
     """Return the versions on all pages of a reply. Raises ProtocolError."""
     return [each for page in expect(list, listing) for each in expect(VersionPage, page).versions]

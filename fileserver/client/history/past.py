@@ -15,12 +15,12 @@ from fileserver.client.results import Instant
 from fileserver.client.session import status_in
 from fileserver.model.answers import FoundInstant
 from fileserver.model.commands import SetRule
-from fileserver.model.files import File, Name
+from fileserver.model.dates import date_of
+from fileserver.model.files import Name
 from fileserver.model.keeping.kept import AGE_US_MAX, At, KeepRule, Partly, RuleState, Unknown
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import FindInstant, GetStatus, Info, ListFiles, ListRules
 from fileserver.model.values import replace
-from fileserver.protocol.details import date_of
 from fileserver.protocol.requests import Request
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -121,13 +121,13 @@ async def _ask_partly(session: AnySession, prefix: Name, when: int | datetime) -
     return None
 
 
-async def list_known(session: AnySession, query: ListFiles, version: int) -> list[tuple[Name, File]]:
+async def list_known(session: AnySession, query: ListFiles, version: int) -> Reply:
     """List the files that are known at a version. Call `check_known` afterwards, since versions can go at any time."""
     async with explaining_gaps(session, query.prefix, version, is_prefix=True):
         try:
-            return files_in(await session.call(replace(query, at=version, with_details=True)))
+            return await session.call(replace(query, at=version, with_details=True))
         except GoneError:
-            return files_in(await session.call(replace(query, at=Partly(version), with_details=True)))
+            return await session.call(replace(query, at=Partly(version), with_details=True))
 
 
 async def check_known(
@@ -249,7 +249,7 @@ async def locate(session: AnySession, name: Name, at: When, *, prefers_folder: b
             raise
         instant = await _ask_partly(session, folder, when)
         if instant is not None:
-            has_files = bool(await list_known(session, ListFiles(folder, limit=1), instant.version))
+            has_files = bool(files_in(await list_known(session, ListFiles(folder, limit=1), instant.version)))
             if has_files or instant.unknown.names or folder == name:
                 return Located(folder, instant, existed=has_files or bool(instant.unknown))
         raise

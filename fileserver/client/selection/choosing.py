@@ -117,7 +117,7 @@ async def select(
         return Selection(dict(files_in(await session.call(query))), top, exclusions, kind_of)
     if not isinstance(at, int):
         at = (await find_instant(session, prefix, at, is_prefix=True, partly=True)).version
-    listing = dict(await list_known(session, query, at))
+    listing = dict(files_in(await list_known(session, query, at)))
     selection = Selection(listing, top, exclusions, await classify_past(session, prefix, listing))
     selection.unknown = await check_known(
         session, prefix, at, lambda name: exclusions.covers(selection.relative(name)), skips=skips_unknown

@@ -13,6 +13,7 @@ from enum import IntEnum
 from typing import Annotated, Final, NamedTuple
 
 from fileserver.model.files import MAX_EXPTIME_SECONDS, MICROSECONDS, Exptime, File, Name
+from fileserver.model.keeping.fate import NO_FATE, Fate
 from fileserver.model.schema import ClockUs, Derived, Since, StoredAs
 from fileserver.model.values import value
 from fileserver.model.versions import PROTECTION_IN_CLUSTER_TIME_SINCE, PROTECTION_SINCE
@@ -233,6 +234,7 @@ class Version(NamedTuple):
     ttl_seconds: int = UNRECORDED
     """What a kept version has recorded about its deadline (:mod:`fileserver.model.keeping.ttls`)."""
     protection: Protection = UNPROTECTED
+    fate: Fate = NO_FATE
 
     @property
     def dated_file(self) -> File:

@@ -501,7 +501,7 @@ class LineConversation(Conversation[Request]):
             return None
         if type(answer) is Details and answer.file.origin and not self.is_relayed:
             origin = Origin(*answer.file.origin)._replace(renamed_us=0)  # Only the gateway's conditions need this date.
-            answer = Details(answer.name, answer.file._replace(origin=origin.packed), answer.clock_us)
+            answer = Details(answer.name, answer.file._replace(origin=origin.packed), answer.clock_us, answer.fate)
         if type(query) is Stop and type(answer) is Done:
             self.stops_server = True
             self._close_after(OK)

@@ -59,6 +59,29 @@ def abort_date_us(state: State, upload: MultipartUpload) -> int | None:
     return None if abort is None else abort.date_us
 
 
+def lifecycle_expiry_us(state: State, name: Name, file: File) -> int:
+    """Return when a lifecycle rule deletes a current file; 0 if none does. A rename or a restore restarts its days."""
+    rules = state.kept.rules.lifecycle_of(name)
+    if not rules:
+        return 0
+    if file.deadline_us and _is_spared_as_lock(state, file):
+        return 0  # Renewals don't change its date, and its holder wouldn't be the only one any more.
+    created_us = max(file.modified_us or state.first_date_us, file.renamed_us)
+    created_us = max(state.dates.at_latest_us(created_us), _restored_us(state, name))
+    expiry = first_expiry(rules, key_of(name), file.size, created_us)
+    return 0 if expiry is None else expiry.date_us
+
+
+def _is_spared_as_lock(state: State, expiring: File) -> bool:
+    if state.cluster_version < LOCK_FIELD_SINCE:
+        return state.cluster_version >= LIFECYCLES_SPARE_LOCKS_SINCE and LOCK_MARK in expiring.attributes
+    return is_lock(expiring)
+
+
+def _restored_us(state: State, name: Name) -> int:
+    return state.dates.at_latest_us(state.restored_us.get(bucket_of(name), 0))
+
+
 class _Seen(NamedTuple):
     """The counters that reveal what has changed since a search began."""
 
@@ -87,19 +110,8 @@ class Due:
         return self._state.guarded_time_at(self.clock_us, self.date_us)
 
     def has_expired(self, name: Name, file: File) -> bool:
-        """Return whether a lifecycle rule deletes a current file. A rename or a restore starts its days anew."""
-        if file.deadline_us and self._spares_as_lock(file):
-            return False  # Renewals don't change its date, and its holder wouldn't be the only one any more.
-        created_us = max(file.modified_us or self._state.first_date_us, file.renamed_us)
-        created_us = max(self._state.dates.at_latest_us(created_us), self._restored_us(name))
-        expiry = first_expiry(self._state.kept.rules.lifecycle_of(name), key_of(name), file.size, created_us)
-        return expiry is not None and expiry.date_us <= self.date_us
-
-    def _spares_as_lock(self, expiring: File) -> bool:
-        cluster_version = self._state.cluster_version
-        if cluster_version < LOCK_FIELD_SINCE:
-            return cluster_version >= LIFECYCLES_SPARE_LOCKS_SINCE and LOCK_MARK in expiring.attributes
-        return is_lock(expiring)
+        """Return whether a lifecycle rule deletes a current file."""
+        return 0 < lifecycle_expiry_us(self._state, name, file) <= self.date_us
 
     def is_abandoned(self, upload: MultipartUpload) -> bool:
         """Return whether a lifecycle rule aborts an upload."""
@@ -140,7 +152,7 @@ class Due:
         key = key_of(row.name)
         size = row.size if row.flags & KEPT else None
         rules = [rule for rule in self._state.kept.rules.lifecycle_of(row.name) if rule.covers(key, size)]
-        restored_us = self._restored_us(row.name)
+        restored_us = _restored_us(self._state, row.name)
         if row.until:
             if restored_us:
                 rules = [rule for rule in rules if restored_us + rule.noncurrent_days * DAY_US <= self.date_us]
@@ -159,9 +171,6 @@ class Due:
             rule.expires_markers or (rule.days and rule.expiry_us(max(row.since_us, restored_us)) <= self.date_us)
             for rule in rules
         )
-
-    def _restored_us(self, name: Name) -> int:
-        return self._state.dates.at_latest_us(self._state.restored_us.get(bucket_of(name), 0))
 
     def _is_older(self, row: Row, age_us: int, prefix: Name) -> bool:
         if age_us > self.clock_us - row.until_clock_us:

@@ -175,7 +175,7 @@ def test_the_digests_cover_the_origin(field):
 
 def test_a_description_lacks_only_the_content_and_what_is_hidden():
     hidden = {name for name, row in FIELDS.items() if row.is_hidden}
-    assert changed_in(parse_entry(encode_entry(b"a", FILE, 0))[1]) == {"content", *hidden} - {"is_lock"}
+    assert changed_in(parse_entry(encode_entry(b"a", FILE, 0)).file) == {"content", *hidden} - {"is_lock"}
 
 
 def test_a_snapshot_and_a_dump_have_every_field_of_a_row():

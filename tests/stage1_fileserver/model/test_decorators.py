@@ -15,10 +15,11 @@ import pytest
 
 from fileserver.client import FileVersion, results
 from fileserver.model import admin, answers, blobs, commands, errors, queries, quotas, users
+from fileserver.model.keeping.fate import Fate
 from fileserver.model.values import declared_fields, frozen, value
 from fileserver.protocol import reply_parser, requests
 
-FROM_ATTRS = blobs.Blob, commands.Proposal, quotas.Quota, results.Summary
+FROM_ATTRS = blobs.Blob, commands.Proposal, quotas.Quota, results.Summary, Fate
 
 
 def declare(decorate: Any) -> Any:
@@ -87,7 +88,8 @@ def test_results_can_be_pickled_and_weakly_referenced() -> None:
 def test_the_types_keep_to_what_the_decorators_support(module: object) -> None:
     for kind in vars(module).values():
         if isinstance(kind, type) and attrs.has(kind) and kind not in FROM_ATTRS:
-            assert [*declared_fields(kind)] == [*attrs.fields_dict(kind)]
+            from_attrs = attrs.fields_dict(Fate) if issubclass(kind, Fate) else ()
+            assert [*from_attrs, *declared_fields(kind)] == [*attrs.fields_dict(kind)]
             for member in vars(kind).values():
                 function = getattr(member, "fget", member)
                 assert not inspect.isfunction(function) or "__class__" not in function.__code__.co_freevars

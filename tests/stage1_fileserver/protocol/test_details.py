@@ -6,15 +6,14 @@ import json
 
 import pytest
 
-from fileserver.model.answers import Details
 from fileserver.model.commands import Proposal, Write
+from fileserver.model.dates import date_of
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX, VERSION_MAX, File, is_changed_since
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Version, VersionKind
 from fileserver.model.metadata_table import Origin
 from fileserver.model.queries import Read
 from fileserver.protocol.details import (
     JSON_BYTES_MAX,
-    date_of,
     encode_entry,
     encode_version,
     format_date,
@@ -100,7 +99,7 @@ def test_an_entry_is_one_line_by_any_definition() -> None:
 def test_the_date_of_a_rename_decides_conditions() -> None:
     file = File(3, 0, 0, b"", modified_us=10_500_000)
     line = encode_entry(b"a", file._replace(origin=Origin(renamed_us=20_000_000).packed), 0)
-    details = Details(*parse_entry(line), 0)
+    details = parse_entry(line)
     renamed_us = details.renamed_us_of(file)
     changed = [seconds for seconds in (9, 10, 11, 19, 20) if is_changed_since(seconds, file.modified_us, renamed_us)]
     assert changed == [9, 11, 19]

@@ -10,18 +10,19 @@ from fileserver.cli.common import PlainNumber, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.file_command import FileCommand
-from fileserver.cli.fs_commands.files.listing import print_line
+from fileserver.cli.fs_commands.files.listing import describe_fate, print_line
 from fileserver.cli.fs_commands.files.targets import command_line
-from fileserver.cli.fs_commands.json_output import JSON, fields_of, json_date, print_json
+from fileserver.cli.fs_commands.json_output import JSON, fields_of, print_json
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal, visible
-from fileserver.client import LoggedChange
+from fileserver.client import FileVersion, LoggedChange
 from fileserver.client.arguments import check_version
 from fileserver.client.history.former_names import former_name, last_rename
 from fileserver.client.history.log import describe_timestamp, describe_truncation, read_log, truncated_at
 from fileserver.client.results import local_date, versioned
 from fileserver.client.session import run, versions_in
 from fileserver.model.queries import ListVersions
+from fileserver.protocol.fates import fate_as_json, json_date
 
 _HEADINGS = f"{'version':>12}  {'seconds ago':>11}  {'change':<6}  {'bytes':>13}  {'client':<12}  name"
 _NOBODY = "-"
@@ -116,7 +117,8 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
     """List a file's readable versions, newest first.
 
     Each line shows the version, state, size in bytes, date and client (-: unknown). The state is current, kept, deleted
-    (a deletion), or recent (only in the history, which will soon drop it).
+    (a deletion), or recent (only in the history, which will soon drop it). If a version is protected, or a
+    lifecycle rule will delete it, the line ends by saying so.
     """
     with cluster.connected() as client:
         found = versions_in(run(client.session.call(ListVersions(find_name(client, name)))))
@@ -141,12 +143,21 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
             optional = {key: it for key, it in (flags | {"replaced": json_date(each.replaced)}).items() if it}
             print_json(**fields_of(each), client=each.client or None, **optional)
         elif is_table:
-            print_line(f"{each.version:>12}  {state:<7}  {each.size_bytes:>13,}  {date:<32}  {author}")
+            phrases = describe_fate(each)
+            fate = f"  ({', '.join(phrases)})" if phrases else ""
+            print_line(f"{each.version:>12}  {state:<7}  {each.size_bytes:>13,}  {date:<32}  {author}{fate}")
         else:
-            print_line(f"{each.version} {state} {each.size_bytes} {date.replace(' ', 'T')} {author}")
+            fate = _fate_words(each)
+            print_line(f"{each.version} {state} {each.size_bytes} {date.replace(' ', 'T')} {author}{fate}")
     if renamed and former:
         text = shown(former.decode(), sys.stderr)
         command = command_line("versions", text)
         warn(f"version {renamed.id} was renamed from {text}; for its earlier versions, run {command}")
     elif renamed:
         warn(f"version {renamed.id} was renamed; any earlier versions are under its old name, which ls --at shows")
+
+
+def _fate_words(version: FileVersion) -> str:
+    """Return a word for each field that is set, such as ``legal_hold=true``, with a space before it."""
+    fields = fate_as_json(version).items()
+    return "".join(f" {key}={'true' if value is True else value}" for key, value in fields if value)

@@ -24,10 +24,11 @@ from fileserver.cli.terminal import is_terminal, one_line, visible
 from fileserver.cli.units import short_size
 from fileserver.client import Client, DeniedError, FileInfo, GoneError, NoSuchFileError
 from fileserver.client.history.past import check_known, is_folder_name, list_known, locate
-from fileserver.client.results import described
-from fileserver.client.session import Download, expect, run
+from fileserver.client.results import described_files
+from fileserver.client.session import Download, expect, pages_in, run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.answers import FilePage
+from fileserver.model.keeping.fate import FATE_FIELDS, Fate
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ListFiles
 from fileserver.protocol.replies import encode_listed_files
@@ -141,7 +142,7 @@ def _earlier_entries(
         return b"", [client.info(name, at=version)]
     listed = run(list_known(client.session, ListFiles(name, with_folders=not recursive), version))
     report_skipped(run(check_known(client.session, name, version, skips=skips_unknown)))
-    return name, _below(name, [described(*each) for each in listed], recursive)
+    return name, _below(name, [*described_files(pages_in(listed))], recursive)
 
 
 def _below(prefix: bytes, entries: Sequence[FileInfo], recursive: bool) -> list[FileInfo]:
@@ -219,8 +220,8 @@ def pages_of(listing: Download) -> Iterator[FilePage]:
 def _print_pages(pages: Iterator[FilePage], as_json: bool) -> None:
     files = (each for page in pages for each in page.files)
     if as_json:
-        for name, file in files:
-            print_json(**fields_of(described(name, file)))
+        for entry in described_files(pages):
+            print_json(**fields_of(entry))
     elif is_terminal(sys.stdout):
         click.secho(f"{'version':>12}  {'bytes':>13}  {'expires':>10}  name", bold=True)
         for name, file in files:
@@ -238,7 +239,7 @@ def _print_pages(pages: Iterator[FilePage], as_json: bool) -> None:
 @JSON
 @click.pass_obj
 def info(cluster: ClusterAccess, name: str, as_json: bool) -> None:
-    """Describe a file, with its date and attributes."""
+    """Describe a file, with its date, protection and attributes."""
     with cluster.connected() as client:
         file = client.info(find_name(client, name))
     if as_json:
@@ -249,12 +250,25 @@ def info(cluster: ClusterAccess, name: str, as_json: bool) -> None:
         ("path", file.path),
         ("version", file.version),
         ("size", f"{file.size_bytes} bytes"),
-        ("modified", f"{file.modified.astimezone():%Y-%m-%d %H:%M:%S %z}" if file.modified else "unknown"),
+        ("modified", _local_time(file.modified) if file.modified else "unknown"),
         ("expires", f"in {file.expires_in_seconds} s" if file.expires_in_seconds else "never"),
+        *(("fate", phrase) for phrase in describe_fate(file)),
         *(("attribute", f"{key}={text}") for key, text in file.attributes.items()),
     ]
     for label, value in rows:
         print_line(f"{label:<9}  {value}")
+
+
+def describe_fate(fate: Fate) -> list[str]:
+    """Return a phrase for each field that is set, such as ``legal hold``."""
+    fields = [(field, getattr(fate, field.name)) for field in FATE_FIELDS]
+    return [f"{field.label} {_local_time(value)}" if field.is_date else field.label for field, value in fields if value]
+
+
+def _local_time(date: datetime) -> str:
+    with suppress(OverflowError):  # East of Greenwich, the end of the year 9999 has no local time.
+        date = date.astimezone()
+    return f"{date:%Y-%m-%d %H:%M:%S %z}"
 
 
 @click.command(cls=FileCommand)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from functools import lru_cache
 from http import HTTPStatus
 from typing import Any, Final, TypeAlias, TypeVar
 
@@ -20,15 +21,18 @@ from fileserver.host.http.errors import Problem
 from fileserver.model.answers import EventPage, FilePage
 from fileserver.model.events import Event
 from fileserver.model.files import FOLDER, MICROSECONDS
+from fileserver.model.keeping.fate import NO_FATE
 from fileserver.model.keeping.kept import Instant, Partly, Unknown
 from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListFiles, Log
 from fileserver.protocol.details import format_date
+from fileserver.protocol.fates import fate_as_json
 from fileserver.protocol.reply_parser import End
 
 T = TypeVar("T")
 _ALL: Final = 10**15
 _to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
+_fate_as_json: Final = lru_cache(maxsize=64)(fate_as_json)
 Item: TypeAlias = dict[str, Any]
 
 
@@ -84,6 +88,7 @@ class _Page:
                     "size": file.size,
                     "expires_in": expires_in or None,
                     "modified": format_date(file.modified_us),
+                    **_fate_as_json(page.fates.get(name, NO_FATE)),
                 }
             )
         return files

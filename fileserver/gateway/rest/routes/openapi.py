@@ -23,6 +23,7 @@ from fileserver.gateway.rest.routes.versions import LISTED_MAX
 from fileserver.gateway.rest.transaction_steps import STEPS
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
 from fileserver.model.files import COUNTER_MAX, COUNTER_MIN, MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
+from fileserver.model.keeping.fate import FATE_FIELDS
 from fileserver.model.s3.signing import EXPIRES_SECONDS_MAX
 from fileserver.model.users import USER_BYTES_MAX
 
@@ -53,9 +54,18 @@ def _object(required: Json, **optional: Json) -> Json:
 _NAMES: Final[Json] = {"name": {**_TEXT, "description": "the escaped path, as in the line protocol"}, "path": _TEXT}
 _CLIENT: Final[Json] = {"type": ["string", "null"], "description": "who made it, if known"}
 _MODIFIED: Final[Json] = {"type": ["string", "null"], "format": "date-time", "description": "null: not known yet"}
-_FILE: Final = _object(
-    {**_NAMES, "version": _WHOLE, "size": _WHOLE, "expires_in": _NULLABLE_SECONDS, "modified": _MODIFIED}
-)
+_FATE: Final[Json] = {
+    field.name: {**(_MODIFIED if field.is_date else _BOOLEAN), "description": field.description}
+    for field in FATE_FIELDS
+}
+_DESCRIBED: Final[Json] = {
+    **_NAMES,
+    "version": _WHOLE,
+    "size": _WHOLE,
+    "expires_in": _NULLABLE_SECONDS,
+    "modified": _MODIFIED,
+}
+_FILE: Final = _object(_DESCRIBED, **_FATE)
 _DATE: Final[Json] = {"type": "string", "format": "date-time"}
 _WHEN: Final[Json] = {**_TEXT, "pattern": "^([0-9]{1,18}|[0-9]{4}-.+)$"}
 _FOLDER: Final[Json] = {**_PATH, "pattern": r"^[\s\S]*[/]$"}
@@ -63,7 +73,7 @@ _INSTANT: Final = _object(
     {"version": _WHOLE, "date": {**_MODIFIED, "description": "of the last change up to that version"}}
 )
 _VERSION: Final = _object(
-    {**_FILE["properties"], "attributes": {"type": "object", "additionalProperties": _TEXT}, "client": _CLIENT},
+    {**_DESCRIBED, "attributes": {"type": "object", "additionalProperties": _TEXT}, "client": _CLIENT},
     deleted={**_BOOLEAN, "description": "it is a deletion"},
     kept={**_BOOLEAN, "description": "a rule keeps it"},
     latest={**_BOOLEAN, "description": "it is the current version, or the deletion that is in effect"},
@@ -74,7 +84,7 @@ _VERSION: Final = _object(
     null={**_BOOLEAN, "description": "it is S3's null version"},
     retention={**_TEXT, "enum": ["governance", "compliance"], "description": "its mode under S3 Object Lock"},
     retain_until={**_DATE, "description": "when that retention ends"},
-    legal_hold={**_BOOLEAN, "description": "it has a legal hold"},
+    **_FATE,
 )
 _USAGE: Final[Json] = {
     **_NULLABLE_WHOLE,

@@ -46,6 +46,7 @@ from fileserver.model.keeping.kept import Instant, Version
 from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListAllVersions, ListVersions
 from fileserver.protocol.details import encode_version
+from fileserver.protocol.fates import fate_as_json
 
 LISTED_MAX: Final = 1000
 _PATTERNS_MAX: Final = 32
@@ -86,7 +87,7 @@ def _limit(given: Mapping[str, bytes]) -> int:
 
 def _page(key: str, versions: list[Version], following: int | str | None) -> Response:
     """Return versions as the line protocol has them. The client's parser has made their times relative to 0."""
-    items = [json.loads(encode_version(each, 0)) for each in versions]
+    items = [json.loads(encode_version(each, 0)) | fate_as_json(each.fate) for each in versions]
     return json_response({key: items, "next": following}, "no-cache")
 
 

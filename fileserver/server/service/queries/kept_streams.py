@@ -19,6 +19,7 @@ from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, Li
 from fileserver.model.rule_set import RuleSet
 from fileserver.model.users import Rights
 from fileserver.server.service.scheduler import ITEM_COST, Account, Scheduler
+from fileserver.store.queries.fates import Fates, has_fates
 from fileserver.store.queries.listings import all_versions, readable_versions
 from fileserver.store.queries.past import Past
 from fileserver.store.queries.protected import with_retention_date
@@ -78,8 +79,13 @@ class KeptStreams:
 
     def _dated(self, version: Version) -> Version:
         version = with_retention_date(version, self._clock_us, self._date_us)
+        if has_fates(self._store):
+            version = self._fates().add_to(version)
         has_date = version.kind in (VersionKind.CURRENT, VersionKind.KEPT)
         return version._replace(file=self._store.dated(version.file)) if has_date else version
+
+    def _fates(self) -> Fates:
+        return Fates(self._store, self._clock_us, self._date_us)
 
     def _charge(self, steps: int) -> None:
         self._account.cost += steps * _STEP_COST
@@ -108,7 +114,9 @@ class KeptStreams:
                 if gone:
                     return gone
             self._charge(2 * _STEPS)
-            yield FilePage([(name, store.dated(file)) for name, file in files], self._clock_us)
+            fates = self._fates()
+            found = {name: fates.of(name, file.version) for name, file in files} if has_fates(store) else {}
+            yield FilePage([(name, store.dated(file)) for name, file in files], self._clock_us, found)
         return None
 
     def instant(self, query: FindInstant) -> Pages:

@@ -29,6 +29,7 @@ from fileserver.model.errors import (
 )
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
+from fileserver.model.keeping.fate import NO_FATE
 from fileserver.model.keeping.kept import At
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.s3.buckets import BucketSettings, is_bucket
@@ -41,6 +42,7 @@ from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller, guarded
 from fileserver.server.service.queries.links import LinkSigner
 from fileserver.store.commands.lock_handlers import visible_claims
+from fileserver.store.queries.fates import Fates, has_fates
 from fileserver.store.queries.listings import find_version
 from fileserver.store.queries.past import Past
 from fileserver.store.queries.protected import with_retention_date
@@ -200,7 +202,14 @@ class Reader:
         found = self.read(caller, name, version, "info", with_content=False)
         if not isinstance(found, Contents):
             return found
-        return answers.Details(name, self.with_details(name, found.file), found.clock_us)
+        fate = NO_FATE
+        if has_fates(self._store) and name.startswith(self._access.rights(caller).read):  # Not for the public.
+            fate = self.fates().of(name, found.file.version)
+        return answers.Details(name, self.with_details(name, found.file), found.clock_us, fate)
+
+    def fates(self) -> Fates:
+        """Return the fates of all versions at this moment."""
+        return Fates(self._store, self._backend.clock_us(), self._backend.latest_date_us())
 
     def _find_file(self, caller: Caller, identity: int) -> answers.Details | Error | None:
         name = self._store.table.name_of(identity)
@@ -241,6 +250,8 @@ class Reader:
             return NOT_FOUND
         clock_us = self._backend.clock_us()
         version = with_retention_date(version, clock_us, self._backend.latest_date_us())
+        if has_fates(self._store):
+            version = self.fates().add_to(version)
         return answers.FoundVersion(version._replace(file=self._store.dated(version.file)), clock_us)
 
     def _read_many(self, caller: Caller, names: tuple[Name, ...]) -> Files | Error | None:

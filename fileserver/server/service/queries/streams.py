@@ -52,6 +52,7 @@ from fileserver.server.service.queries.kept_streams import KeptStreams, Pages
 from fileserver.server.service.queries.reader import Reader
 from fileserver.server.service.scheduler import ITEM_COST, Scheduler
 from fileserver.store.formats.dumped_rows import dumped_row
+from fileserver.store.queries.fates import has_fates
 from fileserver.store.tables.files.views import StoreView
 from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import History
@@ -235,14 +236,19 @@ class Streams:
         readable = self._access.rights(caller).read
         public_view = self._store.buckets.public_view
         is_public = not all(is_within(each, readable) for each in prefixes)
+        fates = self._reader.fates() if query.with_details and has_fates(self._store) else None
         with closing(self._store.table.view_by_path(prefixes, start)) as view:
             read = partial(view.next_entries, prefix=query.prefix) if query.with_folders else view.next_slice
             while left and (files := read(min(items, left))):
                 left -= len(files)
                 caller.account.cost += cost * len(files)
+                found = {}
+                if fates is not None:  # The public learns nothing about rules and protection.
+                    own = [(name, it) for name, it in files if name.startswith(readable)] if is_public else files
+                    found = fates.of_current_files(own)
                 if is_public:
                     files = [(name, it if name.startswith(readable) else public_view(name, it)) for name, it in files]
-                yield from self._pages(caller, query, FilePage(files, clock_us))
+                yield from self._pages(caller, query, FilePage(files, clock_us, found))
         return None
 
     def _pages(self, caller: Caller, query: ListFiles | Dump, whole: FilePage) -> Iterator[FilePage]:
@@ -257,7 +263,7 @@ class Streams:
             size += metadata_bytes(name, file.attributes)
             if size >= PAGE_BYTES or count == len(whole.files):
                 caller.account.cost += size // _METADATA_BYTES_PER_COST
-                yield FilePage(page, whole.clock_us)
+                yield FilePage(page, whole.clock_us, whole.fates)
                 page = []
                 size = 0
 

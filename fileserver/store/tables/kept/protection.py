@@ -9,7 +9,7 @@ shorten or prolong it. Only a date that a client has named depends on wall clock
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.model.files import DATE_US_MAX, File, Name
@@ -17,6 +17,7 @@ from fileserver.model.keeping.kept import DAY_US, UNPROTECTED, KeepRule, Protect
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.schema import INT64_MAX
 from fileserver.model.skew import TOLERANCE_US
+from fileserver.store.tables.date_table import PROBATION_US
 from fileserver.store.tables.kept.row import CURRENT, TOMBSTONE, Row
 from fileserver.store.tables.kept.rule_table import RuleTable
 
@@ -59,6 +60,59 @@ def protection_left_us(rules: Iterable[KeepRule], row: Row, now: GuardedTime) ->
                 return INDEFINITE_US
             left_us = max(left_us, rule.age_us - _age_us(row, now))
     return left_us
+
+
+class ProtectionEnd(NamedTuple):
+    """When the protection of a version ends, as clients are told."""
+
+    date_us: int = 0
+    """The earliest date at which the version can be removed, apart from a legal hold; 0 if that has come."""
+    awaits_replacement: bool = False
+    """Whether the days of a locked rule haven't started yet. The date then assumes that they start now."""
+    is_held: bool = False
+
+
+NO_END: Final = ProtectionEnd()
+
+
+def protection_end(rules: Sequence[KeepRule], row: Row, now: GuardedTime, date_us: int) -> ProtectionEnd:
+    """Express `protection_left_us` as a date, given the present one. This is `NO_END` just if nothing is left."""
+    if not protection_left_us(rules, row, now):
+        return NO_END
+    ends_us = [0]
+    awaits_replacement = is_held = False
+    for rule in rules:
+        if rule.protection.has_object_lock:
+            is_held = row.protection.is_held
+            ends_us.append(_retention_end_us(row.protection, now, date_us))
+        if rule.protection.is_locked_for(row.name):
+            awaits_replacement = bool(row.flags & CURRENT)
+            ends_us.append(_locked_end_us(rule, row, now, date_us))
+    return ProtectionEnd(min(max(ends_us), DATE_US_MAX), awaits_replacement, is_held)
+
+
+def _retention_end_us(protection: Protection, now: GuardedTime, date_us: int) -> int:
+    left_us = retention_left_us(protection, now)
+    if not left_us:
+        return 0
+    end_us = retained_until_us(protection, now.clock_us, date_us)
+    if end_us > date_us:
+        return end_us
+    # A pause has postponed the end, or the guarded date lags behind a leap, which it does for the probation at most.
+    return date_us + min(left_us, PROBATION_US)
+
+
+def _locked_end_us(rule: KeepRule, row: Row, now: GuardedTime, date_us: int) -> int:
+    if rule.days is None:
+        return DATE_US_MAX
+    if row.flags & CURRENT:
+        return date_us + rule.age_us
+    period = Protection(
+        until_us=row.until_us + rule.age_us,
+        until_clock_us=row.until_clock_us + rule.age_us,
+        is_date_estimated=not now.ages_by_date,
+    )
+    return _retention_end_us(period, now, date_us)
 
 
 def _age_us(row: Row, now: GuardedTime) -> int:
