@@ -2,6 +2,7 @@
 
 import { ask } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
+import { jsonErrorPosition } from "./json_syntax.js";
 import { lineAt } from "./numbered_field.js";
 
 const OUTER_MARKER = /^(<{7}|>{7})( |$)/m;
@@ -35,7 +36,7 @@ export function findMistake(path, text, before, hadConflicts) {
   return {
     title: "Save invalid JSON?",
     detail: `This file was valid JSON, but no longer parses: ${error}`,
-    position: jsonErrorPosition(text, error),
+    position: jsonErrorPosition(text),
   };
 }
 
@@ -67,19 +68,4 @@ function jsonError(text) {
   } catch (error) {
     return error.message.replace(QUOTED_CONTEXT, "");
   }
-}
-
-/** Not all messages include a position, so search for the shortest prefix that fails in the same way. */
-function jsonErrorPosition(text, error) {
-  const digits = /at position (\d+)/.exec(error)?.[1];
-  if (digits !== undefined) return Number(digits);
-  if (error === jsonError("")) return text.length; // The text ends too early.
-  let tooShort = 0;
-  let longEnough = text.length;
-  while (longEnough - tooShort > 1) {
-    const middle = (tooShort + longEnough) >> 1;
-    if (jsonError(text.slice(0, middle)) === error) longEnough = middle;
-    else tooShort = middle;
-  }
-  return tooShort;
 }
