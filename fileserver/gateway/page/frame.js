@@ -1,7 +1,7 @@
 /** The bar at the top: the views, the connection, and the user's name. */
 
 import { emblem } from "./emblem.js";
-import { judge } from "./health.js";
+import { currentHealth, isOutage } from "./health.js";
 import { attempt } from "./parts/dialogs.js";
 import { element, fill, setText } from "./parts/elements.js";
 import { icon } from "./parts/icons.js";
@@ -45,20 +45,14 @@ export function createFrame(page, { OverviewView, FilesView, ChangesView, AdminV
   let title = "";
   const showHealth = () => {
     const { state } = page.cluster;
-    const health = state && judge(state);
+    const health = currentHealth(page);
     fill(home, emblem(state?.servers, health?.leader), element("span", {}, state?.cluster ?? "Quintet"));
-    const isBad = health?.level === "bad" || page.servers.state === "unreachable";
+    const isBad = health?.level === "bad";
     document.title = `${isBad ? "⚠ " : ""}${title} · ${state?.cluster ?? "Quintet"}`;
   };
   const showConnection = () => {
-    const { state, currentId } = page.servers;
-    const server = currentId === null ? "" : ` to server ${currentId}`;
-    const text = {
-      connected: `Connected${server}`,
-      searching: "Looking for another server…",
-      unreachable: "No server can be reached. Trying again…",
-    }[state];
-    connection.className = state;
+    const { level, text } = describeConnection(page);
+    connection.className = level;
     setText(connection, text);
   };
   const showUser = () => {
@@ -73,8 +67,10 @@ export function createFrame(page, { OverviewView, FilesView, ChangesView, AdminV
     user.hidden = rights.isSignedOut && !rights.mayChangeIn(""); // A name only labels changes.
   };
   page.rights.addEventListener("change", showRights);
-  page.cluster.addEventListener("change", showHealth);
-  page.servers.addEventListener("change", () => (showConnection(), showHealth()));
+  for (const source of [page.cluster, page.servers]) {
+    source.addEventListener("change", showConnection);
+    source.addEventListener("change", showHealth);
+  }
   page.settings.addEventListener("change", showUser);
   showHealth();
   showConnection();
@@ -91,4 +87,12 @@ export function createFrame(page, { OverviewView, FilesView, ChangesView, AdminV
       showHealth();
     },
   };
+}
+
+function describeConnection(page) {
+  const { state, currentId } = page.servers;
+  if (isOutage(page)) return { level: "bad", text: "Unavailable" };
+  if (state === "searching") return { level: "warn", text: "Looking for another server…" };
+  if (currentId === null) return { level: "", text: "Connecting…" };
+  return { level: "good", text: `Connected to server ${currentId}` };
 }

@@ -2,32 +2,57 @@
 
 import { plural } from "./parts/format.js";
 
+const UNREACHABLE = {
+  level: "bad",
+  title: "The cluster can't be reached",
+  detail: "No server answers, or too few are up. The page keeps trying.",
+  leader: null,
+  isOutage: true,
+};
+
 /** Return whether a server can serve requests. */
 export function isUp({ status }) {
   return status !== null && !status.failure;
 }
 
+/** Return what `judge` says about the cluster, unless the page has lost contact with it; null until either is known. */
+export function currentHealth({ cluster, servers }) {
+  if (servers.state === "unreachable") return UNREACHABLE;
+  return cluster.state && judge(cluster.state);
+}
+
+/** Return whether files can't even be read, so that whatever the page shows may be outdated. */
+export function isOutage(page) {
+  return Boolean(currentHealth(page)?.isOutage);
+}
+
+/** Return each problem that the servers report once, the critical ones first. */
+export function problemsOf(servers) {
+  const reported = servers.flatMap(({ status }) => status?.problems ?? []);
+  const problems = [...new Map(reported.map((each) => [each.message, each])).values()];
+  return problems.sort((one, other) => (other.severity === "critical") - (one.severity === "critical"));
+}
+
 /**
- * Judge the cluster: `{level, title, detail, leader, spare}`. The level is `good`, `warn` or `bad`, and `spare` is how
- * many more servers can fail.
+ * Judge the cluster: `{level, title, detail, leader, isOutage, isReported}`. The level is `good`, `warn` or `bad`.
+ * With `isReported`, only `problemsOf` says what is wrong.
  */
-export function judge({ servers: all }) {
+function judge({ servers: all }) {
   const servers = all.filter(({ voter }) => voter); // The others only keep copies.
   const up = servers.filter(isUp);
   const down = servers.filter((server) => !isUp(server));
   const majority = Math.floor(servers.length / 2) + 1;
   const spare = up.length - majority;
   const leader = electedBy(servers);
-  const answer = (level, title, detail) => ({ level, title, detail, leader, spare: Math.max(0, spare) });
+  const answer = (level, title, detail) => ({ level, title, detail, leader });
+  const outage = (title, detail) => ({ ...answer("bad", title, detail), isOutage: true });
   if (spare < 0) {
-    return answer(
-      "bad",
+    return outage(
       "Too many servers are down",
       `${names(down)} can't serve. Nothing can be read or changed until ${majority} of ${servers.length} servers are up.`,
     );
   }
-  if (leader === null)
-    return answer("bad", "No server leads", "Requests wait until the servers have elected a leader.");
+  if (leader === null) return outage("No server leads", "Requests wait until the servers have elected a leader.");
   if (up.some(({ status }) => status.read_only)) {
     return answer(
       "bad",
@@ -58,8 +83,10 @@ export function judge({ servers: all }) {
     spare === 0
       ? "This cluster has no server to spare."
       : `${spare} of ${servers.length} servers can fail without harm.`;
-  if (all.some(({ status }) => status?.problems?.length > 0))
-    return answer("warn", "Something needs attention", `A server reports a problem, which admins see here. ${most}`);
+  if (problemsOf(all).length > 0) {
+    const detail = `A server reports a problem, which admins see in the overview. ${most}`;
+    return { ...answer("warn", "Something needs attention", detail), isReported: true };
+  }
   return answer("good", "All is well", most);
 }
 

@@ -2,6 +2,7 @@
 
 import { currentAddress } from "./addresses.js";
 import { AdminView } from "./admin/view.js";
+import { createBanner } from "./banner.js";
 import { ChangesView } from "./changes/view.js";
 import { Cluster } from "./connection/cluster.js";
 import { History } from "./connection/history.js";
@@ -65,6 +66,7 @@ function restart() {
 }
 
 const frame = createFrame(page, { OverviewView, FilesView, ChangesView, AdminView });
+createBanner(page);
 handleShortcuts(page);
 addEventListener("hashchange", route);
 addEventListener("beforeunload", (event) => {

@@ -31,7 +31,7 @@ export class AdminView {
       Mounts: (each) => count(each.mounts),
       Locks: (each) => count(each.locks),
     }),
-    locks: new Table("Locks", "Nobody holds a lock.", {
+    locks: new Table("Locks", "No client holds a lock. Retention and legal holds are shown on each file, under Files.", {
       File: (each) => each.path,
       User: who,
       Address: (each) => each.address || "–",

@@ -3,6 +3,7 @@
 import { fileAddress } from "../addresses.js";
 import { WHAT } from "../file/versions.js";
 import { shownPath } from "../files/paths.js";
+import { isOutage } from "../health.js";
 import { element, setText } from "../parts/elements.js";
 import { ago, exactTime, plural, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
@@ -35,7 +36,9 @@ export class ChangesView {
       this.#summary,
     );
     const { signal } = this.#closed;
-    page.history.addEventListener("change", () => this.show(), { signal });
+    for (const source of [page.history, page.cluster, page.servers]) {
+      source.addEventListener("change", () => this.show(), { signal });
+    }
     const timer = setInterval(() => this.#list.refresh(), 1000);
     signal.addEventListener("abort", () => clearInterval(timer));
   }
@@ -45,12 +48,14 @@ export class ChangesView {
   }
 
   show() {
-    const { changes, keepsHistory, skipped, problem } = this.#page.history;
+    const { changes, isReady, keepsHistory, skipped } = this.#page.history;
+    const problem = isOutage(this.#page) ? "The cluster is unavailable." : this.#page.history.problem;
     const words = this.#filter.value.toLowerCase().split(/\s+/).filter(Boolean);
     const isWanted = ({ path, client }) => words.every((word) => `${path} ${client}`.toLowerCase().includes(word));
     const shown = words.length > 0 ? changes.filter(isWanted) : changes;
     this.#list.set(shown);
     if (problem) return setText(this.#summary, `The changes can't be listed: ${problem}`);
+    if (!isReady) return setText(this.#summary, "Loading…");
     const none = keepsHistory
       ? "No changes to show yet. They appear here as they are made."
       : "This cluster keeps no history.";

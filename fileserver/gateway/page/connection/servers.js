@@ -4,6 +4,8 @@
  * Events: `change` when `state` or `currentId` may have changed.
  */
 
+import { sentence } from "../parts/format.js";
+
 const PROBE_TIMEOUT_MS = 3000;
 const SEARCH_AGAIN_MS = 1000;
 const BUSY_TRIES = 5;
@@ -197,11 +199,6 @@ async function probe(server, isLearned, clusterId) {
     if (![found, ...predecessors].includes(clusterId)) throw new Error(`${server.base} leads to another cluster`);
   }
   return server;
-}
-
-/** Turn an explanation into a sentence. Servers send it in lower case and without a full stop. */
-function sentence(text) {
-  return `${text[0].toUpperCase()}${text.slice(1)}${/[.!?]$/.test(text) ? "" : "."}`;
 }
 
 /** Return the explanation in a problem (RFC 9457), or any other short text. */

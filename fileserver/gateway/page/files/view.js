@@ -2,6 +2,7 @@
 
 import { folderAddress, pastAddress } from "../addresses.js";
 import { FilePanel } from "../file/panel.js";
+import { isOutage } from "../health.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { count, plural, size } from "../parts/format.js";
 import { icon, iconButton } from "../parts/icons.js";
@@ -39,6 +40,7 @@ export class FilesView {
   #selection = new Selection(() => this.#showSelection());
   #order = "name";
   #isReversed = false;
+  #isOutage = false;
   #closed = new AbortController();
   #search = element("input", {
     id: "search",
@@ -145,6 +147,9 @@ export class FilesView {
     page.uploads.acceptDrops(this.element, () => this.#folder, signal);
     page.history.addEventListener("change", (event) => event.detail === null && this.#update(), { signal });
     page.rights.addEventListener("change", () => this.#update(), { signal });
+    for (const source of [page.cluster, page.servers]) {
+      source.addEventListener("change", () => isOutage(page) !== this.#isOutage && this.#update(), { signal });
+    }
     const timer = setInterval(() => this.list.refresh(), 1000);
     signal.addEventListener("abort", () => clearInterval(timer));
     this.#showOrder();
@@ -283,8 +288,10 @@ export class FilesView {
     }
     const listing = this.#everything ?? this.#listing;
     const entries = this.#sorted(isSearching ? listing.search(this.#search.value) : listing.entries);
-    const isEmpty = entries.length === 0 && listing.isComplete;
-    this.#showEmpty(isEmpty, isSearching);
+    this.#isOutage = isOutage(this.#page);
+    const problem = this.#isOutage ? "The cluster is unavailable." : (listing.problem ?? history.problem);
+    const isEmpty = entries.length === 0 && (listing.isComplete || problem !== null);
+    this.#showEmpty(isEmpty, isSearching, problem);
     this.list.set(entries);
     this.#selection.keepWithin(entries);
     // The row of a new or renamed file appears only when the watch reports it.
@@ -292,8 +299,7 @@ export class FilesView {
       this.list.activate(this.#wantedKey);
       this.#wantedKey = null;
     }
-    const problem = listing.problem ?? history.problem;
-    if (problem) setText(this.#summary, `The files can't be listed: ${problem}`);
+    if (problem) setText(this.#summary, isEmpty ? "" : `This list may be out of date. ${problem}`);
     else if (!listing.isComplete) setText(this.#summary, `Loading: ${count(listing.loaded)} so far…`);
     else setText(this.#summary, isSearching ? `${plural(entries.length, "file")} found` : summaryOf(entries));
     for (const [name, button] of Object.entries(this.#folderTools)) {
@@ -349,15 +355,17 @@ export class FilesView {
     fill(this.#path, isSearching ? element("span", {}, "Search in all folders") : parts);
   }
 
-  #showEmpty(isEmpty, isSearching) {
+  #showEmpty(isEmpty, isSearching, problem) {
     this.#empty.hidden = !isEmpty;
     this.list.element.hidden = isEmpty;
     this.#head.hidden = isEmpty;
     const mayAdd = this.#page.rights.mayChangeIn(this.#folder);
-    const kind = isSearching ? "search" : `folder ${mayAdd} ${this.#folder}`;
+    const kind = problem ?? (isSearching ? "search" : `folder ${mayAdd} ${this.#folder}`);
     if (!isEmpty || this.#empty.dataset.shown === kind) return; // A button that is replaced can't be pressed.
     this.#empty.dataset.shown = kind;
-    if (isSearching) {
+    if (problem) {
+      fill(this.#empty, element("h2", {}, "The files can't be listed"), element("p", {}, problem));
+    } else if (isSearching) {
       const hint = "Every word must occur in the path. Patterns such as *.json work too.";
       fill(this.#empty, element("h2", {}, "Nothing found"), element("p", {}, hint));
     } else if (!mayAdd) {

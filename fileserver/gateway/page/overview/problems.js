@@ -1,6 +1,8 @@
 /** The problems that the servers report. Only admins see them, since nobody else can follow the advice. */
 
+import { problemsOf } from "../health.js";
 import { element, fill } from "../parts/elements.js";
+import { sentence } from "../parts/format.js";
 
 export class ProblemList {
   #shown = "";
@@ -12,11 +14,8 @@ export class ProblemList {
     this.#items,
   );
 
-  /** Show each problem once, the critical ones first. */
   show(servers, isAdmin) {
-    const reported = servers.flatMap(({ status }) => status?.problems ?? []);
-    const problems = isAdmin ? [...new Map(reported.map((each) => [each.message, each])).values()] : [];
-    problems.sort((one, other) => (other.severity === "critical") - (one.severity === "critical"));
+    const problems = isAdmin ? problemsOf(servers) : [];
     const text = JSON.stringify(problems);
     // Filling the list again would drop the selection of somebody who copies a command.
     if (text !== this.#shown) fill(this.#items, problems.map(item));
@@ -29,7 +28,7 @@ function item({ severity, message, advice }) {
   return element(
     "li",
     { class: severity === "critical" ? "bad" : "warn" },
-    element("strong", {}, `${message[0].toUpperCase()}${message.slice(1)}.`),
+    element("strong", {}, sentence(message)),
     " ",
     advice.split("`").map((part, at) => (at % 2 ? element("code", {}, part) : part)),
   );

@@ -1,7 +1,7 @@
 /** The first view: how the cluster is, how busy it is, and what its servers do. */
 
 import { emblem } from "../emblem.js";
-import { judge } from "../health.js";
+import { currentHealth } from "../health.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { milliseconds, rate } from "../parts/format.js";
 import { Chart } from "./chart.js";
@@ -61,7 +61,7 @@ export class OverviewView {
         this.#standbys,
       ),
     );
-    for (const source of [page.cluster, page.rights]) {
+    for (const source of [page.cluster, page.servers, page.rights]) {
       source.addEventListener("change", () => this.show(), { signal: this.#closed.signal });
     }
   }
@@ -73,7 +73,7 @@ export class OverviewView {
   show() {
     const { state, samples } = this.#page.cluster;
     if (state === null) return;
-    const { level, title, detail, leader } = judge(state);
+    const { level, title, detail, leader } = currentHealth(this.#page);
     this.#problems.show(state.servers, this.#page.rights.isAdmin);
     this.#hero.className = `hero ${level}`;
     fill(this.#picture, emblem(state.servers, leader, { hasNumbers: true }));

@@ -76,3 +76,8 @@ export function milliseconds(value) {
 export function rate(value) {
   return value > 0 && value < 9.95 ? value.toFixed(1) : count(Math.round(value));
 }
+
+/** Turn an explanation into a sentence. Servers send it in lower case and without a full stop. */
+export function sentence(text) {
+  return `${text[0].toUpperCase()}${text.slice(1)}${/[.!?]$/.test(text) ? "" : "."}`;
+}
