@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -13,12 +13,15 @@ from fileserver.client.arguments import encode_client
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError
+from fileserver.client.history.past import AnySession
 from fileserver.model import answers
 from fileserver.model.commands import SetKey, SetUser
 from fileserver.model.queries import CheckSecret, GetStatus, ListUsers
 from fileserver.model.status import ServerStatus
-from fileserver.model.users import ANYONE, NO_PERMISSIONS, REQUESTS, Permission, Rights, User
+from fileserver.model.users import ANYONE, BACKUP_LEVELS, NO_PERMISSIONS, REQUESTS, Permission, Rights, User
 from fileserver.model.versions import EMPTY_PERMISSIONS_SINCE, REVOCATIONS_RECORDED_SINCE
+
+ANYONE_HAS_NO_SECRET: Final = "the user anyone stands for clients that don't sign in, so it can't have a secret"
 
 
 @attrs.frozen
@@ -40,6 +43,8 @@ class Plan(NamedTuple):
     commands: list[SetUser | SetKey]
     new_token: str | None
     warnings: list[str]
+    adds_user: bool
+    adds_first_user: bool
 
 
 class SecretState(NamedTuple):
@@ -61,7 +66,7 @@ async def plan_user(session: Session, wanted: WantedUser, caller: str | None) ->
     """Compare a user with the wanted state, and change nothing. Raises BadRequestError for an unusable secret."""
     name = encode_client(wanted.name)
     if name == ANYONE and (wanted.token is not None or wanted.key is not None):
-        raise BadRequestError("the user anyone stands for clients that don't sign in, so it can't have a secret")
+        raise BadRequestError(ANYONE_HAS_NO_SECRET)
     users = await _list_users(session)
     old = users.get(name)
     token = await _if_new(session, wanted.name, wanted.token, is_key=False)
@@ -82,10 +87,41 @@ async def plan_user(session: Session, wanted: WantedUser, caller: str | None) ->
         commands.reverse()  # A new token signs the caller out, so it has to come last.
     warnings = []
     if old is not None and commands:
-        warnings = await _check_version(session, old, wanted, sets_secret=bool(token or key))
+        warnings = await _check_version(session, old, wanted.permissions, sets_secret=bool(token or key))
     if not (token and key):
         warnings += _promotion_warnings(users, name, wanted.permissions)
-    return Plan(commands, token, warnings)
+    return Plan(commands, token, warnings, adds_user=old is None, adds_first_user=not users)
+
+
+async def plan_permissions(
+    session: AnySession, name: str, permissions: tuple[Permission, ...], *, exists: bool | None
+) -> Plan:
+    """Plan to create a user, or to replace its permissions for files. Its other settings stay, such as for backups.
+
+    ``exists`` says which of the two to attempt. With None, that depends on whether the caller sees the user.
+    """
+    encoded = encode_client(name)
+    users = await _list_users(session)
+    old = users.get(encoded)
+    if exists is None:
+        exists = old is not None
+    if not exists:
+        token = None if encoded == ANYONE else random_token()
+        lines = [b"%b %b" % each for each in permissions]
+        addition = SetUser(encoded, b"\n".join([*lines, token_setting(token or "")]), exists=False)
+        return Plan([addition], token, [], adds_user=True, adds_first_user=not users)
+
+    warnings = []
+    is_needed = True
+    if old is not None:
+        permissions += tuple(each for each in old.permissions if each[0] in BACKUP_LEVELS)
+        await _check_version(session, old, permissions, sets_secret=False)
+        warnings = _promotion_warnings(users, encoded, permissions)
+        # Everybody sees their own user, so only the store can refuse a caller who manages nobody.
+        is_caller_admin = any(Rights.of(each.permissions).cover(old.permissions) for each in users.values())
+        is_needed = {*permissions} != {*old.permissions} or not is_caller_admin
+    change = SetUser(encoded, b"\n".join(_permission_lines(permissions)), exists=True)
+    return Plan([change] if is_needed else [], None, warnings, adds_user=False, adds_first_user=False)
 
 
 async def promotion_warnings(session: Session, name: str, permissions: Sequence[Permission]) -> list[str]:
@@ -93,7 +129,7 @@ async def promotion_warnings(session: Session, name: str, permissions: Sequence[
     return _promotion_warnings(await _list_users(session), encode_client(name), permissions)
 
 
-async def _list_users(session: Session) -> dict[bytes, User]:
+async def _list_users(session: AnySession) -> dict[bytes, User]:
     listed = expect(answers.Users, await session.call(ListUsers(is_complete=True)))
     return {user.name: user for user in listed.users}
 
@@ -111,13 +147,16 @@ def _promotion_warnings(users: Mapping[bytes, User], name: bytes, permissions: S
     return []
 
 
-async def _check_version(session: Session, old: User, wanted: WantedUser, *, sets_secret: bool) -> list[str]:
+async def _check_version(
+    session: AnySession, old: User, permissions: Sequence[Permission], *, sets_secret: bool
+) -> list[str]:
     """Refuse a change that the cluster version doesn't allow, and return warnings about what it can't check."""
     status = expect(answers.Status, await session.call(GetStatus()))
     version = ServerStatus.parse(status.values).cluster_version
-    if version < EMPTY_PERMISSIONS_SINCE and old.permissions and not wanted.permissions:
+    if version < EMPTY_PERMISSIONS_SINCE and old.permissions and not permissions:
+        name = old.name.decode(errors="replace")
         raise BadRequestError(
-            f"removing all permissions of {wanted.name} needs cluster version {EMPTY_PERMISSIONS_SINCE}, and the "
+            f"removing all permissions of {name} needs cluster version {EMPTY_PERMISSIONS_SINCE}, and the "
             f"cluster uses {version}: list the permissions that it should keep, or remove the user"
         )
     if version < REVOCATIONS_RECORDED_SINCE and sets_secret:
@@ -147,11 +186,16 @@ def _default_limit(name: bytes, old: User | None, caller: User | None) -> int:
     return caller.requests_per_second
 
 
+def _permission_lines(permissions: Sequence[Permission]) -> list[bytes]:
+    """Return the lines of the settings that replace all of a user's permissions."""
+    return [b"%b %b" % each for each in permissions] or [NO_PERMISSIONS]
+
+
 def _differences(old: User, wanted: WantedUser, limit: int, new_token: str | None) -> list[bytes]:
     """Return the lines of the settings that have to change."""
     settings = []
     if {*old.permissions} != {*wanted.permissions}:
-        settings = [b"%b %b" % each for each in wanted.permissions] or [NO_PERMISSIONS]
+        settings = _permission_lines(wanted.permissions)
     if limit != old.requests_per_second:
         settings.append(b"%b %d" % (REQUESTS, limit))
     if new_token is not None:

@@ -17,6 +17,7 @@ from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError
+from fileserver.client.history.past import AnySession
 from fileserver.client.session import rule_set_in
 from fileserver.model import answers, users
 from fileserver.model.commands import Proposal, RemoveUser, ReplaceSecret, SetKey, SetQuota, SetUser
@@ -63,7 +64,7 @@ class Quota:
 class AsyncUsers:
     """The users of a cluster. All methods can raise DeniedError, and BadRequestError for wrong names."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: AnySession) -> None:
         self._session = session
 
     async def list(self) -> Sequence[User]:

@@ -31,6 +31,7 @@ from fileserver.gateway.rest.routes import (
     overviews,
     rules,
     transactions,
+    users,
     versions,
 )
 from fileserver.gateway.rest.routes.openapi import DESCRIPTION
@@ -98,6 +99,11 @@ class RestApi:
             "/revert/*": {"POST": versions.revert_file},
             "/share/*": {"POST": links.share},
             "/rules": {**_readable(rules.list_rules), "PUT": rules.set_rule, "DELETE": rules.end_rule},
+            "/users": _readable(users.list_all),
+            "/users/*": {"PUT": users.put, "DELETE": users.remove},
+            "/users/*/key": {"POST": users.new_key},
+            "/users/*/token": {"POST": users.new_token},
+            "/users/*/revoke": {"POST": users.revoke},
             "/log": _readable(lists.list_changes),
             "/log/*": _readable(history.read_change),
             "/replaced": _readable(history.find_replaced),
@@ -142,10 +148,7 @@ class RestApi:
         method = request.method
         if path in probes.PATHS or (method, path) == ("OPTIONS", "/"):  # Some load balancers send the latter.
             return await self._probe(request)
-        route = path
-        if route not in self._routes:
-            first_segment = path[: path.find("/", 1) + 1]
-            route = first_segment + "*"
+        route = self._route_of(request, path)
         handlers = self._routes.get(route)
         if handlers is None:
             raise problems.nothing_at(path)
@@ -178,6 +181,14 @@ class RestApi:
                     if server.client == error.error.address:
                         return Response(HTTPStatus.TEMPORARY_REDIRECT, {"Location": request.url_at(server.http)})
             raise
+
+    def _route_of(self, request: Request, path: str) -> str:
+        if path.startswith("/users/"):
+            return users.route_of(request)
+        if path in self._routes:
+            return path
+        first_segment = path[: path.find("/", 1) + 1]
+        return first_segment + "*"
 
     def _destination_refusal(self, request: Request) -> str | None:
         """Refuse a ``Destination`` unless it names no host or one of this cluster. A redirect leaves it as it was."""

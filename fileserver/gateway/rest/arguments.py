@@ -14,6 +14,7 @@ from fileserver.host.http.errors import Problem
 from fileserver.model.commands import KEEP_EXPTIME
 from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX, Exptime, Name
 from fileserver.model.names import is_too_long, name_of, path_of, stem_of, stored_name
+from fileserver.model.s3.links import Endpoint
 from fileserver.model.users import USER_BYTES_MAX, Author
 
 _DIGITS_MAX: Final = 18
@@ -30,6 +31,14 @@ FOLDER_WITH_CONTENT: Final = "a path that ends in a slash is a folder, which has
 def path_of_url(request: Request) -> str:
     """Return the decoded path of a request, for finding its route."""
     return unquote(request.raw_path.decode("latin-1"))
+
+
+def own_host(request: Request) -> str:
+    """Return the name or address by which the client reaches this machine."""
+    try:
+        return Endpoint.parse(f"http://{request.headers.get('host', '')}").address.host
+    except ValueError:
+        return "localhost"
 
 
 def parameters(request: Request, *known: str) -> Mapping[str, bytes]:

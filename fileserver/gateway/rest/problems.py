@@ -21,6 +21,8 @@ _PASSING: Final = (HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
 _STATUS_OF_REASONS: Final = {
     errors.Reason.SKIPPED_VERSION: HTTPStatus.NOT_FOUND,
     errors.Reason.FUTURE_VERSION: HTTPStatus.NOT_FOUND,
+    errors.Reason.NO_USER: HTTPStatus.NOT_FOUND,
+    errors.Reason.NO_ADMIN: HTTPStatus.CONFLICT,
     errors.Reason.IS_CURRENT: HTTPStatus.CONFLICT,
     errors.Reason.IN_USE: HTTPStatus.CONFLICT,
     errors.Reason.PROTECTED: HTTPStatus.CONFLICT,

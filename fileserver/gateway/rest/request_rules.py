@@ -29,6 +29,7 @@ _READS: Final = ("GET", "HEAD")
 """These may ignore a range or a cache's validator, since their status then says that the response is complete."""
 _CHANGING_GETS: Final = ("GET /set", "GET /delete")
 _PUT: Final = "PUT /files/*"
+_PUT_USER: Final = "PUT /users/*"
 _EDITS: Final = (_PUT, "GET /set", "POST /files/*", "PATCH /files/*")
 _TRANSFERS: Final = ("MOVE /files/*", "COPY /files/*")
 _ON_ONE_FILE: Final = (
@@ -37,7 +38,7 @@ _ON_ONE_FILE: Final = (
     *("GET /files/*", "HEAD /files/*", "DELETE /files/*", "GET /delete", "POST /revert/*"),
 )
 _WITH_EXPIRY: Final = (*_EDITS, "POST /share/*", "POST /locks/*", "PATCH /locks/*")
-_WITH_BODY: Final = frozenset((_PUT, "POST /files/*", "POST /transaction", "POST /locks/*", "POST /session"))
+_WITH_BODY: Final = frozenset((_PUT, _PUT_USER, "POST /files/*", "POST /transaction", "POST /locks/*", "POST /session"))
 _WITH_PLACEHOLDER: Final = ("DELETE", "MOVE", "COPY")
 _PLACEHOLDERS: Final = (b"{}", b"null", b'""')
 """What JSON clients send if their caller passes no data."""
@@ -49,9 +50,9 @@ _ONE_FILE: Final = "conditions are for /files/<path>, whereas a transaction take
 _WHOLE_FILE: Final = "a part of a file can't be changed, but POST with ?append adds to its end"
 _RULES: Final = {
     "expires-in": _Rule("use PATCH /files/<path> to set an expiry", _WITH_EXPIRY),
-    "if-match": _Rule(_ONE_FILE, _ON_ONE_FILE),
+    "if-match": _Rule(_ONE_FILE, (*_ON_ONE_FILE, _PUT_USER)),
     "if-unmodified-since": _Rule(_ONE_FILE, _ON_ONE_FILE),
-    "if-none-match": _Rule(_ONE_FILE, (*_READS, *_ON_ONE_FILE)),
+    "if-none-match": _Rule(_ONE_FILE, (*_READS, *_ON_ONE_FILE, _PUT_USER)),
     # Some clients add this header to every request to defeat caches, and RFC 9110 says that a change must ignore it.
     "if-modified-since": _Rule(_ONE_FILE, (*_READS, *_ON_ONE_FILE), harmless_value="0"),
     "if-range": _Rule("changes take If-Match", _READS),
@@ -97,7 +98,8 @@ def check_headers(request: Request, operation: str) -> None:
         rule = _RULES[name]
         is_honoured = operation in rule.operations or request.method in rule.operations
         if not is_honoured and not _is_harmless(request, operation, name):
-            why = f"{operation.replace('*', '<path>')} doesn't take {name.title()}, so leave it out; {rule.advice}"
+            placeholder = "<name>" if " /users/" in operation else "<path>"
+            why = f"{operation.replace('*', placeholder)} doesn't take {name.title()}, so leave it out; {rule.advice}"
             raise Problem(HTTPStatus.BAD_REQUEST, why)
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shlex
 import sys
 from collections.abc import Callable
@@ -23,18 +22,20 @@ from fileserver.cli.outcome import CHANGED_JSON
 from fileserver.cli.terminal import is_terminal, one_line, visible
 from fileserver.cli.units import Count, Size, WholeDuration
 from fileserver.client import BadRequestError, Client, DeniedError
+from fileserver.client.access.prefix_mistakes import prefix_warning
 from fileserver.client.access.provisioning import WantedUser, plan_user, promotion_warnings, state_of_secret
-from fileserver.client.access.users import User, permission_settings
+from fileserver.client.access.user_listing import list_users
+from fileserver.client.access.users import permission_settings
 from fileserver.client.arguments import encode_client, encode_prefix
 from fileserver.client.session import expect, run
 from fileserver.host.process.programs import as_typed
 from fileserver.model.answers import Status
 from fileserver.model.commands import Proposal, RevokeSecrets, SetKey
 from fileserver.model.errors import Reason
-from fileserver.model.queries import GetRights, ListSecrets
+from fileserver.model.queries import GetRights
 from fileserver.model.users import ANYONE, Permission, Settings
 
-_ANYONE: Final = User(ANYONE.decode(), (), (), (), has_token=False, requests_per_second=0)
+_ANYONE: Final = ANYONE.decode()
 _FOR_BACKUPS: Final = ("backup", "backup_keys")
 _FROM: Final = click.option(
     "--from",
@@ -98,17 +99,9 @@ def _permissions(command: Callable[..., None]) -> Any:
 
 
 def warn_unless_folder(subject: str, prefix: str) -> None:
-    """Warn of a prefix that was probably meant as a folder. One that ends in a separator is deliberate."""
-    if start := re.match(r"\.?/|s3://", prefix):
-        folder = prefix[start.end() :] or "''"
-        warn(f"warning: {subject} {prefix} covers only names that begin with {start[0]}; you may mean {folder}")
-    elif "*" in prefix.rstrip("*"):
-        warn(f"warning: in {subject} {prefix} the * is no wildcard but part of the name; name a folder instead")
-    elif prefix.endswith("*"):
-        folder = prefix.rstrip("*") or "''"
-        warn(f"warning: in {subject} {prefix} the * is no wildcard but part of the name; for all files, use {folder}")
-    elif prefix and not prefix.endswith(("/", "-", "_", ".", ":")):
-        warn(f"warning: {subject} {prefix} also covers names such as {prefix}2/; for only the folder, use {prefix}/")
+    """Warn of a prefix that was probably meant as a folder."""
+    if warning := prefix_warning(subject, prefix):
+        warn(f"warning: {warning}")
 
 
 def shown_prefix(prefix: bytes) -> str:
@@ -135,27 +128,15 @@ def users(cluster: ClusterAccess, as_json: bool) -> None:
             _list_users(client, as_json)
 
 
-def _as_row(user: User) -> dict[str, Any]:
-    return {key: value for key, value in attrs.asdict(user).items() if value or key not in _FOR_BACKUPS}
-
-
 def _list_users(client: Client, as_json: bool) -> None:
-    found = client.users.list()
-    public = list[tuple[str, bytes]]()
-    with suppress(DeniedError):  # A user without any permission can still list itself.
-        public += client.users.public()
-    secrets: dict[str, Any] = {**expect(Status, run(client.session.call(ListSecrets()))).values}
-    if is_terminal(sys.stdout) and not found:
+    listing = run(list_users(client.session))
+    if is_terminal(sys.stdout) and not listing.users:
         click.echo("there are no users: everybody may do everything", err=True)
     if as_json:
-        rows = {user.name: _as_row(user) | secrets.get(user.name, {}) for user in found}
-        for level, prefix in public:
-            anyone = rows.setdefault(_ANYONE.name, _as_row(_ANYONE) | {"has_key": False, "old_secrets": []})
-            anyone[level] = (*anyone.get(level, ()), prefix)
-        for row in rows.values():
+        for row in listing.as_json():
             print_json(**row)
         return
-    for user in found:
+    for user in listing.users:
         name = one_line(user.name, sys.stdout)
         for level, prefixes in (("read", user.read), ("write", user.write), ("admin", user.admin)):
             for prefix in prefixes:
@@ -164,10 +145,10 @@ def _list_users(client: Client, as_json: bool) -> None:
             print(name, "backup-keys" if user.backup_keys else "backup")
         if user.requests_per_second:
             print(name, "requests", user.requests_per_second)
-        if own := secrets.get(user.name):
+        if own := listing.secrets.get(user.name):
             _print_secrets(name, own, has_token=user.has_token)
-    for level, prefix in public:
-        print(_ANYONE.name, level, shown_prefix(prefix))
+    for level, prefix in listing.public:
+        print(_ANYONE, level, shown_prefix(prefix))
 
 
 def _print_secrets(name: str, own: dict[str, Any], *, has_token: bool) -> None:
@@ -199,7 +180,7 @@ def add(cluster: ClusterAccess, name: str, certificate: bool, file: str | None, 
     permissions.
     """
     chosen = _chosen_token(file, certificate=certificate)
-    has_token = not certificate and name != _ANYONE.name
+    has_token = not certificate and name != _ANYONE
     with cluster.connected() as client:
         try:
             is_first = _check_first_user(client, name, permissions)
@@ -285,7 +266,7 @@ def set_user(
             name,
             _as_stored(permissions),
             permissions.get("requests_per_second"),
-            has_token=not certificate and name != _ANYONE.name,
+            has_token=not certificate and name != _ANYONE,
             token=chosen,
             key=chosen_key,
         )
@@ -439,7 +420,7 @@ def _remove_all(client: Client) -> bool:
 
 
 def _remove(client: Client, name: str, *, if_exists: bool) -> bool:
-    if name == _ANYONE.name:
+    if name == _ANYONE:
         _warn_of_public_files(client)
     try:
         client.users.remove(name)

@@ -1,7 +1,7 @@
 """``/openapi.json``: describes the routes for programs and their authors.
 
 ``/session`` isn't among them. It is for the web page, whose cookie replaces the header that programs send. Nor are
-the page's other routes (:mod:`fileserver.gateway.rest.routes.overviews`).
+the page's other routes (:mod:`fileserver.gateway.rest.routes.overviews` and ``/buckets``).
 
 Client generators support only a part of OpenAPI. So each value has one type, each integer a format, and each pattern
 matches the whole value. ``test_generated_clients.py`` runs the generators.
@@ -40,6 +40,8 @@ _PATH: Final[Json] = {"type": "string", "minLength": 1, "maxLength": PATH_BYTES_
 _NULLABLE_SECONDS: Final[Json] = {**_NULLABLE_WHOLE, "minimum": 1, "description": "null: never"}
 _TAG: Final = r'((W/)?"[!#-~]*"|[0-9]+)'
 _TAGS: Final[Json] = {"type": "string", "pattern": rf"^(\*|{_TAG}(, {_TAG})*)$"}
+_STAR: Final[Json] = {"type": "string", "pattern": "^[*]$"}
+_USER_NAME: Final[Json] = {"type": "string", "minLength": 1, "maxLength": USER_BYTES_MAX}
 _BINARY: Final[Json] = {"schema": {**_TEXT, "format": "binary"}}
 _ANYTHING: Final[Json] = {"application/octet-stream": _BINARY, "*/*": _BINARY}
 """A file can have any type, but generators return bytes only for the first of these."""
@@ -106,6 +108,35 @@ _RULE: Final = _object(
         "locked": {**_BOOLEAN, "description": "whether each version is protected for the rule's days"},
         "object_lock": {**_BOOLEAN, "description": "whether the prefix is a bucket with S3 Object Lock"},
         "unlocked": {"type": "array", "items": _TEXT, "description": "longer prefixes that the operator has unlocked"},
+    }
+)
+_TEXTS: Final[Json] = {"type": "array", "items": _TEXT}
+_PREFIXES: Final[Json] = {**_TEXTS, "description": "prefixes of names; the empty one stands for all files"}
+_GRANTS: Final[Json] = {"read": _PREFIXES, "write": _PREFIXES, "admin": _PREFIXES}
+_SET_DATE: Final[Json] = {**_MODIFIED, "description": "when the secret was set; null if unknown, or if there is none"}
+_OLD_SECRET: Final = _object({"kind": {**_TEXT, "enum": ["key", "token"]}, "set": _SET_DATE, "ends": _DATE})
+_USER: Final = _object(
+    {
+        "name": _TEXT,
+        **_GRANTS,
+        "has_token": _BOOLEAN,
+        "has_key": _BOOLEAN,
+        "requests_per_second": {**_WHOLE, "description": "the rate limit per server; 0: none"},
+        "old_secrets": {"type": "array", "items": _OLD_SECRET, "description": "replaced secrets that still work"},
+    },
+    token_set=_SET_DATE,
+    key_set=_SET_DATE,
+    backup={**_BOOLEAN, "description": "the user may take backups"},
+    backup_keys={**_BOOLEAN, "description": "those backups may contain the S3 keys"},
+)
+_WARNINGS: Final[Json] = {"warnings": {**_TEXTS, "description": "likely mistakes, for people to read"}}
+_S3_SETTINGS: Final = _object(
+    {
+        "key": {**_TEXT, "description": "the secret key"},
+        "access_key": {**_TEXT, "description": "the user's name"},
+        "endpoint": {"type": ["string", "null"], "description": "the URL of an S3 port; null if there is none"},
+        "region": _TEXT,
+        "addressing_style": _TEXT,
     }
 )
 _LINK: Final = _object({"url": {**_TEXT, "format": "uri"}, "expires_in": _SECONDS})
@@ -193,6 +224,8 @@ _PROBLEMS: Final[Json] = {
     "504": _problem("It isn't known whether the change was made. With an Idempotency-Key, repeat the request."),
     "507": _problem("A quota would be exceeded."),
 }
+_NO_USER: Final = _problem("There is no such user.")
+_LAST_ADMIN: Final = _problem("Nobody would be an admin of all files.")
 
 
 def _operation(summary: str, responses: Json, *errors: str, parameters: tuple[str, ...] = (), **others: Any) -> Json:
@@ -263,6 +296,9 @@ _HEADER_PARAMETERS: Final = (
 )
 _PARAMETERS: Final[Json] = {
     "name": _parameter("path", "name", "The path of a file. `/` may be left as it is.", _PATH, required=True),
+    "user": _parameter("path", "user", "A user's name. Percent-encode `/` too.", _USER_NAME, required=True),
+    "if_user_exists": _header("If-Match", "`*`: only change an existing user.", _STAR),
+    "if_user_is_new": _header("If-None-Match", "`*`: only create a new user.", _STAR),
     "version": _query("version", "Read the file as this change left it.", _WHOLE),
     "at": _query("at", "Show the state at this version or date. That needs a rule.", _WHEN),
     "skip_unknown": _query("skip_unknown", "Leave out files that aren't known at `at`.", _BOOLEAN),
@@ -561,6 +597,39 @@ _OPERATIONS: Final[Json] = {
     "DELETE /rules endRule": _operation(
         "End a rule; its versions stay", {"204": _empty("Ended.")}, "404", "409", "504", parameters=("rule_prefix",)
     ),
+    "GET /users listUsers": _operation(
+        "List the users that you may manage, and yourself",
+        {"200": _ok("The users, by name.", _list_of("users", "User", {}))},
+    ),
+    "PUT /users/{user} setUser": _operation(
+        "Create a user, or replace its permissions",
+        {
+            "200": _ok("Replaced. Secrets, the rate limit and backup permissions stay.", _json(_object(_WARNINGS))),
+            "201": _ok("Created. The token can't be shown again.", _json(_object(_WARNINGS, token=_TEXT))),
+            "409": _LAST_ADMIN,
+        },
+        *("408", "412", "413", "415", "504"),
+        parameters=("if_user_exists", "if_user_is_new"),
+        requestBody={"required": True, "content": _json({"$ref": "#/components/schemas/Permissions"})},
+    ),
+    "DELETE /users/{user} removeUser": _operation(
+        "Remove a user", {"204": _empty("Removed."), "404": _NO_USER, "409": _LAST_ADMIN}, "504"
+    ),
+    "POST /users/{user}/key newKey": _operation(
+        "Replace a user's S3 key",
+        {"200": _ok("The key, which can't be shown again.", _json(_S3_SETTINGS)), "404": _NO_USER},
+        "504",
+    ),
+    "POST /users/{user}/token newToken": _operation(
+        "Replace a user's token",
+        {"200": _ok("The token, which can't be shown again.", _json(_object({"token": _TEXT}))), "404": _NO_USER},
+        "504",
+    ),
+    "POST /users/{user}/revoke revokeSecrets": _operation(
+        "Revoke a user's S3 key, share links, overlapping secrets and join tokens",
+        {"204": _empty("Revoked. The current token stays valid."), "404": _NO_USER},
+        "504",
+    ),
     "GET /log listChanges": _operation(
         "List changes, oldest first",
         {"200": _ok("The changes.", _list_of("changes", "Change", {}, truncated_at=_TRUNCATED_AT))},
@@ -602,8 +671,8 @@ _OPERATIONS: Final[Json] = {
     "GET /metrics getMetrics": _probe("Measurements for Prometheus", _PLAIN),
 }
 """By method, path and ``operationId``. Generated clients name their methods after the ids, so never change one."""
-_PLACEHOLDERS: Final = {"{name}": "name", "{version}": "change"}
-"""The key in `_PARAMETERS` for what a path can end in."""
+_PLACEHOLDERS: Final = {"{name}": "name", "{version}": "change", "{user}": "user"}
+"""The key in `_PARAMETERS` for each placeholder in a path."""
 
 
 def _paths() -> Json:
@@ -613,7 +682,7 @@ def _paths() -> Json:
         method, path, operation_id = key.split()
         operation = {"operationId": operation_id, **description}
         item = paths.setdefault(path, {})
-        if parameter := _PLACEHOLDERS.get(path.rpartition("/")[2]):
+        if parameter := next(filter(None, map(_PLACEHOLDERS.get, path.split("/"))), None):
             # Generators would put a parameter of the whole path after the operation's own arguments.
             operation["parameters"] = [{"$ref": f"#/components/parameters/{parameter}"}, *operation["parameters"]]
         if method in ("MOVE", "COPY"):
@@ -642,6 +711,8 @@ DESCRIPTION: Final[Json] = {
             "FileEntry": _FILE,
             "Version": _VERSION,
             "Rule": _RULE,
+            "User": _USER,
+            "Permissions": {"type": "object", "properties": _GRANTS, "minProperties": 1, "additionalProperties": False},
             "Change": _CHANGE,
             "Server": _SERVER,
             "Problem": _PROBLEM,

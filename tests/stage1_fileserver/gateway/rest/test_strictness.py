@@ -12,7 +12,7 @@ from tests.support.gateway import Web
 pytestmark = pytest.mark.full
 DATE = "Sun, 06 Nov 1994 08:49:37 GMT"
 OPERATIONS = [
-    (method.upper(), route.format(name="strict", version=1), operation)
+    (method.upper(), route.format(name="strict", version=1, user="strict"), operation)
     for route, item in DESCRIPTION["paths"].items()
     for method, operation in (item | item.get("x-additionalOperations", {})).items()
     if "parameters" in operation

@@ -1,0 +1,184 @@
+"""``/users``: what ``bin/fs users`` does. The store decides who may do it, and writes the audit log."""
+
+from __future__ import annotations
+
+import json
+import sys
+from http import HTTPStatus
+from typing import Any, Final
+from urllib.parse import unquote_to_bytes
+
+from fileserver.client.access.prefix_mistakes import prefix_warning
+from fileserver.client.access.provisioning import ANYONE_HAS_NO_SECRET, Plan, plan_permissions
+from fileserver.client.access.user_listing import list_users
+from fileserver.client.access.users import AsyncUsers
+from fileserver.client.arguments import encode_client, encode_prefix
+from fileserver.client.errors import BadRequestError
+from fileserver.client.session import status_in
+from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest import bodies
+from fileserver.gateway.rest.arguments import own_host, parameters
+from fileserver.gateway.rest.responses import json_response
+from fileserver.gateway.s3.api.buckets import REGION
+from fileserver.gateway.upstreams import Upstream
+from fileserver.host.http.errors import Problem
+from fileserver.model.commands import RevokeSecrets
+from fileserver.model.errors import Reason
+from fileserver.model.queries import GetStatus
+from fileserver.model.s3.links import Endpoint
+from fileserver.model.users import ANYONE, LEVELS, Permission
+
+_ROUTE: Final = "/users/*"
+_FIELDS: Final = {level.decode(): level for level in LEVELS}
+_EXAMPLE: Final = '{"read": ["conf/"], "write": ["logs/"], "admin": []}'
+_ATTEMPTS: Final = 4
+_STILL_OPEN: Final = "everybody can still read and write all files without signing in, until you remove the user anyone"
+
+
+def route_of(request: Request) -> str:
+    """Return the route of a path below ``/users/``. A slash in a name is percent-encoded, so it begins no action."""
+    _, first, *below = request.raw_path.decode("latin-1").split("/")
+    return "/".join([_ROUTE, *below[1:]]) if first == "users" else ""
+
+
+async def list_all(request: Request, upstream: Upstream) -> Response:
+    """List the users that the sender may manage, and the sender."""
+    parameters(request)
+    listing = await list_users(upstream)
+    return json_response({"users": listing.as_json()}, "no-store")
+
+
+async def put(request: Request, upstream: Upstream) -> Response:
+    """Create a user, or replace its permissions."""
+    name = _name(request)
+    must_exist = _must_exist(request)
+    permissions = await _receive_permissions(request)
+    plan = await _set_permissions(upstream, name, permissions, must_exist)
+    warnings = [*plan.warnings, *_prefix_warnings(permissions)]
+    if plan.adds_first_user:
+        warnings.append(_STILL_OPEN)
+    token = {"token": plan.new_token} if plan.new_token else {}
+    response = json_response({**token, "warnings": warnings}, "no-store")
+    if plan.adds_user:
+        response.status = HTTPStatus.CREATED
+    return response
+
+
+async def remove(request: Request, upstream: Upstream) -> Response:
+    """Remove a user."""
+    await AsyncUsers(upstream).remove(_name(request))
+    return Response(HTTPStatus.NO_CONTENT, {})
+
+
+async def new_token(request: Request, upstream: Upstream) -> Response:
+    """Replace a user's token."""
+    name = _name_with_secrets(request)
+    return json_response({"token": await AsyncUsers(upstream).new_token(name)}, "no-store")
+
+
+async def new_key(request: Request, upstream: Upstream) -> Response:
+    """Replace a user's S3 key, and return it with the other settings of an S3 client."""
+    name = _name_with_secrets(request)
+    s3_url = status_in(await upstream.call(GetStatus())).s3_url  # Asked first, so that its failure loses no key.
+    endpoint = None if s3_url is None else str(Endpoint.parse(s3_url).seen_from(own_host(request)))
+    key = await AsyncUsers(upstream).new_key(name)
+    settings = {"access_key": name, "endpoint": endpoint, "region": REGION, "addressing_style": "path"}
+    return json_response({"key": key, **settings}, "no-store")
+
+
+async def revoke(request: Request, upstream: Upstream) -> Response:
+    """Revoke a user's S3 key, share links, overlapping secrets and join tokens."""
+    await upstream.change(RevokeSecrets(encode_client(_name(request))))
+    return Response(HTTPStatus.NO_CONTENT, {})
+
+
+def _name(request: Request) -> str:
+    """Return the user in the URL, which takes no parameters. Raises Problem."""
+    parameters(request)
+    name = unquote_to_bytes(request.raw_path.split(b"/")[2])
+    if name in (b"", b"*"):  # The store takes these for all users.
+        raise Problem(HTTPStatus.BAD_REQUEST, "name one user in the URL, as in /users/anna")
+    return encode_client(name).decode()
+
+
+def _name_with_secrets(request: Request) -> str:
+    name = _name(request)
+    if name.encode() == ANYONE:
+        raise Problem(HTTPStatus.BAD_REQUEST, ANYONE_HAS_NO_SECRET)
+    return name
+
+
+def _must_exist(request: Request) -> bool | None:
+    """Return whether the conditions require an existing user or a new one; None without a condition."""
+    conditions = {name: request.headers[name] for name in ("if-match", "if-none-match") if name in request.headers}
+    if not conditions:
+        return None
+    if [*conditions.values()] != ["*"]:
+        why = "users have no ETag; send either If-None-Match: * to only create one, or If-Match: * to only change one"
+        raise Problem(HTTPStatus.BAD_REQUEST, why)
+    return "if-match" in conditions
+
+
+async def _set_permissions(
+    upstream: Upstream, name: str, permissions: tuple[Permission, ...], must_exist: bool | None
+) -> Plan:
+    """Plan the change and make it. Plan again if another client has added or removed the user in between."""
+    exists = must_exist
+    for _ in range(_ATTEMPTS):
+        plan = await plan_permissions(upstream, name, permissions, exists=exists)
+        try:
+            for command in plan.commands:
+                await upstream.change(command)
+        except BadRequestError as error:
+            if error.reason is Reason.NO_ADMIN and plan.adds_first_user:
+                why = 'the first user has to be an admin of all files, other than anyone: send {"admin": [""]}'
+                raise Problem(HTTPStatus.CONFLICT, why) from None
+            if error.reason not in (Reason.USER_EXISTS, Reason.NO_USER):
+                raise
+            if must_exist is not None:
+                raise Problem(HTTPStatus.PRECONDITION_FAILED, error.reason.text()) from None
+            exists = error.reason is Reason.USER_EXISTS
+        else:
+            return plan
+    raise Problem(HTTPStatus.CONFLICT, f"nothing was changed: other clients keep adding and removing {name}; try again")
+
+
+async def _receive_permissions(request: Request) -> tuple[Permission, ...]:
+    """Return the permissions in the body. Raises Problem for anything else in it."""
+    body = await bodies.receive(request, sys.maxsize)
+    if body.rest is not None:
+        why = f"a user's permissions are limited to {bodies.SMALL_BYTES_MAX} bytes; grant fewer, shorter prefixes"
+        raise Problem(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, why)
+    permissions = [
+        (_FIELDS[field], prefix) for field, value in _fields(body.content) for prefix in _prefixes(field, value)
+    ]
+    return tuple(dict.fromkeys(permissions))
+
+
+def _fields(body: bytes) -> tuple[tuple[str, Any], ...]:
+    try:
+        pairs = json.loads(body.decode("utf-8-sig"), object_pairs_hook=tuple)  # Pairs reveal a repeated field.
+    except (ValueError, RecursionError):
+        pairs = None
+    if type(pairs) is not tuple or not pairs:
+        raise Problem(HTTPStatus.BAD_REQUEST, f"the body must be JSON with at least one of the lists in {_EXAMPLE}")
+    seen = set()
+    for field, _ in pairs:
+        if field not in _FIELDS:
+            why = f"unknown field {field[:50]!a}; the fields here are: {', '.join(_FIELDS)}"
+            raise Problem(HTTPStatus.BAD_REQUEST, why)
+        if field in seen:
+            raise Problem(HTTPStatus.BAD_REQUEST, f"the field {field} is there twice")
+        seen.add(field)
+    return pairs
+
+
+def _prefixes(field: str, value: Any) -> list[bytes]:
+    if type(value) is not list or not all(type(each) is str for each in value):
+        raise Problem(HTTPStatus.BAD_REQUEST, f"{field} must be a list of prefixes, as in {_EXAMPLE}")
+    return [*map(encode_prefix, value)]
+
+
+def _prefix_warnings(permissions: tuple[Permission, ...]) -> list[str]:
+    warnings = (prefix_warning(level.decode(), prefix.decode()) for level, prefix in permissions)
+    return [*filter(None, warnings)]
