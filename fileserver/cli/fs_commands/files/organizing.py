@@ -83,12 +83,19 @@ def mv(cluster: ClusterAccess, sources: Sequence[str], target: str, dry_run: boo
 
     Files keep their dates, attributes and expiry, and overwrite existing files. A folder of up to 5,000 files moves
     atomically, and a larger one in batches.
+
+    Retention rules, quotas, permissions and bucket settings don't move with a folder. mv names those that it leaves
+    behind, and on a terminal asks first.
     """
     refuse_local_target(cluster, sources, target)
     with cluster.connected() as client:
         job = _Job(client, "move", dry_run, as_json)
         selections = _aimed(client, job.select(sources, _file, _folder), sources, target)
         _check_clashes(client, selections, leaving={name for each in selections for name in each.names})
+        if folders := [(each.prefix, each.target) for each in selections if each.is_folder]:
+            from fileserver.cli.fs_commands.files import left_behind  # noqa: PLC0415 - only folders need these imports
+
+            left_behind.announce_left_behind(client, folders, is_dry_run=dry_run)
         job.run(selections)
 
 

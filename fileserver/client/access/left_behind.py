@@ -1,0 +1,197 @@
+"""The settings that a folder leaves behind when it moves, for ``bin/fs mv`` and the web page.
+
+A setting is left behind if it applies to some of the folder's names, and no equal one applies to their new names. So it
+can belong to the folder, to a prefix within it, or to a prefix around it.
+"""
+
+from __future__ import annotations
+
+import os.path
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, Literal, NamedTuple
+
+from fileserver.client.access.prefix_settings import PrefixSettings, read_settings
+from fileserver.client.core.messages import expect
+from fileserver.client.history.past import AnySession
+from fileserver.model.files import Name
+from fileserver.model.keeping.kept import KeepRule
+from fileserver.model.keeping.lifecycle import LifecycleRule
+from fileserver.model.names import path_of
+from fileserver.model.queries import GetBucket
+from fileserver.model.s3.buckets import BucketSettings, bucket_of
+from fileserver.model.users import GET, LEVELS, Rights, is_within
+
+_CORS: Final = "cors"
+_DOCUMENTS: Final = {
+    _CORS: "the CORS rules",
+    "encryption": "the default encryption",
+    "ownershipControls": "the ownership controls",
+    "publicAccessBlock": "the public access block",
+    "tagging": "the tags",
+}
+"""By the name of S3's subresource. A policy is reported through the permissions that it grants."""
+
+
+class Move(NamedTuple):
+    """A folder and its new name, each with its final slash."""
+
+    source: Name
+    target: Name
+
+    def affected(self, prefix: Name) -> tuple[Name, Name] | None:
+        """Return the old and the new prefix of the moved names that a prefix covers; None if it covers none."""
+        if self.source.startswith(prefix):
+            return self.source, self.target
+        if prefix.startswith(self.source):
+            return prefix, self.target + prefix.removeprefix(self.source)
+        return None
+
+
+class Setting(NamedTuple):
+    """A setting that stays with its prefix."""
+
+    kind: Literal["rule", "quota", "permission", "bucket"]
+    prefix: Name
+    text: str
+    """A phrase that names it, such as "the quota for logs/"."""
+
+
+class LeftBehind(NamedTuple):
+    """What some moves leave behind."""
+
+    settings: list[Setting]
+    is_complete: bool
+    """False if there may be others that the caller can't see."""
+
+
+async def find_left_behind(session: AnySession, moves: Sequence[Move]) -> LeftBehind:
+    """Return what moves would leave behind. The work doesn't depend on the number of files. Raises ClientError."""
+    names = [name for move in moves for name in move]
+    common = os.path.commonprefix(names) or b""  # noqa: RUF071 - these are not local paths
+    settings = await read_settings(session, common[: common.rfind(b"/") + 1])
+    documents = await _read_documents(session, settings, moves)
+    found: list[Setting] = []
+    for move in moves:
+        for find in (_rules, _object_lock, _quotas, _permissions, _public_access, _lifecycle_rules):
+            found += find(settings, move)
+        found += _documents(documents, move)
+    return LeftBehind([*dict.fromkeys(found)], settings.sees_all)
+
+
+async def _read_documents(
+    session: AnySession, settings: PrefixSettings, moves: Sequence[Move]
+) -> dict[Name, Mapping[str, str]]:
+    """Return the documents of the buckets that folders leave or enter. Only a bucket's admins may read them."""
+    crossing = [move for move in moves if bucket_of(move.source) != bucket_of(move.target)]
+    buckets = {bucket_of(name) for move in crossing for name in move}
+    documents = {}
+    for bucket in sorted(filter(settings.is_admin_of, buckets)):
+        documents[bucket] = expect(BucketSettings, await session.call(GetBucket(bucket))).documents
+    return documents
+
+
+def _rules(settings: PrefixSettings, move: Move) -> Iterator[Setting]:
+    for rule in settings.rules.values():
+        if (affected := move.affected(rule.prefix)) is None:
+            continue
+        old, new = affected
+        if rule.protection.is_locked_for(old):
+            next_lock = settings.locked_rule(new)
+            if next_lock is None or next_lock.age_us < rule.age_us:
+                text = f"the locked retention rule for {_shown(rule.prefix)} ({_limits(rule)})"
+                yield Setting("rule", rule.prefix, text)
+        elif rule is settings.keeping_rule(old):
+            next_rule = settings.keeping_rule(new)
+            if next_rule is None or (next_rule.age_us, next_rule.versions) != (rule.age_us, rule.versions):
+                yield Setting("rule", rule.prefix, f"the retention rule for {_shown(rule.prefix)} ({_limits(rule)})")
+
+
+def _limits(rule: KeepRule) -> str:
+    limits = [_counted(count, unit) for count, unit in ((rule.days, "day"), (rule.versions, "version")) if count]
+    return ", ".join(limits) or "all versions"
+
+
+def _counted(count: float, unit: str) -> str:
+    return f"1 {unit}" if count == 1 else f"{count:.10g} {unit}s"
+
+
+def _object_lock(settings: PrefixSettings, move: Move) -> Iterator[Setting]:
+    rule = settings.object_lock_rule(move.source)
+    if rule is None:
+        return
+    next_rule = settings.object_lock_rule(move.target)
+    if next_rule is None or _default_retention(next_rule) != _default_retention(rule):
+        days = rule.protection.default_days
+        default = f" (default retention: {_counted(days, 'day')})" if days else ""
+        yield Setting("bucket", rule.prefix, f"Object Lock for {_shown(rule.prefix)}{default}")
+
+
+def _default_retention(rule: KeepRule) -> tuple[int, int]:
+    return rule.protection.default_mode, rule.protection.default_days
+
+
+def _quotas(settings: PrefixSettings, move: Move) -> Iterator[Setting]:
+    for quota in settings.quotas.values():
+        if (affected := move.affected(quota.prefix)) is None:
+            continue
+        _, new = affected
+        next_limits = [(each.bytes_max, each.files_max) for each in settings.quotas_of(new)]
+        if (quota.bytes_max, quota.files_max) not in next_limits:
+            yield Setting("quota", quota.prefix, f"the quota for {_shown(quota.prefix)}")
+
+
+def _permissions(settings: PrefixSettings, move: Move) -> Iterator[Setting]:
+    for user in settings.users.values():
+        granted = [
+            (level, prefix, affected) for level, prefix in user.permissions if (affected := move.affected(prefix))
+        ]
+        if not granted:
+            continue
+        rights = Rights.of(user.permissions)
+        prefixes_of = dict(zip(LEVELS, (rights.read, rights.write, rights.admin), strict=True))
+        for level, prefix, (_, new) in granted:
+            if not is_within(new, prefixes_of[level]):
+                name = user.name.decode(errors="replace")
+                yield Setting("permission", prefix, f"the {level.decode()} permission of {name} for {_shown(prefix)}")
+
+
+def _public_access(settings: PrefixSettings, move: Move) -> Iterator[Setting]:
+    policy = settings.public_in(move.source)
+    next_policy = settings.public_in(move.target)
+    moved_files = [(GET, name) for name in policy.public_files if name.startswith(move.source)]
+    for level, prefix in (*policy.public, *moved_files):
+        if (affected := move.affected(prefix)) is None:
+            continue
+        _, new = affected
+        if not next_policy.allows(level, new):
+            yield Setting("bucket", prefix, f"the bucket policy that makes {_shown(prefix)} public")
+
+
+def _lifecycle_rules(settings: PrefixSettings, move: Move) -> Iterator[Setting]:
+    next_prefixes: dict[LifecycleRule, list[Name]] = {}
+    for prefix, rule in settings.lifecycle_in(move.target):
+        next_prefixes.setdefault(_actions(rule), []).append(prefix)
+    for prefix, rule in settings.lifecycle_in(move.source):
+        if (affected := move.affected(prefix)) is None:
+            continue
+        _, new = affected
+        if not new.startswith(tuple(next_prefixes.get(_actions(rule), ()))):
+            yield Setting("bucket", prefix, f"the lifecycle rule {rule.id!r} for {_shown(prefix)}")
+
+
+def _actions(rule: LifecycleRule) -> LifecycleRule:
+    return rule._replace(id="", prefix="", spelling="")
+
+
+def _documents(documents: Mapping[Name, Mapping[str, str]], move: Move) -> Iterator[Setting]:
+    bucket = bucket_of(move.source)
+    own = documents.get(bucket, {})
+    next_documents = documents.get(bucket_of(move.target), {})
+    relevant = _DOCUMENTS if move.source == bucket else (_CORS,)  # The others describe only the bucket itself.
+    for name in relevant:
+        if own.get(name) and own[name] != next_documents.get(name):
+            yield Setting("bucket", bucket, f"{_DOCUMENTS[name]} of {_shown(bucket)}")
+
+
+def _shown(prefix: Name) -> str:
+    return path_of(prefix).decode(errors="replace") or "all files"
