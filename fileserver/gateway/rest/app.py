@@ -19,6 +19,7 @@ from fileserver.gateway.rest.authentication import Authenticator, principal_of
 from fileserver.gateway.rest.lock_saved_places import SavedPlaces
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes import (
+    buckets,
     commands,
     counters,
     files,
@@ -121,6 +122,9 @@ class RestApi:
             "/page/*": _readable(page.file),
             "/rights": _readable(overviews.rights),
             "/sizes": _readable(overviews.folder_sizes),
+            "/left-behind": _readable(overviews.left_behind),
+            "/buckets": _readable(buckets.list_settings),
+            "/buckets/*": {"PUT": partial(buckets.create, config=config)},
             "/admin": _readable(partial(overviews.admin_view, tls=tls)),
             "/cluster": _readable(ClusterStates(config, server_id, upstreams, tls).respond),
         }

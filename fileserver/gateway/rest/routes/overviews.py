@@ -1,28 +1,32 @@
-"""What only the web page asks: the user's rights, the sizes of folders, and an admin's view of the cluster."""
+"""What only the web page asks: the user's rights, folders' sizes, what a move leaves behind, and an admin's view."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
 from functools import partial
+from http import HTTPStatus
 from ssl import SSLContext
 from typing import Any, Final
 
+from fileserver.client.access.left_behind import Move, find_left_behind
 from fileserver.client.errors import ClientError
 from fileserver.client.session import KnownServers, Session, expect, rule_set_in, status_in
 from fileserver.gateway.asyncio_channel import open_channel
 from fileserver.gateway.asyncio_driver import AsyncioDriver
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest.arguments import Prefix, parameters
+from fileserver.gateway.rest.arguments import Prefix, checked_name, parameters
 from fileserver.gateway.rest.authentication import principal_of
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.upstreams import STATUS_SECONDS, Upstream, ask_member, ask_status
+from fileserver.host.http.errors import Problem
 from fileserver.host.monitoring.top import combine, is_active
 from fileserver.model import queries
 from fileserver.model.admin import Top
 from fileserver.model.answers import FilePage, Quotas, Status, Users
 from fileserver.model.files import Name
 from fileserver.model.names import path_of
+from fileserver.model.quotas import Quota
 from fileserver.model.status import ServerStatus
 
 SIZED_FILES_MAX: Final = 100_000
@@ -32,7 +36,7 @@ SIZED_FILES_MAX: Final = 100_000
 async def rights(_request: Request, upstream: Upstream) -> Response:
     """Answer ``GET /rights``."""
     found: Mapping[str, Any] = (await upstream.ask(queries.GetRights(), Status)).values
-    return json_response({**found, "write": [_path(each.encode()) for each in found["write"]]}, "no-store")
+    return json_response({**found, "write": [shown_path(each.encode()) for each in found["write"]]}, "no-store")
 
 
 async def folder_sizes(request: Request, upstream: Upstream) -> Response:
@@ -52,6 +56,17 @@ async def folder_sizes(request: Request, upstream: Upstream) -> Response:
     return json_response({"sizes": sizes, "unfinished": folder if files == SIZED_FILES_MAX else None}, "no-store")
 
 
+async def left_behind(request: Request, upstream: Upstream) -> Response:
+    """Answer ``GET /left-behind`` with the settings that wouldn't follow a folder to another path."""
+    given = parameters(request, "from", "to")
+    paths = [given.get("from", b""), given.get("to", b"")]
+    if not all(path.endswith(b"/") for path in paths):
+        raise Problem(HTTPStatus.BAD_REQUEST, "from and to must be the paths of folders, with their final slashes")
+    found = await find_left_behind(upstream, [Move(*map(checked_name, paths))])
+    settings = [{"kind": each.kind, "prefix": shown_path(each.prefix), "text": each.text} for each in found.settings]
+    return json_response({"settings": settings, "is_complete": found.is_complete}, "no-store")
+
+
 async def admin_view(request: Request, upstream: Upstream, *, tls: SSLContext | None) -> Response:
     """Answer ``GET /admin`` with what ``bin/fs top`` shows, what grants access, and the quotas."""
     own = (await upstream.ask(Top(), Status)).values  # First, so that only admins make this server call others.
@@ -63,28 +78,32 @@ async def admin_view(request: Request, upstream: Upstream, *, tls: SSLContext | 
     picture["clients"] = [*filter(is_active, picture["clients"])]
     secrets: Mapping[str, Any] = (await upstream.ask(queries.ListSecrets(), Status)).values
     public = rule_set_in(await upstream.call(queries.ListRules())).summarized_permissions()
-    picture["public"] = [{"level": level.decode(), "prefix": _path(at)} for level, at in public]
+    picture["public"] = [{"level": level.decode(), "prefix": shown_path(at)} for level, at in public]
     picture["users"] = [
         {
             "name": user.name.decode(),
-            "permissions": [{"level": level.decode(), "prefix": _path(prefix)} for level, prefix in user.permissions],
+            "permissions": [
+                {"level": level.decode(), "prefix": shown_path(prefix)} for level, prefix in user.permissions
+            ],
             "limit": user.requests_per_second or None,
             "has_token": bool(user.token),
             **secrets.get(user.name.decode(), {}),
         }
         for user in (await upstream.ask(queries.ListUsers(is_complete=True), Users)).users
     ]
-    picture["quotas"] = [
-        {
-            "prefix": _path(quota.prefix),
-            "bytes": quota.used_bytes,
-            "bytes_max": quota.bytes_max or None,
-            "files": quota.used_files,
-            "files_max": quota.files_max or None,
-        }
-        for quota in (await upstream.ask(queries.ListQuotas(), Quotas)).quotas
-    ]
+    picture["quotas"] = [*map(quota_item, (await upstream.ask(queries.ListQuotas(), Quotas)).quotas)]
     return json_response(picture, "no-store")
+
+
+def quota_item(quota: Quota) -> dict[str, Any]:
+    """Describe a quota and its use."""
+    return {
+        "prefix": shown_path(quota.prefix),
+        "bytes": quota.used_bytes,
+        "bytes_max": quota.bytes_max or None,
+        "files": quota.used_files,
+        "files_max": quota.files_max or None,
+    }
 
 
 async def _ask_other(
@@ -108,5 +127,6 @@ async def _ask_other(
         await session.close()
 
 
-def _path(name: Name) -> str:
+def shown_path(name: Name) -> str:
+    """Return the path of a name or prefix as text."""
     return path_of(name).decode("utf-8", "replace")

@@ -125,9 +125,7 @@ async def _creation_date_us(call: S3Call, marker: Name) -> int:
 async def create_bucket(call: S3Call) -> Response:
     """Answer CreateBucket. As at Amazon, creating one again is an error only if the request names a region."""
     target = call.target
-    if not is_valid_bucket_name(target.bucket):
-        why = "The name of a bucket has 3 to 63 lower-case letters, digits, dots and hyphens."
-        raise S3Error("InvalidBucketName", why, BucketName=target.bucket)
+    _check_name(target.bucket)
     configuration = await call.document("CreateBucketConfiguration")
     settings = {} if configuration is None else {each.tag: each for each in configuration if len(each) or each.text}
     region = settings.pop("LocationConstraint", None)
@@ -135,17 +133,38 @@ async def create_bucket(call: S3Call) -> Response:
     if settings:
         raise S3Error("NotImplemented", f"A bucket can't have the setting {min(settings)}.")
     needs_object_lock = await _needs_object_lock(call)
-    await _prepare_settings(call, "" if tag_list is None else tags.from_elements(tag_list, tags.ON_BUCKET_MAX))
+    stored_tags = "" if tag_list is None else tags.from_elements(tag_list, tags.ON_BUCKET_MAX)
+    ownership = acls.OWNERSHIPS.get(call.request.headers.get(OWNERSHIP_HEADER, "").lower(), "")
+    is_new = await _create(call, stored_tags, ownership, needs_object_lock=needs_object_lock)
+    if not is_new and region is not None and region.text != REGION:
+        raise _exists_already(call)
+    return Response(200, {"Location": f"/{target.bucket}"})
+
+
+async def create_if_missing(call: S3Call) -> bool:
+    """Create a bucket with the default settings for the web page. Return False if it exists."""
+    _check_name(call.target.bucket)
+    return not await _exists(call) and await _create(call, "", "", needs_object_lock=False)
+
+
+def _check_name(bucket: str) -> None:
+    if not is_valid_bucket_name(bucket):
+        why = "The name of a bucket has 3 to 63 lower-case letters, digits, dots and hyphens."
+        raise S3Error("InvalidBucketName", why, BucketName=bucket)
+
+
+async def _create(call: S3Call, stored_tags: str, ownership: str, *, needs_object_lock: bool) -> bool:
+    """Give the target's bucket its first settings and its marker. Return False if it has a marker already."""
+    await _prepare_settings(call, stored_tags, ownership)
     with suppress(BadRequestError, VersionError):  # Another protocol may have removed such a bucket.
         await _discard_uploads(call)
     if needs_object_lock:  # Before the marker, so that a failure leaves no unprotected bucket.
         await object_lock.enable(call, protection_formats.DefaultRetention())
     try:
-        await call.commit(Cas(target.marker, b"", 0))
+        await call.commit(Cas(call.target.marker, b"", 0))
     except VersionError:
-        if region is not None and region.text != REGION:
-            raise _exists_already(call) from None
-    return Response(200, {"Location": f"/{target.bucket}"})
+        return False
+    return True
 
 
 async def _needs_object_lock(call: S3Call) -> bool:
@@ -169,11 +188,10 @@ def _exists_already(call: S3Call) -> S3Error:
     return S3Error("BucketAlreadyOwnedByYou", "The bucket exists already.", BucketName=call.target.bucket)
 
 
-async def _prepare_settings(call: S3Call, stored_tags: str) -> None:
+async def _prepare_settings(call: S3Call, stored_tags: str, ownership: str) -> None:
     """Give a bucket that doesn't exist yet its first settings, instead of those that ``rm -r`` may have left."""
     marker = call.target.marker
     upstream = call.sender.upstream
-    ownership = acls.OWNERSHIPS.get(call.request.headers.get(OWNERSHIP_HEADER, "").lower(), "")
     documents = {tagging.DOCUMENT: stored_tags, acls.OWNERSHIP: ownership}
     new = BucketSettings({name: text for name, text in documents.items() if text})
     for _ in attempts():

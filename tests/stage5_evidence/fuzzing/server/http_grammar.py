@@ -101,6 +101,17 @@ FIELDS: Final = {
             *(b"", b"null", b"[" * 4000, b"9" * 4000, b"\xff", b'{"user": 1, "token": []}', b" " * 5000),
         ),
     ),
+    "permissions_content": Field(
+        (b'{"read": ["a/"], "write": []}',),
+        (
+            *(b'{"read": ["%b"]}' % word for word in WORDS),
+            b"",
+            b"{}",
+            b"[" * 4000,
+            b'{"read": [[]]}',
+            b'{"\\ud800": 1}',
+        ),
+    ),
     "steps_content": Field(
         (b'{"steps": [{"do": "incr", "path": "a/counter"}, {"do": "copy", "path": "a/1", "to": "a/2"}]}',),
         (
@@ -170,6 +181,13 @@ _REQUESTS: Final = (
     _request("GET /get?key={name}"),
     _request("GET /delete?key={name}"),
     _request("GET /status?{name}={name}"),
+    _request("{method} /users"),
+    _request("{method} /users/{name}"),
+    _request("PUT /users/{name}", body="{permissions_content}"),
+    _request("POST /users/{name}/revoke"),
+    _request("{method} /buckets"),
+    _request("PUT /buckets/{name}"),
+    _request("GET /left-behind?from={prefix}/&to={prefix}/"),
     _request("POST /session", body="{session_content}"),
     _request("DELETE /session"),
     _request("GET /files/a/1", "Authorization: {authorization}"),

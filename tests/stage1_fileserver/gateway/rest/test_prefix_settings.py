@@ -1,0 +1,227 @@
+"""The settings of buckets at a glance, new buckets, and what a moved folder leaves behind."""
+
+import json
+from urllib.parse import urlencode
+
+import pytest
+
+from fileserver.client import Client
+from tests.support.gateway import Web
+from tests.support.programs import invoke, typed
+from tests.support.s3_clients import s3_client
+from tests.support.without_raft import server_without_raft
+
+pytestmark = pytest.mark.full
+PLAIN = {
+    "versioned": False,
+    "locked_days": None,
+    "object_lock": False,
+    "default_retention": None,
+    "public": None,
+    "expiring": False,
+    "quota": None,
+}
+CORS = {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}
+
+
+def make_public(s3, bucket, keys="*"):
+    resource = f"arn:aws:s3:::{bucket}/{keys}"
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": resource}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+
+
+def expire(s3, bucket, prefix, status="Enabled"):
+    rule = {"ID": "tidy", "Status": status, "Filter": {"Prefix": prefix}, "Expiration": {"Days": 7}}
+    s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
+
+
+class Site:
+    """A server with the admin root."""
+
+    def __init__(self, server, root, token, s3):
+        self.server, self.root, self.s3 = server, root, s3
+        self.tokens = {"root": token}
+
+    def ask(self, method, target, user="root"):
+        web = Web(self.server.address(port="http").port, 0)
+        return web(method, target, Authorization=f"Bearer {user}.{self.tokens[user]}")
+
+    def settings(self, user="root"):
+        return {each.pop("prefix"): each for each in self.ask("GET", "/buckets", user).json["settings"]}
+
+    def left_behind(self, source, target, user="root"):
+        found = self.ask("GET", f"/left-behind?{urlencode({'from': source, 'to': target})}", user).json
+        assert found["is_complete"] == (user == "root")
+        return [each["text"] for each in found["settings"]]
+
+
+@pytest.fixture(scope="module")
+def site():
+    with server_without_raft() as server:
+        with Client(server.servers) as first:
+            token = first.users.add("root", admin=[""])
+        with Client(server.servers, auth=("root", token)) as root:
+            root.users.remove("anyone")
+            with s3_client(server.address(port="s3").port, "root", root.users.new_key("root")) as s3:
+                site = Site(server, root, token, s3)
+                _furnish(site)
+                yield site
+
+
+def _furnish(site):
+    s3, users = site.s3, site.root.users
+    for bucket in ("backups", "site", "mirror", "paused"):
+        assert site.ask("PUT", f"/buckets/{bucket}").status == 201
+    for rule in (
+        "backups/&days=30&lock=true",
+        "backups/long/&days=90",
+        "longer/&days=60&lock=true",
+        "team-&versions=3",
+        "team-a/odd/&days=1",
+        "docs/my%20drafts/&days=0.5&versions=2",
+    ):
+        assert site.ask("PUT", f"/rules?prefix={rule}").status == 204
+    s3.create_bucket(Bucket="vault", ObjectLockEnabledForBucket=True)
+    lock = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 5}}}
+    s3.put_object_lock_configuration(Bucket="vault", ObjectLockConfiguration=lock)
+    make_public(s3, "site", "www/*")
+    expire(s3, "site", "tmp files/")
+    s3.put_bucket_cors(Bucket="site", CORSConfiguration=CORS)
+    s3.put_bucket_tagging(Bucket="site", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    make_public(s3, "mirror")
+    expire(s3, "mirror", "")
+    s3.put_bucket_cors(Bucket="mirror", CORSConfiguration=CORS)
+    expire(s3, "paused", "", "Disabled")
+    users.set_quota("home/", bytes_max=1000)
+    users.set_quota("home/anna/", files_max=5)
+    site.root.write("home/anna/a", b"abc")
+    site.tokens["anna"] = users.add("anna", write=["home/anna/", "site/tmp files/", "attic/"])
+    site.tokens["writer"] = users.add("writer", write=[""])
+
+
+def test_each_bucket_shows_its_settings(site):
+    quota = {"prefix": "home/", "bytes": 3, "bytes_max": 1000, "files": 1, "files_max": None}
+    default = {"mode": "compliance", "days": 5}
+    assert site.settings() == {
+        "backups/": PLAIN | {"versioned": True, "locked_days": 30},
+        "docs/": PLAIN,
+        "home/": PLAIN | {"quota": quota},
+        "longer/": PLAIN | {"versioned": True, "locked_days": 60},
+        "mirror/": PLAIN | {"public": "all", "expiring": True},
+        "paused/": PLAIN,
+        "site/": PLAIN | {"public": "some", "expiring": True},
+        "team-": PLAIN | {"versioned": True},
+        "team-a/": PLAIN | {"versioned": True},
+        "vault/": PLAIN | {"versioned": True, "object_lock": True, "default_retention": default},
+    }
+
+
+def test_a_user_sees_only_the_settings_of_what_it_may_read(site):
+    settings = site.settings("anna")
+    assert [*settings] == ["home/", "site/"]
+    assert settings["site/"]["public"] is None
+
+
+def test_the_user_anyone_makes_buckets_public_too(site):
+    site.root.users.add("anyone", read=["home/anna/", "open/"], has_token=False)
+    try:
+        settings = site.settings()
+        assert (settings["home/"]["public"], settings["open/"]["public"]) == ("some", "all")
+    finally:
+        site.root.users.remove("anyone")
+
+
+def test_creating_a_bucket(site):
+    assert site.ask("PUT", "/buckets/fresh", "anna").status == 403
+    assert [site.ask("PUT", "/buckets/fresh", "writer").status for _ in range(2)] == [201, 409]
+    site.s3.head_bucket(Bucket="fresh")
+    assert site.ask("PUT", "/buckets/home").status == 409, "it exists through its files"
+    for name in ("", "No", "a/b/c", "my%20photos", "x" * 2000):
+        assert site.ask("PUT", f"/buckets/{name}").status == 400
+
+
+def test_a_new_bucket_does_not_inherit_the_policy_of_a_deleted_one(site):
+    assert site.ask("PUT", "/buckets/reused").status == 201
+    make_public(site.s3, "reused")
+    expire(site.s3, "reused", "")
+    site.root.delete_all("reused/")
+    assert site.ask("PUT", "/buckets/reused", "writer").status == 403
+    assert site.ask("PUT", "/buckets/reused").status == 201
+    assert "reused/" not in site.settings()
+
+
+LOCKED = "the locked retention rule for backups/ (30 days)"
+ANNAS_FOLDER = ["the quota for home/anna/", "the write permission of anna for home/anna/"]
+WWW = "the bucket policy that makes site/www/ public"
+TMP = "the lifecycle rule 'tidy' for site/tmp files/"
+ANNAS_TMP = "the write permission of anna for site/tmp files/"
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "left"),
+    [
+        ("plain/", "other/", []),
+        ("backups/", "old/", [LOCKED, "the retention rule for backups/long/ (90 days)"]),
+        ("backups/2026/", "old/", [LOCKED]),
+        ("backups/2026/", "backups/old/", []),
+        ("backups/2026/", "backups/long/2026/", []),
+        ("backups/2026/", "longer/", []),
+        ("longer/", "backups/new/", ["the locked retention rule for longer/ (60 days)"]),
+        ("backups/long/a/", "backups/a/", ["the retention rule for backups/long/ (90 days)"]),
+        ("backups2/", "old/", []),
+        ("team-b/", "team-c/", []),
+        ("team-b/", "crew/", ["the retention rule for team- (3 versions)"]),
+        ("team-b/", "team-a/odd/", ["the retention rule for team- (3 versions)"]),
+        ("team-a/odd/", "crew/", ["the retention rule for team-a/odd/ (1 day)"]),
+        ("docs/", "texts/", ["the retention rule for docs/my drafts/ (0.5 days, 2 versions)"]),
+        ("vault/a/", "vault/b/", []),
+        (
+            "vault/a/",
+            "a/",
+            ["the retention rule for vault/ (all versions)", "Object Lock for vault/ (default retention: 5 days)"],
+        ),
+        ("home/anna/", "home/anne/", ANNAS_FOLDER),
+        ("home/anna/a/", "home/anna/b/", []),
+        ("home/anna/a/", "attic/a/", ["the quota for home/", "the quota for home/anna/"]),
+        ("site/", "web/", [ANNAS_TMP, WWW, TMP, "the CORS rules of site/", "the tags of site/"]),
+        ("site/www/a/", "site/a/", [WWW]),
+        ("site/other/", "web/", ["the CORS rules of site/"]),
+        ("site/www/", "mirror/www/", []),
+        ("site/tmp files/", "mirror/tmp/", [ANNAS_TMP]),
+        ("paused/", "other/", []),
+    ],
+)
+def test_what_a_folder_leaves_behind(site, source, target, left):
+    assert site.left_behind(source, target) == left
+
+
+def test_others_learn_only_what_they_may_see_anyway(site):
+    assert site.left_behind("site/", "web/", "writer") == [WWW, TMP]
+    assert site.left_behind("home/anna/", "old/", "anna") == ["the quota for home/", *ANNAS_FOLDER]
+    assert site.left_behind("backups/", "attic/", "anna") == []
+
+
+def test_only_folders_leave_settings_behind(site):
+    assert [site.ask("GET", f"/left-behind?{query}").status for query in ("", "from=a/", "from=a&to=b/")] == [400] * 3
+
+
+def test_mv_warns_in_a_script_and_asks_on_a_terminal(site, tmp_path):
+    def fs(user):
+        (tmp_path / user).write_text(site.tokens[user])
+        return "fs", "--servers", site.server.servers[0], "--user", user, "--token-file", str(tmp_path / user)
+
+    for name in ("backups/a/1", "backups/b/1", "backups/c/1", "backups/d/1", "backups/file"):
+        site.root.write(name, b"")
+
+    status, shown = typed(b"\n", *fs("root"), "mv", "backups/a/", "moved/a/")
+    assert (status, LOCKED in shown, "nothing was moved" in shown) == (2, True, True)
+    status, shown = typed(b"", *fs("root"), "mv", "--dry-run", "backups/a/", "moved/a/")
+    assert (status, LOCKED in shown) == (0, True)
+    assert site.root.exists("backups/a/1")
+    assert typed(b"y\n", *fs("root"), "mv", "backups/a/", "moved/a/")[0] == 0
+    assert typed(b"", *fs("root"), "mv", "backups/d/", "backups/e/") == (0, "")
+
+    done = invoke(*fs("writer"), "mv", "--json", "backups/b/", "backups/c/", "backups/file", "moved/")
+    assert (done.returncode, len([*map(json.loads, done.stdout.splitlines())])) == (0, 3)
+    assert done.stderr.decode().splitlines()[1:] == [f"  {LOCKED}", "  and possibly others that only an admin can see"]
+    assert [each.path for each in site.root.list("moved/")] == ["moved/a/1", "moved/b/1", "moved/c/1", "moved/file"]
