@@ -247,6 +247,14 @@ class Http(Gateway):
     def request(self, method, target):
         return self._ask(method, target)
 
+    def set_user(self, name, level, prefix):
+        return self._ask("PUT", f"/users/{name}", json.dumps({level: [prefix]}))
+
+    def new_secret(self, name, kind):
+        """Issue a token or a key, and store it where `Login` looks for it."""
+        secret = json.loads(self._ask("POST", f"/users/{name}/{kind}"))[kind]
+        (self.login.directory / f"{name}.{kind}").write_text(f"{secret}\n")
+
     def _connect(self, place):
         """Return a connection to one of the servers, once its gateway works."""
         login = self.login._replace(servers=self.login.servers[place:])

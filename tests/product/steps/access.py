@@ -1,17 +1,26 @@
 """Users, their permissions and secrets, and quotas."""
 
+import json
 import shutil
 import ssl
 from urllib.error import HTTPError
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 from fileserver.model.versions import DOMAINS_SINCE
+from tests.product import audit
 from tests.product.clusters import PATIENCE_SECONDS, eventually
 from tests.product.model import FOLDERS, NAMES, Intent, require
 from tests.product.steps import step
 from tests.product.steps.files import check_read, json_lines
 from tests.product.world import Computed, Result, assume
 from tests.support.public_clients import NAME, PublicCa, presented
+
+
+def _manage_over_http(world, command, *words):
+    """Send a request as the admin, and check that the audit log has the event of ``bin/fs users COMMAND``."""
+    before = audit.changes(world.here)
+    require(not world.via("http", *words, user="admin").status, "the admin's request has failed")
+    audit.check_recorded(world.here, audit.EVENTS["users", command], before)
 
 
 @step("users", "users change", opens=True, level=("write", "write", "read", "admin"), folder=FOLDERS)
@@ -30,6 +39,26 @@ def work_as_anna(world, level, folder):
 @step(weight=2)
 def work_as_admin(world):
     world.user = "admin"
+
+
+@step(weight=0.7, level=("read", "write", "admin"))
+def manage_guest_over_http(world, level):
+    """Add a user, change it and remove it. HTTP and ``bin/fs`` have to list the same users throughout."""
+    assume(not world.model.lacks_room)
+    unused = f"{world.top.rstrip('/')}-unused/"
+
+    def listed_guest():
+        users = json.loads(world.via("http", "request", "GET", "/users", user="admin").output)["users"]
+        names = [each["name"] for each in json_lines(world.manage("users", "--json"))]
+        require([each["name"] for each in users] == names, f"HTTP lists {users}, but bin/fs {names}")
+        return [each[level] for each in users if each["name"] == "guest"]
+
+    require(world.via("http", "set_user", "guest", level, unused, user="anna").status, "anna manages another folder")
+    for prefix in (unused, f"{unused}a/"):
+        _manage_over_http(world, "set", "set_user", "guest", level, prefix)
+        require(listed_guest() == [[prefix]], "guest has other permissions")
+    _manage_over_http(world, "remove", "request", "DELETE", "/users/guest")
+    require(not listed_guest(), "guest is still listed")
 
 
 @step("users add", weight=0.7, level=("read", "write"), folder=FOLDERS)
@@ -52,22 +81,25 @@ def close_to_anyone(world):
         read_without_account(world, "client", name)
 
 
-@step("users token", "users key", weight=0.7, command=("token", "key"))
-def replace_secret(world, command):
+@step("users token", "users key", weight=0.7, command=("token", "key"), how=("fs", "http"))
+def replace_secret(world, command, how="fs"):
     """Replace a secret of anna, and try the old one."""
     assume(not world.model.lacks_room and not world.unchecked)
     file = world.here.directory / f"anna.{command}"
     world.note("cp", file, file.with_stem("anna.old"))
     shutil.copy(file, file.with_stem("anna.old"))
-    world.manage("users", command, "anna", into=file)
+    if how == "http":
+        _manage_over_http(world, command, "new_secret", "anna", command)
+    else:
+        world.manage("users", command, "anna", into=file)
     for way in ("s3",) if command == "key" else ("fs", "client", "http"):
         for name in [*world.model.tree.files][:1]:
             if not world.model.may("anyone", "read", name):
                 require(world.via(way, "read", world.top + name, user="anna.old").status, "an old secret works")
 
 
-@step("users revoke", weight=0.7, whose=("anna", "--all"))
-def overlap_and_revoke(world, whose):
+@step("users revoke", weight=0.7, whose=("anna", "--all"), how=("fs", "http"))
+def overlap_and_revoke(world, whose, how):
     """Give anna overlapping secrets, and revoke them. Whatever works has to be listed."""
     assume(not world.model.lacks_room and not world.unchecked and world.model.tree.files)
     name, files = next(iter(world.model.tree.files)), world.here.directory
@@ -79,7 +111,10 @@ def overlap_and_revoke(world, whose):
         shutil.copy(files / f"anna.{kind}", files / f"anna.old.{kind}")
         world.manage("users", kind, "anna", "--keep-old", "1h", into=files / f"anna.{kind}")
     require(len(working := _working_secrets(world, name)) == 4, f"only these secrets work: {working}")
-    world.manage("users", "revoke", whose)
+    if (how, whose) == ("http", "anna"):
+        _manage_over_http(world, "revoke", "request", "POST", "/users/anna/revoke")
+    else:
+        world.manage("users", "revoke", whose)
     require((working := _working_secrets(world, name)) == {"token"}, f"after a revocation, these work: {working}")
     for user in ("anna", "admin") if whose == "--all" else ("anna",):
         world.manage("users", "key", user, into=files / f"{user}.key")
