@@ -211,6 +211,27 @@ def over_https(aged: AgedCluster, server: int, line: str, body: str = "", **head
 
 
 @each_server
+async def test_managing_a_user_over_https(aged: AgedCluster, server: int) -> None:
+    assert over_https(aged, server, "PUT /users/app", '{"read": ["other/"]}').status == 201
+    assert over_https(aged, others(server)[0], "PUT /users/app", '{"read": ["shop/"]}').status == 200
+    listed = over_https(aged, server, "GET /users").json["users"]
+    assert listed == [*map(json.loads, aged.fs(server, "users --json").splitlines())]
+    issued = over_https(aged, server, "POST /users/app/key").json
+    assert issued["endpoint"].startswith("https://127.0.0.1:")
+    port = int(issued["endpoint"].rpartition(":")[2])
+    with s3_client(port, issued["access_key"], issued["key"], aged.certificates / "ca.pem") as s3:
+        assert s3.get_object(Bucket="shop", Key="prices.json")["Body"].read() == FILES["shop/prices.json"]
+        assert over_https(aged, server, "POST /users/app/revoke").status == 204
+        with pytest.raises(ClientError, match="InvalidAccessKeyId"):
+            s3.get_object(Bucket="shop", Key="prices.json")
+    assert over_https(aged, server, "POST /users/app/token").json["token"]
+    assert over_https(aged, server, "DELETE /users/app").status == 204
+    shop = next(each for each in over_https(aged, server, "GET /buckets").json["settings"] if each["prefix"] == "shop/")
+    assert shop["versioned"]
+    assert "the retention rule for shop/ (30 days)" in aged.run(server, "fs --user root mv -n shop/ store/").stderr
+
+
+@each_server
 async def test_a_transaction_that_a_lock_fences(aged: AgedCluster, server: int) -> None:
     lock = over_https(aged, server, "PUT /files/shop/lock?lock", Expires_In="200")
     assert lock.status == 201

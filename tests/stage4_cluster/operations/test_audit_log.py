@@ -12,6 +12,8 @@ from fileserver.client.session import run
 from fileserver.model.commands import DeleteGovernedVersion, Proposal, SetLegalHold, SetObjectLock
 from fileserver.model.keeping.kept import RetentionMode
 from tests.support.clusters import Cluster, MakeCluster, eventually, noise, run_program
+from tests.support.gateway import Web
+from tests.support.programs import invoke
 
 
 def lines_of(cluster: Cluster, server_id: int, pattern: str = "audit.log") -> list[dict[str, str]]:
@@ -181,3 +183,51 @@ async def test_recover_is_recorded_once(make_cluster: MakeCluster) -> None:
             assert run_program("fileserver", "recover", "--yes", cluster.place(1)).returncode == 0
     assert [each.get("name", each["event"]) for each in changes] == ["a", "cluster recovered", "b", "c"]
     assert changes[1]["predecessor"] == changes[0]["entry"].split("/")[0]
+
+
+async def test_http_leaves_the_same_lines_as_the_command_and_no_secrets(make_cluster: MakeCluster, monkeypatch) -> None:
+    cluster = make_cluster(1, audit_log=True, access_log=True)
+    await cluster.start()
+    with client_of(cluster, 1) as client:
+        token = client.users.add("root", admin=[""])
+    monkeypatch.setenv("QUINTET_TOKEN", token)
+    web = Web(cluster.port(1) + 100, cluster.port(1))
+
+    async def has_gateway() -> bool:
+        return web("GET", "/rights").status == 200
+
+    await eventually("the gateway answers", has_gateway)
+    steps = [
+        ("set NAME --write a/", "PUT", "", '{"write": ["a/"]}'),
+        ("set NAME --read a/", "PUT", "", '{"read": ["a/"]}'),
+        ("set NAME --read a/", "PUT", "", '{"read": ["a/"]}'),
+        ("key NAME", "POST", "/key", None),
+        ("token NAME", "POST", "/token", None),
+        ("revoke NAME", "POST", "/revoke", None),
+        ("remove NAME", "DELETE", "", None),
+    ]
+    secrets = []
+    for command, method, action, body in steps:
+        words = command.replace("NAME", "typed").split()
+        assert (
+            invoke("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "--user", "root", "users", *words).returncode == 0
+        )
+        answer = web(method, f"/users/sent{action}", body, Authorization=f"Bearer root.{token}")
+        secrets += [answer.json[kind] for kind in ("token", "key") if answer.body and kind in answer.json]
+    assert web("PUT", "/users/last", '{"read": []}', Authorization=f"Bearer root.{token}").status == 201
+
+    log = await changes_until(cluster, 1, "last")
+    typed, sent = (
+        [
+            {key: it for key, it in each.items() if key not in ("time", "entry", "name")}
+            for each in log
+            if each["name"] == name
+        ]
+        for name in ("typed", "sent")
+    )
+    assert sent == typed
+    assert (len(sent), len(secrets)) == (len(steps) - 1, 3), "the repetition changes nothing"
+    await cluster.stop(1)
+    logs = cluster.log(1) + "".join(path.read_text() for path in cluster.place(1).glob("*.log"))
+    assert "/users/sent/key" in logs
+    assert not [secret for secret in secrets if secret in logs]

@@ -45,6 +45,7 @@ WEB_TEMPLATES: Final = (
     *(f"http GET /files/d/{{file}}{query}" for query in ("", "?version={old}", "?at={old}")),
     *(f"http GET /{path}" for path in ("versions/d/{file}", "replaced?path=d/{file}", "deleted?prefix=d/&limit=1")),
     *(f"http GET /{path}" for path in ("log?from={old}&to={old}", "log/{old}", "rules", "rights", "sizes?prefix=d/")),
+    *(f"http GET /{path}" for path in ("buckets", "left-behind?from=d/&to=e/")),
     "s3 PUT /d/new <1000>",
     "s3 PUT /d/{file} <1000>",
     "s3 PUT /d/copy x-amz-copy-source:d/{file}",
