@@ -221,7 +221,7 @@ BROAD_BUGS = {
     "memcached-counts-nothing": BroadBug("ordinary-file", "counters",
         "store/commands/memcached_handlers.py", "_number", "return 0"),
     "http-ignores-conditions": BroadBug("ordinary-file", "conditions",
-        "gateway/rest/preconditions.py", "conditions_in", "return _NONE"),
+        "gateway/rest/preconditions.py", "conditions_of_change", "return _NONE"),
     "http-ignores-expiries": BroadBug("ordinary-file", "files",
         "gateway/rest/arguments.py", "exptime", "return None"),
     "open-files-miss-changes": BroadBug("open-database", "files",
