@@ -287,14 +287,16 @@ def write_to_standby(world, change, moment):
     """Change a file in the standby amid the source's writes to it, while the copy is running."""
     path = _prepare_failover(world)
 
-    def write_to_source(count):
-        world.note(before=f"for n in $(seq {count}); do echo -n v$n | fs {world.here.name} admin write {path}; done")
+    def write_to_source(count, label):
+        command = f"echo -n {label}$n | fs {world.here.name} admin write {path}"
+        world.note(before=f"for n in $(seq {count}); do {command}; done")
         for number in range(1, count + 1):
-            world.admin(world.here).write(path, f"v{number}")
+            world.admin(world.here).write(path, f"{label}{number}")
 
-    write_to_source(moment)
+    # No content repeats. Otherwise an undo could leave the file equal to the source's, which rightly stops nothing.
+    write_to_source(moment, "before")
     _change_standby(world, change, path)
-    write_to_source(2)
+    write_to_source(2, "after")
     world.adopt(world.here)
     _check_stops(world, "a change in the standby", path)
 
