@@ -44,6 +44,7 @@ _SECOND_NAME: Final = "reserve-second"
 NAMES: Final = (SMALL_NAME, _INODE_NAME, *_SEGMENT_NAMES, RESERVE_NAME, _SECOND_NAME)
 """In the order in which they get free space."""
 _BLOCK_BYTES: Final = 4096
+_STEP_DISK_FRACTION: Final = 1024
 _WIPED_AT_ONCE_BYTES: Final = 1 << 20
 _lending: Final = threading.Lock()
 """Keeps `Reserve.top_up` from taking the space of `small_file_lent`."""
@@ -123,6 +124,9 @@ class Reserve:
         self._sizes = dict.fromkeys(NAMES, 0)
         self._snapshot_bytes = 0
         self.disk_bytes: Final = filesystem.capacity_bytes(directory)
+        affordable_step_bytes = min(self.disk_bytes // _STEP_DISK_FRACTION, RESERVE_BYTES)
+        self._step_bytes: Final = max(affordable_step_bytes, RESERVE_BYTES // 8)
+        """The least by which the space for a snapshot grows. Each step costs a thread switch and an allocation."""
         self.inodes: Final = ReservedInodes(filesystem, directory)
         self.growth_bytes = 0
         """How much the state can grow on a full disk. This is held twice, since each snapshot replaces another."""
@@ -172,7 +176,7 @@ class Reserve:
         """Return to what size a file is topped up. Those for snapshots get more, so that few changes make them grow."""
         wanted_bytes = self._wanted[name]
         if wanted_bytes and name in (RESERVE_NAME, _SECOND_NAME):
-            return wanted_bytes + wanted_bytes // 16 + RESERVE_BYTES // 8
+            return wanted_bytes + wanted_bytes // 16 + self._step_bytes
         return wanted_bytes
 
     @property
