@@ -84,20 +84,21 @@ class SnapshotSizes:
         return self._store.clients.size_bytes < self._clients_bytes_max
 
     def has_changed_much(self) -> bool:
-        """Return whether the store is worth measuring again. Every batch asks, so this only adds up a few counters."""
+        """Return whether the store is worth measuring again."""
+        return not -_UNMEASURED_BYTES_MAX < self._rough_bytes() - self._measured_at_bytes < _UNMEASURED_BYTES_MAX
+
+    def _rough_bytes(self) -> int:
+        """Add up a few counters that move with the store's size. Every batch asks, so this has to be cheap."""
         store = self._store
         table = store.table
         rough_bytes = store.version * _UNMEASURED_CHANGE_BYTES + store.history.slots_bytes + store.clients.size_bytes
         rough_bytes += table.content_bytes + table.changed_metadata_bytes + self._blobs.writer.sealed_bytes
         rough_bytes += store.stagings.added_bytes + store.multipart.loose_bytes
-        rough_bytes += store.unshared_bytes + store.history.lineages.edited_bytes
-        if -_UNMEASURED_BYTES_MAX < rough_bytes - self._measured_at_bytes < _UNMEASURED_BYTES_MAX:
-            return False
-        self._measured_at_bytes = rough_bytes
-        return True
+        return rough_bytes + store.unshared_bytes + store.history.lineages.edited_bytes
 
     def measure(self) -> StateMeasures:
         """Measure the store, and renew the allowance for clients unless disks are full."""
+        self._measured_at_bytes = self._rough_bytes()
         node = self._node
         clients_bytes = self._store.clients.size_bytes
         if node.has_caught_up_once and not (node.disk_space.is_full or node.refuses_changes):
