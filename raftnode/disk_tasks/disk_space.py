@@ -54,6 +54,7 @@ class Shortage(enum.IntFlag):
 KNOWN_FLAGS = ~Shortage(0)
 """Later versions may send further flags, which are ignored."""
 _NO_REFUSAL = Shortage(0)
+_REFUSAL_FLAGS = Shortage.REFUSES_CHANGES | Shortage.TAKES_DELETES
 
 
 @attrs.define(eq=False)
@@ -191,9 +192,8 @@ class DiskSpace:
             deletes = Shortage.TAKES_DELETES if self._has_room_for_deletes() else _NO_REFUSAL
             self._last_refusal = Shortage.REFUSES_CHANGES | deletes if self._is_short() else _NO_REFUSAL
         elif leader is not None:
-            self._last_refusal = self._flags_of.get(leader, _NO_REFUSAL) & (
-                Shortage.REFUSES_CHANGES | Shortage.TAKES_DELETES
-            )
+            flags = self._flags_of.get(leader)
+            self._last_refusal = flags & _REFUSAL_FLAGS if flags else _NO_REFUSAL  # Operations on enums are slow.
         if self._last_refusal != Shortage.REFUSES_CHANGES:
             self._pause_ends_us = None
         elif self._pause_ends_us is None:

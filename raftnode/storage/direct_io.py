@@ -73,15 +73,16 @@ class DirectFile:
         filled = offset - start
         for data in buffers:
             view = memoryview(data)
-            while len(view) > BUFFER_BYTES - filled:
+            while view.nbytes > BUFFER_BYTES - filled:
                 taken = BUFFER_BYTES - filled
                 buffer[filled:BUFFER_BYTES] = view[:taken]
                 self._write(BUFFER_BYTES, start)
                 start += BUFFER_BYTES
                 view = view[taken:]
                 filled = 0
-            buffer[filled : filled + len(view)] = view
-            filled += len(view)
+            end = filled + view.nbytes
+            buffer[filled:end] = view
+            filled = end
         written_end = filled + zeros_after
         written_end += -written_end % BLOCK_BYTES
         if written_end:

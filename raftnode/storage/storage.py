@@ -61,6 +61,8 @@ class Storage:
     health: DiskHealth
     """An application that keeps files in the directory uses these three."""
     snapshots: SnapshotStore
+    reserve: Reserve
+    """The space that is held for the log and the next snapshot."""
     _log: SegmentedLog
     _log_end: LogEndKeeper
     _clock: ClockFile
@@ -139,7 +141,7 @@ class Storage:
             filesystem.close(lock_handle)
             raise
         clock = ClockFile(filesystem, directory, health)
-        return cls(filesystem, directory, health, snapshots, log, log_end, clock, lock_handle), recovered
+        return cls(filesystem, directory, health, snapshots, log.reserve, log, log_end, clock, lock_handle), recovered
 
     @property
     def needs_next(self) -> bool:
@@ -147,14 +149,9 @@ class Storage:
         return self._log.needs_next
 
     @property
-    def reserve(self) -> Reserve:
-        """The space that is held for the log and the next snapshot."""
-        return self._log.reserve
-
-    @property
     def disk_full(self) -> bool:
         """Whether only the reserve is left: it couldn't be topped up, or something didn't fit beside it."""
-        return self._log.disk_full or self.attachments_lack_room or self.snapshot_lacks_room
+        return self._log.disk_full or self.attachments_lack_room or self._log.snapshot_lacks_room
 
     @property
     def is_using_reserve(self) -> bool:

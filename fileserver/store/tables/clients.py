@@ -44,6 +44,12 @@ def _saved_bytes(client: bytes, result: Result) -> int:
     return _SAVED_NUMBERS_BYTES + len(client) + (len(result) if type(result) is bytes else 0)
 
 
+def _all_saved_bytes(clients: Sequence[bytes], last_changes: Iterable[LastChange]) -> int:
+    """Add up `_saved_bytes` without a call for each client."""
+    receipts = [result for _, result, _ in last_changes if type(result) is bytes]
+    return len(clients) * _SAVED_NUMBERS_BYTES + sum(map(len, clients)) + sum(map(len, receipts))
+
+
 @attrs.define(eq=False, repr=False)
 class _Queue:
     """A queue of names whose middle consists of immutable blocks, so that it can be copied quickly."""
@@ -167,8 +173,8 @@ class ClientTable:
         for client in new:
             self._remove_forgotten(clock_us)
             self._queue.append(client)
-            _, result, _ = changes[client]
-            self.size_bytes += _saved_bytes(client, result)
+        if new:
+            self.size_bytes += _all_saved_bytes(new, [changes[client] for client in new])
         return True
 
     def _remove_forgotten(self, clock_us: int) -> None:
@@ -213,8 +219,8 @@ class ClientTable:
         """Add clients from a snapshot. Raises ValueError if one is there already."""
         changes = [*last_changes]
         self._last.set_all(clients, changes)
-        for client, (_, result, _) in zip(clients, changes, strict=True):
+        for client in clients:
             self._queue.append(client)
-            self.size_bytes += _saved_bytes(client, result)
+        self.size_bytes += _all_saved_bytes(clients, changes)
         if self._queue.length != len(self._last):
             raise ValueError("a client is there twice")
