@@ -15,6 +15,7 @@ from fileserver.model.files import (
     DATE_US_MAX,
     FLAGS_MAX,
     MAX_EXPTIME_SECONDS,
+    NAME_BYTES_MAX,
     PATH_BYTES_MAX,
     QUOTA_PREFIX_BYTES_MAX,
     VERSION_MAX,
@@ -93,6 +94,12 @@ def _matching(is_valid: Callable[[bytes], object], complaint: str) -> Field:
         return word
 
     return Field(parse, _same)
+
+
+def _stored_prefix(word: bytes) -> bytes:
+    if len(word) > NAME_BYTES_MAX:
+        raise LineError(f"the prefix is longer than {NAME_BYTES_MAX} bytes")
+    return word
 
 
 def _quota_prefix(word: bytes) -> bytes:
@@ -213,6 +220,8 @@ FLAGS: Final = _number_between(0, FLAGS_MAX, "the flags are not a whole number")
 DATE: Final = _number_between(0, DATE_US_MAX, "the date is not a whole number of microseconds")
 ORIGIN: Final = Field(_origin, lambda origin: b",".join(map(b"%d".__mod__, origin)))
 QUOTA_LIMIT: Final = Field(_quota_limit)
+STORED_PREFIX: Final = Field(_stored_prefix, _same)
+"""A `WORD` that fits into the log, like a name."""
 QUOTA_PREFIX: Final = Field(_quota_prefix, _same)
 NUMBYTES: Final = Field(lambda _: b"")
 """Stands for the content, which the parser fills in when it has arrived."""

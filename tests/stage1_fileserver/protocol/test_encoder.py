@@ -35,7 +35,9 @@ _NAMES = st.text("aZ09/%.é日", min_size=1, max_size=20).map(str.encode)
 _NUMBERS = st.integers(0, VERSION_MAX)
 _ATTRIBUTES = st.dictionaries(st.text(min_size=1, max_size=3), st.text(max_size=3), max_size=3)
 _VALUES: dict[fields.Field, st.SearchStrategy[Any]] = {
-    **dict.fromkeys((fields.NAME, fields.CLIENT, fields.NEW_USER, fields.WORD, fields.QUOTA_PREFIX), _NAMES),
+    **dict.fromkeys(
+        (fields.NAME, fields.CLIENT, fields.NEW_USER, fields.WORD, fields.STORED_PREFIX, fields.QUOTA_PREFIX), _NAMES
+    ),
     **dict.fromkeys((fields.VERSION, fields.COUNT, fields.SERVER_ID, fields.PART, fields.REVISION), _NUMBERS),
     **dict.fromkeys((fields.SECONDS, fields.OFFSET, fields.SIZE, fields.DUMP_FORMAT), _NUMBERS),
     fields.EXPTIME_OR_KEEP: st.integers(0, MAX_EXPTIME_SECONDS) | st.just(commands.KEEP_EXPTIME),

@@ -398,6 +398,21 @@ def test_an_endless_telnet_option_is_not_held() -> None:
         assert parser.unparsed_bytes < 1000
 
 
+@pytest.mark.parametrize(
+    "start",
+    [
+        b"note-standby a id 0 0 0",
+        b"retire-standby a",
+        b"track-changes",
+        b"accept-changes id 0",
+        b"copy-step id 1 0 0 0 - 0 0",
+    ],
+)
+def test_a_prefix_that_the_log_cannot_hold_is_refused(start: bytes) -> None:
+    ((why, _),) = whys(parse(b"%b %b\r\n" % (start, b"x" * 8000)))
+    assert "the prefix is longer than" in why
+
+
 def test_longest_line() -> None:
     line = b"read x".ljust(8191)
     assert parse(line + b"\r\n") == parse(line + b"\n") == [Read(b"x")]
