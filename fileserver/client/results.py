@@ -9,18 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
-from typing import Final
+from functools import lru_cache
+from typing import Any, Final
 
 import attrs
 
 from fileserver.model import files
 from fileserver.model.answers import FilePage
 from fileserver.model.contents import bytes_of
-from fileserver.model.dates import date_of
 from fileserver.model.events import Event, EventKind
-from fileserver.model.files import MICROSECONDS
-from fileserver.model.keeping.fate import FATE_FIELDS, NO_FATE, Fate
-from fileserver.model.keeping.kept import KeepRule, Unknown, Version, VersionKind
+from fileserver.model.files import MICROSECONDS, date_of
+from fileserver.model.keeping.kept import FATE_FIELDS, NO_FATE, Fate, KeepRule, Unknown, Version, VersionKind
 from fileserver.model.names import path_of
 from fileserver.model.values import frozen
 
@@ -259,8 +258,14 @@ def described(name: bytes, file: files.File, fate: Fate = NO_FATE) -> FileInfo:
     identity = file.identity
     name = returned_name(name)
     modified = date_of(file.modified_us)
-    fate_fields = {} if fate is NO_FATE else {field.name: getattr(fate, field.name) for field in FATE_FIELDS}
-    return FileInfo(name, file.version, file.size, seconds, modified, attributes, identity=identity, **fate_fields)
+    return FileInfo(
+        name, file.version, file.size, seconds, modified, attributes, identity=identity, **_set_fields(fate)
+    )
+
+
+@lru_cache(maxsize=64)
+def _set_fields(fate: Fate) -> dict[str, Any]:
+    return {field.name: value for field in FATE_FIELDS if (value := getattr(fate, field.name))}
 
 
 def described_files(pages: Iterable[FilePage]) -> Iterator[FileInfo]:

@@ -16,8 +16,7 @@ from fileserver.model.contents import Content
 from fileserver.model.events import Amendment, Event
 from fileserver.model.file_locks import Claim
 from fileserver.model.files import DATE_US_MAX, File, Name
-from fileserver.model.keeping.fate import NO_FATE, Fate
-from fileserver.model.keeping.kept import Instant, Unknown, Version
+from fileserver.model.keeping.kept import NO_FATE, Fate, Instant, Unknown, Version
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from itertools import chain
 from operator import itemgetter
@@ -42,6 +43,8 @@ COUNTER_BYTES_MAX: Final = 4096
 MICROSECONDS: Final = 1_000_000
 DATE_US_MAX: Final = 253_402_300_799 * MICROSECONDS
 """The end of the year 9999."""
+EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+MICROSECOND: Final = timedelta(microseconds=1)
 
 FLAGS_ATTRIBUTE: Final = "memcached-flags"
 """The attribute with memcached's flags as a decimal number. It is absent if they are 0."""
@@ -124,6 +127,11 @@ def deadline_after(exptime: Exptime, clock_us: int) -> int:
 def remaining_seconds(deadline_us: int, clock_us: int) -> Exptime:
     """Return the whole seconds until a deadline, rounded up; 0 only if there is no deadline."""
     return max(1, -((clock_us - deadline_us) // MICROSECONDS)) if deadline_us else 0
+
+
+def date_of(date_us: int) -> datetime | None:
+    """Return a date in UTC; None for 0."""
+    return EPOCH + min(date_us, DATE_US_MAX) * MICROSECOND if date_us > 0 else None
 
 
 def flags_of(attributes: Attributes) -> int:

@@ -236,6 +236,8 @@ class ListFiles:
     """Whether `FOLDER` stands for all files that have the same name up to the next ``/`` after the prefix."""
     at: int | Partly | None = None
     """The version at which to show the files; None for now. This needs ``with_details``."""
+    with_fates: bool = True
+    """Whether the details include each file's `Fate`. Only a server's own gateway may leave that out."""
 
 
 @value
@@ -255,7 +257,10 @@ class ListAllVersions:
     with_folders: bool = False
     """As for `ListFiles`. A folder is listed if it has any file, kept version or tombstone."""
     only_deleted: bool = False
-    """Whether to list only the newest kept version of each file that doesn't exist, besides the folders."""
+    """Whether to list only the newest kept version of each file that doesn't exist, besides the folders.
+
+    Only then do the versions have their `Fate`, which would slow down S3's listings.
+    """
     prefix: Name = b""
     start: Name = b""
     before: int = VERSION_MAX

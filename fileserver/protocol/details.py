@@ -1,9 +1,10 @@
-"""A file's date and attributes in JSON, in both directions. Hidden metadata is left out."""
+"""A file's date, attributes and fate in JSON, in both directions. Hidden metadata is left out."""
 
 from __future__ import annotations
 
 import json
 from codecs import BOM_UTF8
+from collections.abc import Mapping
 from datetime import datetime, timedelta
 from functools import lru_cache
 from itertools import repeat
@@ -11,23 +12,27 @@ from json.encoder import encode_basestring as _quoted
 from typing import Any, Final
 
 from fileserver.model.answers import Details, FilePage
-from fileserver.model.dates import EPOCH, MICROSECOND
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
     DATE_US_MAX,
+    EPOCH,
     FOLDER,
+    MICROSECOND,
     MICROSECONDS,
     Attributes,
     File,
     Name,
     PackedOrigin,
+    as_file,
     attributes_bytes,
 )
-from fileserver.model.keeping.fate import NO_FATE, Fate
 from fileserver.model.keeping.kept import (
+    FATE_FIELDS,
     FOREVER,
+    NO_FATE,
     UNPROTECTED,
     UNRECORDED,
+    Fate,
     Protection,
     RetentionMode,
     Version,
@@ -38,7 +43,6 @@ from fileserver.model.metadata_table import FIELDS, HIDDEN_ATTRIBUTES, SERVER_SE
 from fileserver.model.names import path_of
 from fileserver.model.schema import encode_json, schema_of
 from fileserver.model.versions import SUPPORTED_VERSION
-from fileserver.protocol.fates import encode_fate, fate_in
 
 JSON_BYTES_MAX: Final = 100_000
 """Enough for the longest name and the most attributes, with all their escapes."""
@@ -56,6 +60,8 @@ _KINDS: Final = {
     (False, True): VersionKind.RECENT_DELETION,
 }
 """By the keys ``kept`` and ``deleted``."""
+_FATE_KEYS: Final = tuple(field.name for field in FATE_FIELDS)
+_LITERALS: Final = {None: "null", False: "false", True: "true"}
 _encode_json: Final = json.JSONEncoder(ensure_ascii=False).encode
 _decode_json: Final = json.JSONDecoder().decode
 
@@ -127,7 +133,8 @@ def attributes_of(values: Any) -> Attributes:
 def encode_entry(name: Name, file: File, clock_us: int, fate: Fate = NO_FATE, *, with_renamed: bool = True) -> bytes:
     """Return a file or `FOLDER` as a JSON object in one line."""
     quoted_name = _quoted(name.decode("utf-8", "replace"))
-    quoted_path = _quoted(path_of(name).decode("utf-8", "replace"))
+    path = path_of(name)
+    quoted_path = quoted_name if path is name else _quoted(path.decode("utf-8", "replace"))
     names = _in_one_line(f'"name": {quoted_name}, "path": {quoted_path}')
     if not file.version:
         return f'{{{names}, "folder": true}}'.encode()
@@ -158,6 +165,8 @@ def _encode_origin(packed: PackedOrigin, *, with_renamed: bool) -> str:
 
 
 def _origin_in(values: Any) -> PackedOrigin:
+    if values.keys().isdisjoint(_SHOWN_FIELDS):
+        return ()
     fields: dict[str, Any] = {}
     for key in values.keys() & _SHOWN_FIELDS:
         name = _SHOWN_FIELDS[key]
@@ -165,7 +174,7 @@ def _origin_in(values: Any) -> PackedOrigin:
             fields[name] = _microseconds(values[key])
         else:
             fields[name] = schema_of(Origin).fields[name].decode(values[key], SUPPORTED_VERSION)
-    return Origin(**fields).packed if fields else ()
+    return Origin(**fields).packed
 
 
 def parse_entry(line: bytes) -> Details:
@@ -190,8 +199,13 @@ def encode_entries(page: FilePage) -> bytes:
 def parse_entries(lines: bytes) -> FilePage:
     """Return what `encode_entries` was given, from lines without the last line end. Raises ValueError."""
     try:
-        entries = [*map(_decode_json, lines.decode().split("\n"))]
+        text = lines.decode()
+        entries = _decode_json("[" + text.replace("\n", ",") + "]")
+        if len(entries) != text.count("\n") + 1:
+            raise ValueError("each line must describe one file")
         files = [*map(_entry_in, entries)]
+        if not mentions_fate(text):
+            return FilePage(files, 0)
         fates = zip(files, map(fate_in, entries), strict=True)
         return FilePage(files, 0, {name: fate for (name, _), fate in fates if fate is not NO_FATE})
     except _MALFORMED as error:
@@ -206,7 +220,9 @@ def _entry_in(values: Any) -> tuple[Name, File]:
     deadline_us = int(values["expires_in"] or 0) * MICROSECONDS
     attributes = attributes_of(values["attributes"]) if values["attributes"] else ()
     origin = _origin_in(values)
-    return name, File(int(values["version"]), deadline_us, int(values["size"]), b"", attributes, modified_us, origin)
+    return name, as_file(
+        (int(values["version"]), deadline_us, int(values["size"]), b"", attributes, modified_us, origin)
+    )
 
 
 def encode_version(version: Version, clock_us: int) -> bytes:
@@ -231,6 +247,8 @@ def encode_version(version: Version, clock_us: int) -> bytes:
     if version.protection.mode:
         more["retention"] = version.protection.mode.name.lower()
         more["retain_until"] = format_date(version.protection.until_us)
+    if version.protection.is_held and not version.fate.legal_hold:  # Some replies have no fates.
+        more["legal_hold"] = True
     if version.clock_us:
         more["age"] = max(clock_us - version.clock_us, 0) // MICROSECONDS
     return b"%b, %b" % (entry[:-1], _in_one_line(_encode_json(more)).encode()[1:])
@@ -281,3 +299,65 @@ def parse_version(line: bytes) -> Version:
 @lru_cache(maxsize=256)
 def _microseconds(date: str) -> int:
     return (datetime.fromisoformat(date) - EPOCH) // MICROSECOND
+
+
+# Fates. Most files of a listing share theirs, so the results are cached.
+
+
+def json_date(date: datetime | None) -> str | None:
+    """Return a date in UTC as the line protocol has it."""
+    return None if date is None else date.isoformat(timespec="microseconds").replace("+00:00", "Z")
+
+
+def fate_as_json(fate: Fate) -> dict[str, str | bool | None]:
+    """Return all fields, including those that are null or false."""
+    values = {}
+    for field in FATE_FIELDS:
+        value = getattr(fate, field.name)
+        values[field.name] = json_date(value) if field.is_date else value
+    return values
+
+
+@lru_cache(maxsize=64)
+def encode_fate(fate: Fate) -> str:
+    """Return the members of a JSON object, each followed by a comma.
+
+    Fields that aren't set are left out, because released clients take any ``legal_hold`` for a hold.
+    """
+    members = ""
+    for field in FATE_FIELDS:
+        if value := getattr(fate, field.name):
+            members += f'"{field.name}": "{json_date(value)}", ' if field.is_date else f'"{field.name}": true, '
+    return members
+
+
+@lru_cache(maxsize=64)
+def encode_whole_fate(fate: Fate) -> str:
+    """Return `fate_as_json` as the members of a JSON object."""
+    members = []
+    for field in FATE_FIELDS:
+        value = getattr(fate, field.name)
+        text = f'"{json_date(value)}"' if field.is_date and value else _LITERALS[value]
+        members.append(f'"{field.name}": {text}')
+    return ", ".join(members)
+
+
+def mentions_fate(text: str) -> bool:
+    """Return whether any object in some JSON may have a fate, which is faster than asking each."""
+    return any(key in text for key in _FATE_KEYS)
+
+
+def fate_in(values: Mapping[str, Any]) -> Fate:
+    """Return the fate in a JSON object. Raises ValueError and TypeError."""
+    if values.keys().isdisjoint(_FATE_KEYS):
+        return NO_FATE
+    return _parse_fate(*map(values.get, _FATE_KEYS))
+
+
+@lru_cache(maxsize=64)
+def _parse_fate(*values: Any) -> Fate:
+    fields: dict[str, Any] = {}
+    for field, value in zip(FATE_FIELDS, values, strict=True):
+        if value:
+            fields[field.name] = datetime.fromisoformat(value) if field.is_date else True
+    return Fate(**fields)

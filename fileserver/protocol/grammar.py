@@ -290,6 +290,8 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
         name=NAME, fixed={"is_replaced": True}),
     Syntax("versions <name> [<count> [<before>]]", queries.ListVersions, "list a file's versions as JSON",
         name=NAME, limit=COUNT, before=VERSION),
+    Syntax("object-page <count> <folders> [<from> [<prefix>]]", queries.ListFiles,
+        limit=COUNT, with_folders=BOOLEAN, start=WORD, prefix=WORD, fixed={"with_details": True, "with_fates": False}),
     Syntax("dir [<prefix>]", queries.ListFiles, "list one folder as JSON",
         prefix=WORD, fixed={"start": b"", "limit": None, "with_details": True, "with_folders": True}),
     Syntax("dir-page <count> [<from> [<prefix>]]", queries.ListFiles,

@@ -42,6 +42,7 @@ from fileserver.store.tables.purges import Purges
 from fileserver.store.tables.staging_table import StagingTable
 from fileserver.store.tables.users import UserTable
 
+_REFUSED_NAMES_MAX: Final = 1000
 _STEPS_PER_UPLOAD: Final = 20
 
 
@@ -100,6 +101,8 @@ class State:
     """The date at which the last backup was completed; 0 if there was none since the start or the restore."""
     last_restore_us: int = attrs.field(default=0, init=False)
     """The date at which a restore filled the store; 0 if none did, or that was before cluster version 9."""
+    refused_names: dict[int, Name] = attrs.field(factory=dict, init=False, repr=False)
+    """The names of the protected versions in recent refusals, which only have abbreviations. Not part of snapshots."""
     standbys: tuple[StandbyRecord, ...] = attrs.field(default=(), init=False, repr=False)
     copies: CopyTable = attrs.field(factory=CopyTable, init=False, repr=False)
     unfinished_import: Import | None = attrs.field(default=None, init=False)
@@ -156,6 +159,9 @@ class State:
     def refuse_if_protected(self, row: Row | None) -> None:
         """Raise Refused unless a version may be removed or altered."""
         if row is not None and not may_destroy(self.kept.rules, row, self.guarded_time()):
+            if len(self.refused_names) >= _REFUSED_NAMES_MAX:
+                del self.refused_names[next(iter(self.refused_names))]
+            self.refused_names[row.version] = row.name
             raise Refused(Invalid(Reason.PROTECTED, (row.version, abbreviated(row.name))))
 
     def rule_set(self) -> RuleSet:

@@ -117,6 +117,17 @@ def test_the_examples_of_choosing_files(source: Path, tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.slow
+def test_a_new_field_of_fates_appears_in_every_front_end(source: Path, tmp_path: Path) -> None:
+    declaration, value = examples_in("Adding a field to fates")
+    checks = "tests/stage1_fileserver/gateway/s3/handlers/test_fates.py"
+    insert(source / "model/keeping/kept.py", "    legal_hold:", declaration)
+    insert(source / "store/queries/fates.py", "        legal_hold=", value)
+    insert(tmp_path / checks, '    "legal_hold": True', '"is_protected": True,')
+    done = run_tests(tmp_path, checks, "-k", "each_field")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 NEW_FIELDS = """
 import json
 from tests.stage1_fileserver.store.store_commands import append, new_store, propose, rename, restored, run, write

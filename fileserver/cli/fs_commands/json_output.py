@@ -10,7 +10,7 @@ import click
 
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import FileInfo
-from fileserver.protocol.fates import fate_as_json, json_date
+from fileserver.protocol.details import fate_as_json, json_date
 
 JSON: Final = click.option("--json", "as_json", is_flag=True, help="Print JSON, one object per line.")
 

@@ -15,8 +15,7 @@ from fileserver.client.results import Instant
 from fileserver.client.session import status_in
 from fileserver.model.answers import FoundInstant
 from fileserver.model.commands import SetRule
-from fileserver.model.dates import date_of
-from fileserver.model.files import Name
+from fileserver.model.files import Name, date_of
 from fileserver.model.keeping.kept import AGE_US_MAX, At, KeepRule, Partly, RuleState, Unknown
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import FindInstant, GetStatus, Info, ListFiles, ListRules

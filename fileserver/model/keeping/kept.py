@@ -9,11 +9,13 @@ Locked rules, retentions and legal holds *protect* versions (:mod:`fileserver.st
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 from enum import IntEnum
 from typing import Annotated, Final, NamedTuple
 
+import attrs
+
 from fileserver.model.files import MAX_EXPTIME_SECONDS, MICROSECONDS, Exptime, File, Name
-from fileserver.model.keeping.fate import NO_FATE, Fate
 from fileserver.model.schema import ClockUs, Derived, Since, StoredAs
 from fileserver.model.values import value
 from fileserver.model.versions import PROTECTION_IN_CLUSTER_TIME_SINCE, PROTECTION_SINCE
@@ -197,6 +199,65 @@ def exptime_for(ttl_seconds: int) -> Exptime:
     return ttl_seconds if ttl_seconds < FOREVER else 0
 
 
+def _shown(label: str, description: str) -> dict[str, str]:
+    return {"label": label, "description": description}
+
+
+@attrs.frozen(eq=False, kw_only=True)
+class Fate:
+    """What will happen to a version. :mod:`fileserver.store.queries.fates` computes that, and nothing stores it.
+
+    The line protocol, the Python results, ``bin/fs``, HTTP's JSON and its OpenAPI schemas are all derived from these
+    fields. Each is a date that defaults to None, or a flag that defaults to False.
+
+    Results inherit the fields, but don't compare them, because a fate changes while its file stays the same.
+    """
+
+    protected_until: datetime | None = attrs.field(
+        default=None,
+        eq=False,
+        repr=False,
+        metadata=_shown("protected until", "a locked rule or a retention protects this version at least until then"),
+    )
+    protected_while_current: bool = attrs.field(
+        default=False,
+        eq=False,
+        repr=False,
+        metadata=_shown(
+            "protected while current",
+            "the days of its locked rule start when it is replaced, so protected_until assumes that this happens now",
+        ),
+    )
+    legal_hold: bool = attrs.field(
+        default=False,
+        eq=False,
+        repr=False,
+        metadata=_shown("legal hold", "this version is protected until an admin releases its legal hold"),
+    )
+    lifecycle_deletes_at: datetime | None = attrs.field(
+        default=None,
+        eq=False,
+        repr=False,
+        metadata=_shown("lifecycle deletes at", "when a lifecycle rule deletes this file, if it is current"),
+    )
+
+
+class FateField(NamedTuple):
+    """A field of `Fate`."""
+
+    name: str
+    """Both the Python attribute and the key in JSON."""
+    is_date: bool
+    label: str
+    """For the text that ``bin/fs`` prints."""
+    description: str
+
+
+FATE_FIELDS: Final = tuple(FateField(each.name, each.default is None, **each.metadata) for each in attrs.fields(Fate))
+NO_FATE: Final = Fate()
+"""The fate of a version that nothing protects or deletes. Compare with ``is``."""
+
+
 class VersionKind(IntEnum):
     """What an entry in a list of versions is."""
 
@@ -235,6 +296,7 @@ class Version(NamedTuple):
     """What a kept version has recorded about its deadline (:mod:`fileserver.model.keeping.ttls`)."""
     protection: Protection = UNPROTECTED
     fate: Fate = NO_FATE
+    """Only in the answers that people see, and not in those for S3."""
 
     @property
     def dated_file(self) -> File:

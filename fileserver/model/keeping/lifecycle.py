@@ -92,8 +92,12 @@ def midnight_after(date_us: int, days: int) -> int:
 
 def first_expiry(rules: Iterable[LifecycleRule], key: bytes, size: int, created_us: int) -> DueDate | None:
     """Return the date at which an object expires, and the id of that rule; None if it never does."""
-    expiries = [DueDate(rule.expiry_us(created_us), rule.id) for rule in rules if rule.covers(key, size)]
-    return min([each for each in expiries if each.date_us], default=None)
+    first = None
+    for rule in rules:
+        date_us = rule.expiry_us(created_us)
+        if date_us and rule.covers(key, size) and (first is None or (date_us, rule.id) < first):
+            first = DueDate(date_us, rule.id)
+    return first
 
 
 def first_abort(rules: Iterable[LifecycleRule], key: bytes, began_us: int) -> DueDate | None:

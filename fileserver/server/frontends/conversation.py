@@ -43,6 +43,7 @@ from fileserver.server.frontends.output import Output, Reply, as_whole
 from fileserver.server.service.accounting.tally import RELAYED, Tally
 from fileserver.server.service.batches import PartlyFailed
 from fileserver.server.service.counters import with_retries
+from fileserver.server.service.protection_refusals import with_protection_date
 from fileserver.server.service.scheduler import BUDGET_MAX, LIGHT_COST_MAX, QUERY_COST, Account
 from fileserver.server.service.service import Service
 from fileserver.server.service.uploads.staging import Staging
@@ -270,7 +271,11 @@ class Conversation(Generic[RequestT]):
         self._note_results(results)
         if self.tally.refusals == refusals:
             return results
-        return with_retries(self._service.store, proposals, results)
+        store = self._service.store
+        results = with_retries(store, proposals, results)
+        if store.refused_names:
+            results = [with_protection_date(each, store, self._service.fates) for each in results]
+        return results
 
     def _note_results(self, results: Sequence[Result]) -> None:
         """Count the changes that were refused, and log. This is needless for a range of results that came in time."""

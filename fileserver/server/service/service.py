@@ -164,6 +164,7 @@ class Service:
         self.streams: Final = Streams(backend, self.access, self.scheduler, self._reader)
         self.answer: Final = self._reader.answer
         self.read: Final = self._reader.read
+        self.fates: Final = self._reader.fates
         self._new_batch: Final = partial(ChangeBatch, self._observe)
         memory = StagingMemory(staging_memory_bytes)
         self.stagings: Final = Stagings(backend, self.scheduler, memory, self._new_batch, blob_bytes)

@@ -76,6 +76,13 @@ def test_json_describes_files_as_the_protocol_does(fs, client, alone):
     with socket.create_connection((alone.host, alone.port)) as connection, connection.makefile("rb") as replies:
         connection.sendall(b"dir a/\r\n")
         expected = [*map(json.loads, replies.read(int(replies.readline().split()[1])).splitlines())]
+    unset = {
+        "protected_until": None,
+        "protected_while_current": False,
+        "legal_hold": False,
+        "lifecycle_deletes_at": None,
+    }
+    expected = [each if "folder" in each else unset | each for each in expected]  # The protocol leaves these out.
     assert objects(fs("ls", "--json", "a")) == expected
     for command in "info", "stat", "list":
         assert objects(fs(command, "--json", "a/y z")) == expected[-1:]

@@ -15,7 +15,7 @@ import pytest
 
 from fileserver.client import FileVersion, results
 from fileserver.model import admin, answers, blobs, commands, errors, queries, quotas, users
-from fileserver.model.keeping.fate import Fate
+from fileserver.model.keeping.kept import Fate
 from fileserver.model.values import declared_fields, frozen, value
 from fileserver.protocol import reply_parser, requests
 

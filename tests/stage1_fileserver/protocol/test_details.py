@@ -7,8 +7,7 @@ import json
 import pytest
 
 from fileserver.model.commands import Proposal, Write
-from fileserver.model.dates import date_of
-from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX, VERSION_MAX, File, is_changed_since
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX, VERSION_MAX, File, date_of, is_changed_since
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Version, VersionKind
 from fileserver.model.metadata_table import Origin
 from fileserver.model.queries import Read

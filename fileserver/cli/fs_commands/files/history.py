@@ -22,7 +22,7 @@ from fileserver.client.history.log import describe_timestamp, describe_truncatio
 from fileserver.client.results import local_date, versioned
 from fileserver.client.session import run, versions_in
 from fileserver.model.queries import ListVersions
-from fileserver.protocol.fates import fate_as_json, json_date
+from fileserver.protocol.details import fate_as_json, json_date
 
 _HEADINGS = f"{'version':>12}  {'seconds ago':>11}  {'change':<6}  {'bytes':>13}  {'client':<12}  name"
 _NOBODY = "-"

@@ -28,7 +28,7 @@ from fileserver.client.results import described_files
 from fileserver.client.session import Download, expect, pages_in, run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.answers import FilePage
-from fileserver.model.keeping.fate import FATE_FIELDS, Fate
+from fileserver.model.keeping.kept import FATE_FIELDS, Fate
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ListFiles
 from fileserver.protocol.replies import encode_listed_files

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from functools import lru_cache
 from http import HTTPStatus
+from json.encoder import encode_basestring as _quoted
 from typing import Any, Final, TypeAlias, TypeVar
 
 import attrs
@@ -21,18 +21,15 @@ from fileserver.host.http.errors import Problem
 from fileserver.model.answers import EventPage, FilePage
 from fileserver.model.events import Event
 from fileserver.model.files import FOLDER, MICROSECONDS
-from fileserver.model.keeping.fate import NO_FATE
-from fileserver.model.keeping.kept import Instant, Partly, Unknown
+from fileserver.model.keeping.kept import NO_FATE, Instant, Partly, Unknown
 from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListFiles, Log
-from fileserver.protocol.details import format_date
-from fileserver.protocol.fates import fate_as_json
+from fileserver.protocol.details import encode_whole_fate, format_date
 from fileserver.protocol.reply_parser import End
 
 T = TypeVar("T")
 _ALL: Final = 10**15
 _to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
-_fate_as_json: Final = lru_cache(maxsize=64)(fate_as_json)
 Item: TypeAlias = dict[str, Any]
 
 
@@ -64,9 +61,9 @@ class _Page:
             self.prefix.stem, start, self.limit + 2, with_details=True, with_folders=self.folders is not None, at=at
         )
 
-    def take(self, page: FilePage) -> list[Item]:
-        """Return those of the next files that belong to the response, and keep the folders for the `end`."""
-        files: list[Item] = []
+    def take(self, page: FilePage) -> list[str]:
+        """Return the JSON of those next files that belong to the response, and keep the folders for the `end`."""
+        files: list[str] = []
         for name, file in page.files:
             path = path_of(name)
             if path <= self.after or not path.startswith(self.prefix.path):
@@ -80,16 +77,12 @@ class _Page:
                 self.folders.append(path.decode())
                 continue
             expires_in = file.exptime(page.clock_us) if self.instant is None else 0
+            modified = format_date(file.modified_us)
+            fate = encode_whole_fate(page.fates.get(name, NO_FATE))
             files.append(
-                {
-                    "name": self.last_name,
-                    "path": path.decode(),
-                    "version": file.version,
-                    "size": file.size,
-                    "expires_in": expires_in or None,
-                    "modified": format_date(file.modified_us),
-                    **_fate_as_json(page.fates.get(name, NO_FATE)),
-                }
+                f'{{"name": {_quoted(self.last_name)}, "path": {_quoted(path.decode())}, '
+                f'"version": {file.version}, "size": {file.size}, "expires_in": {expires_in or "null"}, '
+                f'"modified": {_quoted(modified) if modified else "null"}, {fate}}}'
             )
         return files
 
@@ -147,9 +140,9 @@ async def list_changes(request: Request, upstream: Upstream) -> Response:
     truncation = {"truncated_at": oldest} if oldest else {}
     pages = (await upstream.download(Log(first or 0, last or 0, prefix.stem))).pages(EventPage)
 
-    def changes(page: EventPage) -> list[Item]:
+    def changes(page: EventPage) -> list[str]:
         wanted = [each for each in page.events if prefix.selects(each.name) and client in (b"", each.client)]
-        return [change_of(each, page.clock_us) for each in wanted]
+        return [_to_json(change_of(each, page.clock_us)) for each in wanted]
 
     return _response(pages, "changes", changes, lambda: truncation)
 
@@ -167,7 +160,7 @@ def change_of(event: Event, clock_us: int) -> Item:
     }
 
 
-def _response(pages: AsyncIterator[T], key: str, take: Callable[[T], list[Item]], end: Callable[[], Item]) -> Response:
+def _response(pages: AsyncIterator[T], key: str, take: Callable[[T], list[str]], end: Callable[[], Item]) -> Response:
     """Return an object with the items under ``key``, and what `end` returns after the last of them."""
 
     async def body() -> AsyncGenerator[bytes, None]:
@@ -175,7 +168,7 @@ def _response(pages: AsyncIterator[T], key: str, take: Callable[[T], list[Item]]
         separator = ""
         async for page in pages:
             if items := take(page):
-                yield (separator + ",\n".join(map(_to_json, items))).encode()
+                yield (separator + ",\n".join(items)).encode()
                 separator = ",\n"
         yield "".join(["]", *(f', "{name}": {_to_json(value)}' for name, value in end().items()), "}"]).encode()
 

@@ -23,7 +23,7 @@ from fileserver.gateway.rest.routes.versions import LISTED_MAX
 from fileserver.gateway.rest.transaction_steps import STEPS
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
 from fileserver.model.files import COUNTER_MAX, COUNTER_MIN, MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
-from fileserver.model.keeping.fate import FATE_FIELDS
+from fileserver.model.keeping.kept import FATE_FIELDS
 from fileserver.model.s3.signing import EXPIRES_SECONDS_MAX
 from fileserver.model.users import USER_BYTES_MAX
 

@@ -45,8 +45,7 @@ from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Instant, Version
 from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListAllVersions, ListVersions
-from fileserver.protocol.details import encode_version
-from fileserver.protocol.fates import fate_as_json
+from fileserver.protocol.details import encode_version, fate_as_json
 
 LISTED_MAX: Final = 1000
 _PATTERNS_MAX: Final = 32

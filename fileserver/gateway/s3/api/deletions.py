@@ -31,6 +31,7 @@ from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed, r
 from fileserver.gateway.s3.api.subresources import object_lock
 from fileserver.gateway.s3.bucket_rules import NO_RULES, BucketRules
 from fileserver.gateway.s3.errors import S3Error, translated
+from fileserver.model.answers import Details
 from fileserver.model.commands import (
     ANY_VERSION,
     TRANSACTION_COMMANDS_MAX,
@@ -43,8 +44,9 @@ from fileserver.model.commands import (
     MarkDeleted,
 )
 from fileserver.model.errors import SHORTAGES, Reason
-from fileserver.model.files import MICROSECONDS, VERSION_MAX, File
-from fileserver.model.keeping.kept import NULL_ID, Protection, RetentionMode, RuleState
+from fileserver.model.files import MICROSECONDS, VERSION_MAX, File, date_of
+from fileserver.model.keeping.kept import NULL_ID, Protection, RetentionMode, RuleState, Version
+from fileserver.model.queries import Info
 
 _Step: TypeAlias = Check | Delete | MarkDeleted
 IF_SIZE: Final = "x-amz-if-match-size"
@@ -224,11 +226,20 @@ async def _remove_version(call: S3Call, deletion: _Deletion) -> None:
     except NoSuchFileError:
         pass  # A missing version is no error, but only an admin is told that it is gone.
     except BadRequestError as error:
-        if version is not None and error.reason is Reason.PROTECTED:
+        if version is not None and error.reason is Reason.PROTECTED and not await _outlasts_retention(call, version):
             raise _protected(error, version.protection, bypasses=bypasses) from None
         raise
     if version is not None and version.is_deletion:
         deletion.marker_id = deletion.version_id
+
+
+async def _outlasts_retention(call: S3Call, version: Version) -> bool:
+    """Return whether a locked rule protects a version for longer than Object Lock. The server's text has that date."""
+    try:
+        details = await call.sender.upstream.ask(Info(version.name, version=version.file.version), Details)
+    except ClientError:
+        return False  # The refusal matters more than its explanation.
+    return details.fate.protected_until not in (None, date_of(version.protection.until_us))
 
 
 def _protected(error: BadRequestError, protection: Protection, *, bypasses: bool) -> S3Error:

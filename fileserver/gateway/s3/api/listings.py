@@ -101,7 +101,12 @@ async def list_page(call: S3Call, folder: str, prefix: str, delimiter: str, afte
     page: KeyPage[File] = KeyPage(folder, prefix, delimiter, count, after)
     if (start := page.first_key()) is not None:
         query = ListFiles(
-            page.stem, start_name(folder + start), page.limit, with_details=True, with_folders=delimiter == "/"
+            page.stem,
+            start_name(folder + start),
+            page.limit,
+            with_details=True,
+            with_folders=delimiter == "/",
+            with_fates=False,
         )
         page.fill(await call.files(query))
     return page

@@ -51,7 +51,8 @@ class KeptStreams:
 
     def versions(self, query: ListVersions) -> Pages:
         """List the versions of one file."""
-        count = yield from self._pages(readable_versions(self._store, query.name, query.before), query.limit)
+        versions = readable_versions(self._store, query.name, query.before)
+        count = yield from self._pages(versions, query.limit, with_fates=True)
         is_first_page = query.before == VERSION_MAX
         if is_first_page and not count and query.limit != 0:
             return NOT_FOUND
@@ -62,16 +63,22 @@ class KeptStreams:
         # A page without a start repeats its prefix there, which as a path may come after some of its files.
         is_whole = query.start == query.prefix and query.before == VERSION_MAX
         with closing(all_versions(self._store, self._prefixes, query, b"" if is_whole else query.start)) as versions:
-            yield from self._pages(versions, query.limit)
+            yield from self._pages(versions, query.limit, with_fates=query.only_deleted)
         return None
 
-    def _pages(self, steps: Iterator[Version | None], limit: int | None) -> Generator[VersionPage, None, int]:
+    def _pages(
+        self, steps: Iterator[Version | None], limit: int | None, *, with_fates: bool
+    ) -> Generator[VersionPage, None, int]:
         """Yield versions up to a limit, and return their number."""
         count = 0
         if limit is None:
             limit = VERSION_MAX
         while count < limit and (some := self._scheduler.take(steps, min(_STEPS, limit - count + 1))):
-            versions = [self._dated(each) for each in some if each is not None][: limit - count]
+            versions = [each for each in some if each is not None][: limit - count]
+            if with_fates and has_fates(self._store):
+                fates = self._fates([each.name for each in versions])
+                versions = [each._replace(fate=fates.of_listed(each)) for each in versions]
+            versions = [*map(self._dated, versions)]
             count += len(versions)
             self._charge(len(some))
             yield VersionPage(versions, self._clock_us)
@@ -79,13 +86,12 @@ class KeptStreams:
 
     def _dated(self, version: Version) -> Version:
         version = with_retention_date(version, self._clock_us, self._date_us)
-        if has_fates(self._store):
-            version = self._fates().add_to(version)
         has_date = version.kind in (VersionKind.CURRENT, VersionKind.KEPT)
-        return version._replace(file=self._store.dated(version.file)) if has_date else version
+        is_undated = has_date and not version.file.modified_us
+        return version._replace(file=self._store.dated(version.file)) if is_undated else version
 
-    def _fates(self) -> Fates:
-        return Fates(self._store, self._clock_us, self._date_us)
+    def _fates(self, names: list[Name]) -> Fates:
+        return Fates(self._store, self._clock_us, self._date_us, names)
 
     def _charge(self, steps: int) -> None:
         self._account.cost += steps * _STEP_COST
@@ -114,8 +120,10 @@ class KeptStreams:
                 if gone:
                     return gone
             self._charge(2 * _STEPS)
-            fates = self._fates()
-            found = {name: fates.of(name, file.version) for name, file in files} if has_fates(store) else {}
+            found = {}
+            if has_fates(store):
+                fates = self._fates([name for name, _ in files])
+                found = {name: fates.of(name, file.version) for name, file in files if file.version}
             yield FilePage([(name, store.dated(file)) for name, file in files], self._clock_us, found)
         return None
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hmac
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias, assert_never
@@ -29,8 +29,7 @@ from fileserver.model.errors import (
 )
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
-from fileserver.model.keeping.fate import NO_FATE
-from fileserver.model.keeping.kept import At
+from fileserver.model.keeping.kept import NO_FATE, At
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.s3.buckets import BucketSettings, is_bucket
 from fileserver.model.status import public_part
@@ -204,12 +203,12 @@ class Reader:
             return found
         fate = NO_FATE
         if has_fates(self._store) and name.startswith(self._access.rights(caller).read):  # Not for the public.
-            fate = self.fates().of(name, found.file.version)
+            fate = self.fates([name]).of(name, found.file.version)
         return answers.Details(name, self.with_details(name, found.file), found.clock_us, fate)
 
-    def fates(self) -> Fates:
-        """Return the fates of all versions at this moment."""
-        return Fates(self._store, self._backend.clock_us(), self._backend.latest_date_us())
+    def fates(self, names: Sequence[Name]) -> Fates:
+        """Return the fates of some files at this moment."""
+        return Fates(self._store, self._backend.clock_us(), self._backend.latest_date_us(), names)
 
     def _find_file(self, caller: Caller, identity: int) -> answers.Details | Error | None:
         name = self._store.table.name_of(identity)
@@ -250,8 +249,6 @@ class Reader:
             return NOT_FOUND
         clock_us = self._backend.clock_us()
         version = with_retention_date(version, clock_us, self._backend.latest_date_us())
-        if has_fates(self._store):
-            version = self.fates().add_to(version)
         return answers.FoundVersion(version._replace(file=self._store.dated(version.file)), clock_us)
 
     def _read_many(self, caller: Caller, names: tuple[Name, ...]) -> Files | Error | None:

@@ -236,19 +236,19 @@ class Streams:
         readable = self._access.rights(caller).read
         public_view = self._store.buckets.public_view
         is_public = not all(is_within(each, readable) for each in prefixes)
-        fates = self._reader.fates() if query.with_details and has_fates(self._store) else None
         with closing(self._store.table.view_by_path(prefixes, start)) as view:
             read = partial(view.next_entries, prefix=query.prefix) if query.with_folders else view.next_slice
             while left and (files := read(min(items, left))):
                 left -= len(files)
                 caller.account.cost += cost * len(files)
-                found = {}
-                if fates is not None:  # The public learns nothing about rules and protection.
+                fates = {}
+                if query.with_details and query.with_fates and has_fates(self._store):
+                    # The public learns nothing about protection.
                     own = [(name, it) for name, it in files if name.startswith(readable)] if is_public else files
-                    found = fates.of_current_files(own)
+                    fates = self._reader.fates([name for name, _ in own]).of_current_files(own)
                 if is_public:
                     files = [(name, it if name.startswith(readable) else public_view(name, it)) for name, it in files]
-                yield from self._pages(caller, query, FilePage(files, clock_us, found))
+                yield from self._pages(caller, query, FilePage(files, clock_us, fates))
         return None
 
     def _pages(self, caller: Caller, query: ListFiles | Dump, whole: FilePage) -> Iterator[FilePage]:
@@ -259,7 +259,7 @@ class Streams:
         page: list[tuple[Name, File]] = []
         size = 0
         for count, (name, file) in enumerate(whole.files, 1):
-            page.append((name, self._store.dated(file)))
+            page.append((name, file if file.modified_us else self._store.dated(file)))
             size += metadata_bytes(name, file.attributes)
             if size >= PAGE_BYTES or count == len(whole.files):
                 caller.account.cost += size // _METADATA_BYTES_PER_COST

@@ -23,9 +23,9 @@ from typing import Final, TypeAlias
 
 from fileserver.model.contents import Content
 from fileserver.model.files import VERSION_MAX, File, Name
-from fileserver.model.keeping.kept import UNPROTECTED
+from fileserver.model.keeping.kept import UNPROTECTED, Protection
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges, stem_of
-from fileserver.store.tables.kept.leaf import ID, PERCENT, WIDTH, Leaf, selector
+from fileserver.store.tables.kept.leaf import ID, PERCENT, VERSION, WIDTH, Leaf, selector
 from fileserver.store.tables.kept.row import ANY_ROW, CURRENT, KEPT, NULL, TOMBSTONE, Row
 
 LEAF_ROWS_MAX: Final = 96
@@ -251,6 +251,15 @@ class RowIndex:
             return None
         _, row = found
         return row
+
+    def protection_of(self, name: Name, version: int) -> Protection:
+        """Return the protection of a current or kept version, in a third of the time that its whole row takes."""
+        number, at = self.place_of(name, VERSION_MAX)
+        leaf = self._leaves[number]
+        if at and leaf.names[at - 1] == name and leaf.numbers[(at - 1) * WIDTH + VERSION] == version:
+            return leaf.protections[at - 1] if leaf.protections else UNPROTECTED
+        row = self.last_of(name, version)
+        return row.protection if row is not None and row.version == version else UNPROTECTED
 
     def row_of(self, name: Name, file: File) -> Row:
         """Return the row of a current file, or the one that it would have if its rule were older."""

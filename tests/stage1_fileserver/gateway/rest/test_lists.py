@@ -28,7 +28,13 @@ def test_a_file_in_a_list(web: Web) -> None:
     assert (other["name"], other["expires_in"]) == ("one/x", None)
     assert file.pop("expires_in") in (59, 60)
     assert file.pop("modified").endswith("Z")
-    assert file == {"name": "one/ü", "path": "one/ü", "version": version, "size": 5}
+    fate = {
+        "protected_until": None,
+        "protected_while_current": False,
+        "legal_hold": False,
+        "lifecycle_deletes_at": None,
+    }
+    assert file == {"name": "one/ü", "path": "one/ü", "version": version, "size": 5, **fate}
     assert web("GET", "/files?prefix=nothing/").json == {"files": [], "version": ANY, "next": None}
 
 

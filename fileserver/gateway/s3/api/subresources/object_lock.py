@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from fileserver.client.errors import DeniedError, NoSuchFileError
+from fileserver.client.errors import BadRequestError, DeniedError, NoSuchFileError
 from fileserver.client.selection.kinds import LOCK, kind_of
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import protection_formats, xml
@@ -140,8 +140,20 @@ async def put_retention(call: S3Call) -> Response:
             bypasses = False  # A writer can still extend the retention.
     if not bypasses and protection_formats.shortens(version.protection, new):
         # The store would keep the days of a default too. But while its date is stale, it wouldn't say so.
-        raise S3Error("AccessDenied", f"The request is refused, because {Reason.RETENTION_LOCKED.value}.")
-    return await _change(call, SetRetention(call.target.name, version.id, int(new.mode), new.until_us, bypasses))
+        raise _retention_locked(version)
+    try:
+        return await _change(call, SetRetention(call.target.name, version.id, int(new.mode), new.until_us, bypasses))
+    except BadRequestError as error:
+        if error.reason is Reason.RETENTION_LOCKED:
+            raise _retention_locked(version) from None
+        raise
+
+
+def _retention_locked(version: Version) -> S3Error:
+    retention = protection_formats.describe_protection(version.protection._replace(is_held=False))
+    return S3Error(
+        "AccessDenied", f"The request is refused, because {Reason.RETENTION_LOCKED.value}. {retention}".strip()
+    )
 
 
 async def get_legal_hold(call: S3Call) -> Response:

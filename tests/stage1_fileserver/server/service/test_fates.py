@@ -1,0 +1,92 @@
+"""Fates in the line protocol: who learns them, what released clients get, and the dates in refusals."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from fileserver.model.errors import Reason
+from fileserver.model.keeping.kept import NO_FATE
+from fileserver.protocol.details import encode_whole_fate, fate_as_json, parse_entries, parse_entry
+from fileserver.protocol.error_parser import parse_error
+from tests.stage1_fileserver.server.service import test_permissions
+from tests.stage1_fileserver.server.service.test_locked_retention import FUTURE_US, content_of
+from tests.stage1_fileserver.server.service.test_permissions import OK, ask
+
+pytestmark = pytest.mark.covered
+
+anna = test_permissions.anna
+events = test_permissions.events
+root = test_permissions.root
+
+FUTURE = "2128-06-11T08:53:20.000000Z"
+
+
+def retain(root, name):
+    ask(root, b"keep 1 0 0 conf/")
+    assert ask(root, b"object-lock conf/ 0 0") == OK
+    version = int(ask(root, b"write %b 1\r\nx\r\n" % name).split()[1])
+    assert ask(root, b"retain %b %d 2 %d" % (name, version, FUTURE_US)) == OK
+    return version
+
+
+def test_a_reader_gets_the_fields_that_are_set(root, anna):
+    version = retain(root, b"conf/a")
+    requests = b"info conf/a", b"dir conf/a", b"versions conf/a 1", b"past %d 1 0 conf/a conf/a" % version
+    for request in requests:
+        entry = json.loads(content_of(ask(anna, request)))
+        assert entry["protected_until"] == FUTURE
+        assert "legal_hold" not in entry  # Released clients would take it for a hold, whatever its value.
+    assert ask(root, b"legal-hold conf/a %d 1" % version) == OK
+    for request in (*requests, b"version conf/a *", b"all-versions 1 0 0 conf/a 99 conf/a"):
+        assert ask(anna, request).count(b'"legal_hold": true') == 1
+
+
+def test_a_listing_round_trips_its_fates(root):
+    retain(root, b"conf/a")
+    page = parse_entries(content_of(ask(root, b"dir conf/")).rstrip(b"\n"))
+    assert [*page.fates] == [b"conf/a"]
+    assert fate_as_json(page.fates[b"conf/a"])["protected_until"] == FUTURE
+    for fate in (page.fates[b"conf/a"], NO_FATE):
+        assert json.loads(f"{{{encode_whole_fate(fate)}}}") == fate_as_json(fate)
+
+
+@pytest.mark.parametrize("fault", [b'"protected_until": 5', b'"protected_until": "soon"', b'"legal_hold": [1]'])
+def test_a_malformed_fate_is_refused(root, fault):
+    line = content_of(ask(root, b"info conf/a")).replace(b'"size"', fault + b', "size"')
+    for parse in (parse_entry, parse_entries):
+        with pytest.raises(ValueError, match=r"description of a file|isoformat"):
+            parse(line)
+
+
+def test_a_line_of_a_listing_describes_one_file(root):
+    line = content_of(ask(root, b"info conf/a"))
+    with pytest.raises(ValueError, match="one file"):
+        parse_entries(b"%b, %b" % (line, line))
+
+
+def test_the_listings_of_s3_do_without_fates(root):
+    retain(root, b"conf/a")
+    for request in (b"object-page 9 0 conf/ conf/", b"all-versions 9"):
+        reply = ask(root, request)
+        assert b"conf/a" in reply
+        assert b"protected_until" not in reply
+
+
+@pytest.mark.parametrize("name", [b"conf/a", b"conf/" + b"long" * 200], ids=["short", "abbreviated"])
+def test_a_refusal_names_the_date_and_keeps_its_reason(root, name):
+    version = retain(root, name)
+    ask(root, b"delete " + name)
+    for request in (b"purge * 1 conf/", b"purge %d 0 %b" % (version, name), b"delete-version %b %d" % (name, version)):
+        error = parse_error(ask(root, request).rstrip())
+        assert error.reason is Reason.PROTECTED
+        assert f", which must stay until {FUTURE}, is protected by" in error.message
+    ask(root, b"legal-hold %b %d 1" % (name, version))
+    assert f"until {FUTURE} and has a legal hold, is".encode() in ask(root, b"purge * 1 conf/")
+    assert ask(root, b"delete missing\r\ncas a x").startswith(b"ERR_FILE_NOT_FOUND\r\n")
+
+
+def test_a_refusal_for_a_current_version_names_the_earliest_date(root):
+    ask(root, b"lock-rule 1000000000 conf/")
+    assert b"conf/a, which must stay at least until " in ask(root, b"delete-version conf/a 2")
