@@ -8,11 +8,13 @@
 6. No change reaches a cluster that the user didn't name.
 7. If ``health`` exits with 0, the cluster can lose a server, or says that it can't.
 8. No protected version disappears or changes, until its protection ends or is lifted by somebody who may do that.
+9. The fate that is shown for a version is what then happens, also after a restore.
 
 A step says what it has asked for (`Intent`), and `check_outcome` compares that with the files before and after.
 """
 
 from collections.abc import Collection, Iterable, Mapping
+from datetime import datetime
 from typing import NamedTuple
 
 import attrs
@@ -147,6 +149,14 @@ class Protected(NamedTuple):
     metadata: tuple
 
 
+class ShownFate(NamedTuple):
+    is_current: bool
+    protected_until: datetime | None
+    """None too if it moves on with the clock."""
+    protected_while_current: bool
+    legal_hold: bool
+
+
 @attrs.define
 class Protection:
     """What the steps have protected for the rest of the example."""
@@ -164,6 +174,8 @@ class Protection:
     """The versions that have withstood a deletion, each with whether it was current then."""
     versions: dict[tuple[str, int], Protected] = attrs.Factory(dict)
     """All protected versions, as they were first seen."""
+    fates: dict[tuple[str, int], ShownFate] = attrs.Factory(dict)
+    """What the cluster has last shown for them."""
 
     @property
     def is_used(self) -> bool:

@@ -293,7 +293,7 @@ SITUATIONS = {
     "passing-time": Situation(
         [call("switch_over")],
         lambda world: world.here is world.other and not world.other.is_spoilt,
-        steps={"outlast_protection", "repeat_within_the_hour"},
+        steps={"await_lifecycle", "outlast_protection", "repeat_within_the_hour"},
     ),
     "keyed-requests": Situation([write(NAME)], _file_is(_is_ordinary), steps=_steps_of("retries")),
     "packed-files": _in_use(_steps_of("packing")),

@@ -22,6 +22,7 @@ from tests.product.model import (
     have_clash,
     require,
 )
+from tests.product.protection import check_restored_fates
 from tests.product.steps import step
 from tests.product.steps.files import json_lines
 from tests.product.steps.folders import tree_at
@@ -191,6 +192,8 @@ def _check_restored(world, cluster, saved: Model, damaged: str = ""):
     cluster.model.protection = copy.deepcopy(saved.protection)
     if damaged:  # Versions of any name may have shared the damaged content.
         cluster.model.protection.versions.clear()
+    else:
+        check_restored_fates(world, world.admin(cluster), saved.protection)
     users = {each["name"]: each for each in json_lines(world.manage("users", "--json", on=cluster))}
     require(users.keys() == {"admin", "anna", *saved.permissions}, f"the users are {[*users]}")
     for name, (level, folder) in saved.permissions.items():

@@ -12,7 +12,7 @@ from fileserver.model.versions import PROTECTION_IN_CLUSTER_TIME_SINCE
 from tests.product.clusters import await_servers, eventually
 from tests.product.limits import shift_clocks
 from tests.product.model import DAY_SECONDS, require
-from tests.product.protection import can_delete, stored_versions
+from tests.product.protection import can_delete, fate_of, stored_versions
 from tests.product.steps import step
 from tests.product.steps.protection import configure_object_lock
 from tests.product.steps.retries import check_repetition, keyed_write, send_keyed
@@ -106,11 +106,42 @@ def outlast_protection(world, how):
         for version in (pruned, ruled, retained):
             require(not can_delete(world, version), f"{version.name} is protected for less than a day")
             require(_is_stored(world, version), f"{version.name} is kept for less than a day")
+    now_seconds = time.time() + mistake.before + mistake.after + DAY_SECONDS - _MARGIN_SECONDS
+    now_seconds += 2 * _HOUR_SECONDS * mistake.is_believed
+    for version in (ruled, retained):
+        until = fate_of(world.admin(world.here), version).protected_until
+        is_right = until and 0 < until.timestamp() - now_seconds < 2 * _MARGIN_SECONDS
+        require(is_right, f"the protection of {version.name} ends within minutes, but is shown to last until {until}")
     _let_pass(world, 2 * _MARGIN_SECONDS)
+    until = fate_of(world.admin(world.here), retained).protected_until
+    require(until is None, f"a default retention that should have ended is shown to last until {until}")
     require(can_delete(world, ruled) or not _is_stored(world, ruled), "a locked rule outlasts its day")
     require(can_delete(world, retained), "a default retention outlasts its day")
     _let_pass(world, _HOUR_SECONDS)
     eventually(lambda: not _is_stored(world, pruned), "a version isn't pruned once its protection has ended")
+
+
+@step(weight=0, is_costly=True)
+def await_lifecycle(world):
+    """A lifecycle rule deletes a file at the date that is shown for it.
+
+    S3 isn't used once the clocks have moved, since the gateway's process keeps the real time.
+    """
+    assume(world.here is world.other)
+    _restart_with_own_clocks(world)
+    path = f"{world.top}z/b"
+    require(not world.via("client", "write", path, data=world.data(9)).status, "a write has failed")
+    soon = {"ID": "soon", "Status": "Enabled", "Filter": {"Prefix": "z/b"}, "Expiration": {"Days": 1}}
+    late = soon | {"ID": "late", "Expiration": {"Days": 5}}
+    answer(world, "put_bucket_lifecycle_configuration", LifecycleConfiguration={"Rules": [late, soon]})
+    date = world.admin(world.here).info(path).lifecycle_deletes_at
+    require(date, "no date is shown for a file under a lifecycle rule")
+    _let_pass(world, round(date.timestamp() - time.time()) - _MARGIN_SECONDS)
+    time.sleep(_NOTICE_SECONDS)
+    require(world.admin(world.here).exists(path), f"a lifecycle rule has deleted a file before {date}")
+    _let_pass(world, 2 * _MARGIN_SECONDS)
+    eventually(lambda: not world.admin(world.here).exists(path), f"a file outlives the date {date} of its lifecycle")
+    world.adopt(world.here)
 
 
 def _write_protected_versions(world):

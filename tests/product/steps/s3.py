@@ -151,7 +151,16 @@ def expire_by_lifecycle(world, folder, is_due):
     _configure(world, "put_bucket_lifecycle_configuration", LifecycleConfiguration={"Rules": [rule]})
     (shown,) = answer(world, "get_bucket_lifecycle_configuration")["Rules"]
     require(shown["Filter"] == rule["Filter"], f"the rule is shown as {shown}")
-    due = world.model.tree.data_under(folder) if is_due else {}
+    covered = world.model.tree.data_under(folder)
+    due = covered if is_due else {}
+    for file in () if is_due else world.admin(world.here).dir(world.top, recursive=True):
+        name = file.path.removeprefix(world.top)
+        if name and not name.endswith("/"):
+            is_announced = file.lifecycle_deletes_at is not None
+            require(
+                is_announced == (name in covered),
+                f"a rule for '{folder}' deletes {name} at {file.lifecycle_deletes_at}",
+            )
     world.note("sleep", 3)
     eventually(lambda: not due.keys() & world.observe(world.here).tree.files, "files outlive their lifecycle")
     answer(world, "delete_bucket_lifecycle")
