@@ -3,9 +3,15 @@
 from collections.abc import Callable
 from typing import Final
 
-from playwright.sync_api import Page
+from playwright.sync_api import Locator, Page, ViewportSize
 
 PATIENCE_SECONDS: Final = 20
+PHONE: Final[ViewportSize] = {"width": 375, "height": 667}
 
 Visit = Callable[..., Page]
 """The type of the fixture ``visit``."""
+
+
+def button(within: Page | Locator, name: str) -> Locator:
+    """Return the button with exactly this name."""
+    return within.get_by_role("button", name=name, exact=True)

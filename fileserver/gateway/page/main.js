@@ -19,6 +19,7 @@ import { Settings } from "./parts/settings.js";
 import { Kept } from "./past/requests.js";
 import { PastView } from "./past/view.js";
 import { handleShortcuts } from "./shortcuts.js";
+import { Users } from "./users/requests.js";
 
 const VIEWS = {
   overview: OverviewView,
@@ -38,9 +39,10 @@ const history = new History(servers);
 const files = new Files(servers, settings);
 const kept = new Kept(servers, files);
 const uploads = new Uploads(servers, cluster, files);
+const users = new Users(servers);
 
 /** What every view gets. */
-const page = { settings, login, servers, rights, cluster, history, files, kept, uploads };
+const page = { settings, login, servers, rights, cluster, history, files, kept, uploads, users };
 
 let shown = null;
 

@@ -113,8 +113,9 @@ def test_users_and_quotas_are_shown_as_text(browser: Browser, aged: AgedCluster)
         root.write(f"{MARKUP}/a", b"12345")
     with signed_in(browser, aged, UPGRADED, "root", aged.token) as page:
         page.get_by_role("link", name="Admin").click()
-        expect(rows_of(page, "Users").first).to_contain_text(f"{MARKUP}write {MARKUP}50 requests/sset ")
-        expect(rows_of(page, "Users").filter(has_text="root")).to_contain_text(re.compile(r"set .*\b20\d\d\b"))
+        users = page.get_by_role("region", name="Users").get_by_role("listitem")
+        expect(users.first).to_contain_text(re.compile(f"{MARKUP}write {MARKUP}Token set .* 50 requests/s"))
+        expect(users.filter(has_text="root")).to_contain_text(re.compile(r"set .*\b20\d\d\b"))
         expect(rows_of(page, "Quotas")).to_have_text([re.compile(f"{MARKUP}5 bytes of 2.0 .*B1")])
         expect(page.locator("main img")).to_have_count(0)
 

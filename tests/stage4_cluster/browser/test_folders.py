@@ -16,7 +16,7 @@ from playwright.sync_api import Browser, Download, Locator, Page, Route, expect
 from fileserver import testing
 from fileserver.client import Client
 from tests.stage4_cluster.browser.test_page import http
-from tests.support.browser import PATIENCE_SECONDS, Visit
+from tests.support.browser import PATIENCE_SECONDS, Visit, button
 from tests.support.clusters import Cluster
 
 
@@ -42,10 +42,6 @@ def tree(cluster: Cluster, folder: str) -> dict[str, str]:
 
 def names(page: Page) -> Locator:
     return page.get_by_role("grid", name="Files").get_by_role("link")
-
-
-def button(within: Page | Locator, name: str) -> Locator:
-    return within.get_by_role("button", name=name, exact=True)
 
 
 def select(page: Page, *shown: str) -> None:

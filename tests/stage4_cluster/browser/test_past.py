@@ -15,7 +15,7 @@ from playwright.sync_api import Browser, Locator, Page, expect
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.support.browser import PATIENCE_SECONDS
+from tests.support.browser import PATIENCE_SECONDS, button
 
 ZONE = "Asia/Kolkata"
 
@@ -40,10 +40,6 @@ def http(server: testing.Cluster, method: str, path: str, body: bytes | None = N
     fields = {name.replace("_", "-"): value for name, value in headers.items()}
     with urlopen(Request(server.url() + path, body, fields, method=method)) as response:
         return response.read()
-
-
-def button(within: Page | Locator, name: str) -> Locator:
-    return within.get_by_role("button", name=name, exact=True)
 
 
 def names(page: Page, label: str) -> Locator:

@@ -10,7 +10,7 @@ export class Table {
   #whenEmpty;
   #rows = element("tbody", {});
   #table;
-  #hint = element("p", { class: "hint" });
+  #hint = element("p", { class: "hint" }, "Loading…");
 
   /** @param {Object<string, (item) => string>} columns how to get each cell's text, by the column's title */
   constructor(title, whenEmpty, columns) {

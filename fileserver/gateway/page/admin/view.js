@@ -1,8 +1,9 @@
-/** The view for admins: who uses the cluster and how much, who holds locks, what grants access, and the quotas. */
+/** The view for admins: the users, the busiest clients and folders, the locks, what is public, and the quotas. */
 
 import { shownPath } from "../files/paths.js";
 import { element, setText } from "../parts/elements.js";
-import { count, exactTime, rate, size } from "../parts/format.js";
+import { count, rate, size } from "../parts/format.js";
+import { UserList } from "../users/list.js";
 import { Table } from "./table.js";
 
 const AGAIN_MS = 2000;
@@ -10,11 +11,11 @@ const AGAIN_MS = 2000;
 const who = ({ user, name }) => user || (name ? `(${name})` : "–");
 const prefixOf = (prefix) => shownPath(prefix) || "all files";
 const share = (used, most, shown) => (most === null ? shown(used) : `${shown(used)} of ${shown(most)}`);
-const when = (date) => (date ? exactTime(Date.parse(date)) : "at an unknown date");
-const joinTokens = ({ made_after: date }) => `may be valid${date ? ` if made after ${when(date)}` : ""}`;
 
 export class AdminView {
   #servers;
+  #users;
+  #sections;
   #closed = new AbortController();
   #note = element("p", { class: "note warn", role: "status", hidden: true });
   /** By their keys in the server's answer. */
@@ -43,15 +44,6 @@ export class AdminView {
       Folder: (each) => each.folder || "(top level)",
       "Requests/s": (each) => rate(each.requests_per_second),
     }),
-    users: new Table("Users", "There are no users, so everybody may do everything.", {
-      User: (each) => each.name,
-      Permissions: (each) => each.permissions.map(({ level, prefix }) => `${level} ${prefixOf(prefix)}`).join(", "),
-      Limit: (each) => (each.limit === null ? "–" : `${count(each.limit)} requests/s`),
-      Token: (each) => (each.has_token ? `set ${when(each.token_set)}` : "–"),
-      "S3 key": (each) => (each.has_key ? `set ${when(each.key_set)}` : "–"),
-      "Old secrets": (each) => each.old_secrets?.map((old) => `${old.kind} until ${when(old.ends)}`).join("; ") || "–",
-      "Join tokens": (each) => (each.join_tokens ? joinTokens(each.join_tokens) : "–"),
-    }),
     public: new Table("Public prefixes", "No bucket's policy makes files public.", {
       Prefix: (each) => prefixOf(each.prefix),
       "Everybody may": (each) => each.level,
@@ -63,13 +55,14 @@ export class AdminView {
     }),
   };
 
-  constructor({ servers }) {
-    this.#servers = servers;
-    const tables = Object.values(this.#tables).map((table) => table.element);
+  constructor(page) {
+    this.#servers = page.servers;
+    this.#users = new UserList(page, this.#closed.signal);
+    this.#sections = [this.#users, ...Object.values(this.#tables)].map((part) => part.element);
     this.element = element(
       "div",
       { class: "overview admin", role: "region", "aria-label": "Admin", tabindex: "0" },
-      element("div", {}, element("h1", { class: "unseen" }, "Admin"), this.#note, tables),
+      element("div", {}, element("h1", { class: "unseen" }, "Admin"), this.#note, this.#sections),
     );
     this.#follow();
   }
@@ -84,11 +77,11 @@ export class AdminView {
     const { signal } = this.#closed;
     while (!signal.aborted) {
       try {
-        if (!document.hidden) this.#fill((await this.#servers.request("admin", { as: "json", signal })).body);
+        if (!document.hidden) await this.#load(signal);
       } catch (error) {
         this.#say(error.message);
         if ([401, 403].includes(error.status)) {
-          for (const table of Object.values(this.#tables)) table.element.hidden = true;
+          for (const section of this.#sections) section.hidden = true;
           return; // Asking again would only fill the audit log.
         }
       }
@@ -96,7 +89,9 @@ export class AdminView {
     }
   }
 
-  #fill(answer) {
+  async #load(signal) {
+    const request = this.#servers.request("admin", { as: "json", signal });
+    const [{ body: answer }] = await Promise.all([request, this.#users.load()]);
     for (const [key, table] of Object.entries(this.#tables)) table.show(answer[key]);
     this.#say(answer.missing.map(({ server, why }) => `Server ${server} is left out: ${why}.`).join(" "));
   }

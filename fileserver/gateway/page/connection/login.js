@@ -16,6 +16,10 @@ export class Login extends EventTarget {
   /** The dialog that is open, if any: many requests may need it at the same time. */
   #question = null;
   #isDeclined = false;
+  /** The user and the token of `authorization`. */
+  #credentials = null;
+  /** Settled once `switchTo` has ended. */
+  #switching = null;
 
   constructor(settings) {
     super();
@@ -33,6 +37,37 @@ export class Login extends EventTarget {
     this.#isDeclined = !isSignedIn;
     if (isSignedIn && again) this.dispatchEvent(new Event("switch"));
     return isSignedIn;
+  }
+
+  /** Get a valid sign-in after a request with the `refused` authorization got 401. Return whether there is one now. */
+  async recover(servers, refused) {
+    await this.#switching;
+    if (refused === this.authorization) return this.signIn(servers);
+    // A wrong token is answered late, and that answer has deleted the cookie of the newer sign-in.
+    return (await this.#openSession(servers, this.#credentials)) || this.signIn(servers);
+  }
+
+  /** Run a request that ends the current sign-in and returns `{token}`, and sign in with that. Return its result. */
+  switchTo(servers, user, request) {
+    const switching = request().then(async (result) => {
+      // The caller must get the token in any case. If this fails, the next request asks for it.
+      await this.#openSession(servers, { user, token: result.token }).catch(() => {});
+      return result;
+    });
+    this.#switching = switching.catch(() => {});
+    return switching;
+  }
+
+  /** Return whether the server accepts a user and a token. */
+  async #openSession(servers, credentials) {
+    const body = JSON.stringify(credentials);
+    if (!(await servers.request("session", { method: "POST", body, accept: [400, 401] })).ok) return false;
+    if (credentials === this.#credentials) return true;
+    const bytes = new TextEncoder().encode(`${credentials.user}:${credentials.token}`);
+    this.#credentials = credentials;
+    this.authorization = { Authorization: `Basic ${btoa(String.fromCharCode(...bytes))}` };
+    this.#settings.clientName = credentials.user;
+    return true;
   }
 
   async #ask(servers, prompt) {
@@ -53,14 +88,7 @@ export class Login extends EventTarget {
         check: () => (user.value.trim() && token.value.trim() ? null : "Enter your user name and your token."),
       });
       if (!pressed) return false;
-      const body = JSON.stringify({ user: user.value, token: token.value });
-      const answer = await servers.request("session", { method: "POST", body, accept: [400, 401] });
-      if (answer.ok) {
-        const bytes = new TextEncoder().encode(`${user.value.trim()}:${token.value.trim()}`);
-        this.authorization = { Authorization: `Basic ${btoa(String.fromCharCode(...bytes))}` };
-        this.#settings.clientName = user.value.trim();
-        return true;
-      }
+      if (await this.#openSession(servers, { user: user.value.trim(), token: token.value.trim() })) return true;
       problem = "There is no such user, or the token is wrong.";
     }
   }
@@ -81,6 +109,7 @@ export class Login extends EventTarget {
   async signOut(servers) {
     await servers.request("session", { method: "DELETE" });
     this.authorization = {};
+    this.#credentials = null;
     this.#settings.clientName = "";
     location.reload();
   }

@@ -104,12 +104,12 @@ export class Servers extends EventTarget {
    * makes that safe. For older clusters, a change also needs a condition, which makes the second time fail with 412.
    *
    * @param {object} options as for `fetch`; `as` is `json`, `text`, `arrayBuffer` or `blob`, and `accept` lists errors
-   *   that the caller handles
+   *   that the caller handles. Unless `maySignIn` is false, a 401 asks the user to sign in.
    * @throws {Unreachable} no server answers
    * @throws {Refused} the status is an error and not in `accept`
    * @throws {DOMException} `signal` was aborted
    */
-  async request(path, { as = "text", accept = [], signal = null, ...options } = {}) {
+  async request(path, { as = "text", accept = [], signal = null, maySignIn = true, ...options } = {}) {
     let key = this.newKey(path, options.method);
     for (let tries = 1; ; tries += 1) {
       const { authorization } = this.#login;
@@ -127,9 +127,7 @@ export class Servers extends EventTarget {
         continue;
       }
       if (response.ok || accept.includes(response.status)) return response;
-      // A wrong token is answered late, so the user may have signed in meanwhile.
-      const hasSignedIn = authorization !== this.#login.authorization;
-      if (response.status === 401 && (hasSignedIn || (await this.signIn()))) continue;
+      if (response.status === 401 && maySignIn && (await this.#login.recover(this, authorization))) continue;
       // 503: nothing was changed. 502 (from a proxy) and 504: unknown, which the key or the condition takes care of.
       if (![502, 503, 504].includes(response.status) || tries >= BUSY_TRIES) {
         throw new Refused(response.status, detailOf(response.body));

@@ -1,5 +1,6 @@
 /** Makes a link to a file that works without signing in. */
 
+import { copyText } from "../parts/clipboard.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { exactTime } from "../parts/format.js";
@@ -53,7 +54,8 @@ function explainMissingKey(user) {
   return ask({
     title: "Sharing requires an S3 key",
     content: [
-      element("p", {}, "Links are signed with your S3 key, and you don't have one yet. Ask an admin to run:"),
+      element("p", {}, "Links are signed with your S3 key, and you don't have one yet."),
+      element("p", {}, "An admin can create it in the view Admin, or with this command:"),
       element("pre", {}, `bin/fs users key ${user}`),
     ],
     buttons: [{ name: "close", text: "Close", kind: "main" }],
@@ -63,8 +65,6 @@ function explainMissingKey(user) {
 
 async function showLink(url, expiresAtMs) {
   const field = element("input", { id: "link", value: url, readonly: true, autofocus: true });
-  // Browsers offer the clipboard only over HTTPS and on localhost.
-  const canCopy = Boolean(navigator.clipboard);
   const pressed = await ask({
     title: "Your link",
     content: [
@@ -72,10 +72,12 @@ async function showLink(url, expiresAtMs) {
       field,
       element("p", { class: "hint" }, `It works until ${exactTime(expiresAtMs)}, unless your S3 key is replaced.`),
     ],
-    buttons: [{ name: "close", text: "Close" }, ...(canCopy ? [{ name: "copy", text: "Copy", kind: "main" }] : [])],
+    buttons: [
+      { name: "close", text: "Close" },
+      { name: "copy", text: "Copy", kind: "main" },
+    ],
+    run: (name) => (name === "copy" ? copyText(url) : null),
     canCancel: false,
   });
-  if (pressed !== "copy") return;
-  await navigator.clipboard.writeText(url);
-  notify("The link is on the clipboard.");
+  if (pressed === "copy") notify("The link is on the clipboard.");
 }

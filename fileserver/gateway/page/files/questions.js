@@ -1,6 +1,6 @@
 /** Questions, and parts of questions, that several actions on files share. */
 
-import { ask } from "../parts/dialogs.js";
+import { ask, confirmDanger } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
 import { shownPath } from "./paths.js";
@@ -14,9 +14,8 @@ export function pathField(id, value, from, to = -1) {
 }
 
 /** Return whether the user wants to delete something. */
-export async function confirmDeletion(title, ...paragraphs) {
-  const content = paragraphs.filter(Boolean).map((text) => element("p", {}, text));
-  return (await ask({ title, content, buttons: [{ name: "delete", text: "Delete", kind: "danger" }] })) === "delete";
+export function confirmDeletion(title, ...paragraphs) {
+  return confirmDanger(title, "Delete", paragraphs);
 }
 
 /** Ask what to do about paths that exist already. Return "replace", "skip" or null. */

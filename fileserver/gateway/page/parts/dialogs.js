@@ -5,6 +5,7 @@ import { icon } from "./icons.js";
 
 const NOTICE_MS = 6000;
 const NOTICE_WITH_ACTION_MS = 15000;
+let dialogs = 0;
 
 /**
  * Ask something in a dialog, and return the name of the button that was pressed, or null.
@@ -14,14 +15,20 @@ const NOTICE_WITH_ACTION_MS = 15000;
  * @param {(Node|string)[]} options.content
  * @param {{name: string, text: string, kind?: string}[]} options.buttons the last one is for Enter
  * @param {() => string|null} options.check returns why the answer isn't valid yet, or null
+ * @param {(name: string) => Promise} options.run acts on a valid answer. If it throws or returns false, the dialog stays
+ *   open with what the user has entered.
  * @param {boolean} options.canCancel whether there is another button to do nothing
+ * @param {boolean} options.canEscape whether the key Escape closes the dialog
+ * @param {string} options.kind "wide" for more room
  */
-export function ask({ title, content, buttons, check = () => null, canCancel = true }) {
+export function ask({ title, content, buttons, check = () => null, run = null, ...options }) {
+  const { canCancel = true, canEscape = true, kind = null } = options;
   const problem = element("p", { class: "problem", role: "alert" });
+  const heading = element("h2", { id: `dialog-title-${(dialogs += 1)}` }, title);
   const form = element(
     "form",
     { method: "dialog" },
-    element("h2", { id: "dialog-title" }, title),
+    heading,
     ...content,
     problem,
     element(
@@ -31,11 +38,23 @@ export function ask({ title, content, buttons, check = () => null, canCancel = t
       buttons.map(({ name, text, kind = "" }) => element("button", { value: name, class: kind }, text)),
     ),
   );
-  const dialog = element("dialog", { "aria-labelledby": "dialog-title" }, form);
+  const dialog = element("dialog", { "aria-labelledby": heading.id, class: kind, closedby: !canEscape && "none" }, form);
+  let running = null;
+  const runAndClose = async (name) => {
+    try {
+      if ((await run(name)) === false) return;
+      dialog.returnValue = name;
+      dialog.close();
+    } catch (error) {
+      if (dialog.open) fill(problem, error.message);
+      else notify(error.message, { isProblem: true });
+    }
+  };
   form.addEventListener("submit", (event) => {
     const why = check();
     fill(problem, why);
-    if (why !== null) event.preventDefault();
+    if (why !== null || run !== null) event.preventDefault();
+    if (why === null && run !== null) running ??= runAndClose(event.submitter.value).finally(() => (running = null));
   });
   // Enter in a text field presses the first submit button, which needn't be the main one.
   form.addEventListener("keydown", (event) => {
@@ -43,15 +62,23 @@ export function ask({ title, content, buttons, check = () => null, canCancel = t
     event.preventDefault();
     form.requestSubmit([...form.querySelectorAll("button[value]")].at(-1));
   });
+  if (!canEscape) dialog.addEventListener("cancel", (event) => event.preventDefault()); // Safari ignores `closedby`.
   document.body.append(dialog);
   dialog.showModal();
   selectText(dialog.querySelector("input[autofocus]"));
   return new Promise((resolve) => {
-    dialog.addEventListener("close", () => {
+    dialog.addEventListener("close", async () => {
       dialog.remove();
+      await running; // Closing the dialog can't take back a request, so the caller learns its outcome.
       resolve(dialog.returnValue || null);
     });
   });
+}
+
+/** Return whether the user wants something that is hard to undo. Cancel gets the focus. Texts become paragraphs. */
+export async function confirmDanger(title, action, parts) {
+  const content = parts.filter(Boolean).map((part) => (part instanceof Node ? part : element("p", {}, part)));
+  return (await ask({ title, content, buttons: [{ name: "confirm", text: action, kind: "danger" }] })) !== null;
 }
 
 /** Select a focused field's text, or the part that it names. WebKit would undo this in a `focus` handler. */

@@ -52,8 +52,13 @@ export function remaining(seconds) {
 export function date(atMs) {
   const [then, now] = [new Date(atMs), new Date()];
   if (then.toDateString() === now.toDateString()) return `Today, ${timeOfDay(atMs)}`;
-  if (then.getFullYear() !== now.getFullYear()) return then.toLocaleDateString("en-GB", { dateStyle: "medium" });
+  if (then.getFullYear() !== now.getFullYear()) return day(atMs);
   return `${then.toLocaleDateString("en-GB", { day: "numeric", month: "short" })}, ${timeOfDay(atMs)}`;
+}
+
+/** The date with its year: "3 Mar 2024". */
+export function day(atMs) {
+  return new Date(atMs).toLocaleDateString("en-GB", { dateStyle: "medium" });
 }
 
 /** The date and time, for tooltips. */

@@ -1,0 +1,151 @@
+/** What an admin can do with users. Whatever can lock somebody out asks first. */
+
+import { folderAddress } from "../addresses.js";
+import { ask, confirmDanger, notify } from "../parts/dialogs.js";
+import { element } from "../parts/elements.js";
+import { sentence } from "../parts/format.js";
+import { whyInvalidName } from "../parts/settings.js";
+import { ADMIN_OF_ALL, PermissionEditor, covers, describePermission } from "./permissions.js";
+import { ANYONE } from "./requests.js";
+import { showSecrets } from "./secrets.js";
+
+const OUTSIDERS = "Everybody who isn't signed in";
+
+/** Ask for a new user, create it, and show its secrets. The first one becomes the page's own user. */
+export async function addUser({ users, files, login, servers }, isFirst) {
+  const properties = { autofocus: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
+  const field = element("input", { id: "new-user", ...properties });
+  const name = () => field.value.trim();
+  const editor = new PermissionEditor(files, [isFirst ? ADMIN_OF_ALL : { level: "write", prefix: "" }]);
+  const wantsKey = element("input", { type: "checkbox", checked: true });
+  let added = null;
+  const run = async () => {
+    if (isFirst && !(await confirmFirstUser(name()))) return false;
+    if (name() === ANYONE && !(await confirmPublic(editor.permissions))) return false;
+    const add = () => users.add(name(), editor.permissions);
+    added = await (isFirst ? login.switchTo(servers, name(), add) : add());
+    return true;
+  };
+  const pressed = await ask({
+    title: isFirst ? "Add the first user" : "Add a user",
+    kind: "wide",
+    content: [
+      element("label", { for: field.id }, "Name"),
+      field,
+      editor.element,
+      element("label", { class: "choice" }, wantsKey, "Create an S3 key"),
+    ],
+    buttons: [{ name: "add", text: "Add", kind: "main" }],
+    check: () => whyInvalidUser(name()) ?? editor.whyInvalid(),
+    run,
+  });
+  if (!pressed) return;
+  const { token, warnings } = added;
+  if (name() === ANYONE) return report(`Added ${ANYONE}`, warnings);
+  // The token can't be fetched again, so it is shown even if the key fails.
+  const withoutKey = (error) => void warnings.push(`the S3 key wasn't created: ${error.message}`);
+  const s3 = wantsKey.checked ? await users.newKey(name()).catch(withoutKey) : null;
+  await showSecrets(`Added ${name()}`, { token, s3, warnings });
+}
+
+function whyInvalidUser(name) {
+  if (name === "") return "Give the user a name.";
+  if (name === "." || name === "..") return "The name can't be just dots."; // Browsers resolve them in a URL.
+  return whyInvalidName(name);
+}
+
+function confirmFirstUser(name) {
+  return confirmDanger("Turn on authentication?", "Add and sign in", [
+    `Only admins will be able to manage this cluster. The page signs you in as ${name}, so keep the new token.`,
+    "S3 clients that use made-up keys will be refused.",
+    `Clients that don't sign in can still read and write all files, until you restrict or remove the user ${ANYONE}.`,
+  ]);
+}
+
+function confirmPublic(permissions) {
+  const text = `Everybody will have this access without signing in: ${permissions.map(describePermission).join(", ")}.`;
+  return confirmDanger("Give everybody access?", "Give access", [text]);
+}
+
+export async function editPermissions({ users, files, rights }, user) {
+  const editor = new PermissionEditor(files, user.permissions);
+  const losesAdmin = () => user.isOwn && !covers(editor.permissions, ADMIN_OF_ALL);
+  let changed = null;
+  const run = async () => {
+    const lost = user.permissions.filter((old) => !covers(editor.permissions, old));
+    const gained = editor.permissions.filter((each) => !covers(user.permissions, each));
+    if (lost.length > 0 && !(await confirmLoss(user, lost, losesAdmin()))) return false;
+    if (user.name === ANYONE && gained.length > 0 && !(await confirmPublic(gained))) return false;
+    changed = await users.change(user.name, editor.permissions);
+    return true;
+  };
+  const pressed = await ask({
+    title: `Permissions of ${user.name}`,
+    kind: "wide",
+    content: [editor.element],
+    buttons: [{ name: "save", text: "Save", kind: "main" }],
+    check: () => editor.whyInvalid(),
+    run,
+  });
+  if (!pressed) return;
+  report(`Saved the permissions of ${user.name}`, changed.warnings);
+  if (losesAdmin()) location.hash = folderAddress("");
+  await rights.refresh();
+}
+
+function confirmLoss({ name }, lost, losesAdmin) {
+  if (losesAdmin) {
+    return confirmDanger("Give up your own admin rights?", "Give them up", [
+      `You are signed in as ${name}. You will lose this view at once, and only another admin can give it back.`,
+    ]);
+  }
+  const who = name === ANYONE ? OUTSIDERS : name;
+  return confirmDanger(`Take access away from ${name}?`, "Take it away", [
+    `${who} loses this at once, also on open connections: ${lost.map(describePermission).join(", ")}.`,
+  ]);
+}
+
+export async function issueKey({ users }, { name, has_key: hasKey }) {
+  const effect = "The current key stops working at once, and so do the share links that it has signed.";
+  if (hasKey && !(await confirmDanger(`Replace the S3 key of ${name}?`, "Replace the key", [effect]))) return;
+  await showSecrets(`New S3 key for ${name}`, { s3: await users.newKey(name) });
+}
+
+export async function issueToken({ users, login, servers }, { name, isOwn }) {
+  const title = isOwn ? "Replace your own token?" : `Replace the token of ${name}?`;
+  const effects = [
+    "The current token stops working at once, which signs out every browser and program that uses it.",
+    isOwn && "This page stays signed in. Keep the new token, or you won't be able to sign in again.",
+  ];
+  if (!(await confirmDanger(title, "Replace the token", effects))) return;
+  const issue = () => users.newToken(name);
+  const { token } = await (isOwn ? login.switchTo(servers, name, issue) : issue());
+  await showSecrets(`New token for ${name}`, { token });
+}
+
+export async function revoke({ users }, { name }) {
+  const effects = [
+    "The S3 key, share links, old secrets and join tokens stop working at once, also on open connections.",
+    "The current token stays valid. If it has leaked too, replace it with New token.",
+  ];
+  if (!(await confirmDanger(`Revoke the keys of ${name}?`, "Revoke", effects))) return;
+  await users.revoke(name);
+  notify(`Revoked the keys of ${name}`);
+}
+
+export async function removeUser({ users, login, servers }, { name, isOwn }) {
+  const effects = [
+    isOwn && `You are signed in as ${name}. This signs you out, and only another admin can let you back in.`,
+    name === ANYONE
+      ? `${OUTSIDERS} loses access at once, except to what bucket policies make public.`
+      : "The user's token, S3 key and share links stop working at once. No files are deleted.",
+  ];
+  if (!(await confirmDanger(isOwn ? "Remove your own user?" : `Remove ${name}?`, "Remove", effects))) return;
+  await users.remove(name);
+  if (isOwn) await login.signOut(servers);
+  else notify(`Removed ${name}`);
+}
+
+function report(text, warnings) {
+  notify([`${text}.`, ...warnings.map((each) => sentence(`warning: ${each}`))].join(" "), { isProblem: warnings.length > 0 });
+}

@@ -1,0 +1,137 @@
+/** The users in the view for admins: what each may do, which secrets it has, and buttons to change that. */
+
+import { attempt } from "../parts/dialogs.js";
+import { element, fill, setText } from "../parts/elements.js";
+import { count, exactTime } from "../parts/format.js";
+import { icon } from "../parts/icons.js";
+import { addUser, editPermissions, issueKey, issueToken, removeUser, revoke } from "./actions.js";
+import { describePermission } from "./permissions.js";
+import { ANYONE } from "./requests.js";
+
+const SHOWN_MAX = 50;
+const FILTER_FROM = 8;
+
+export class UserList {
+  #page;
+  #signal;
+  /** Null until they have been loaded. */
+  #users = null;
+  #loads = 0;
+  /** The rows that are shown, by the JSON of their users. */
+  #rows = new Map();
+  #filter = element("input", {
+    type: "search",
+    "aria-label": "Filter the users by name",
+    placeholder: "Filter by name",
+    hidden: true,
+    oninput: () => this.#render(),
+  });
+  #add = element(
+    "button",
+    { class: "main", hidden: true, onclick: () => this.#act(addUser, this.#users.length === 0) },
+    icon("plus"),
+    "Add a user",
+  );
+  #list = element("ul", {});
+  #hint = element("p", { class: "hint" }, "Loading…");
+  element = element(
+    "section",
+    { class: "users", "aria-label": "Users" },
+    element("header", {}, element("h2", {}, "Users"), this.#filter, this.#add),
+    this.#list,
+    this.#hint,
+  );
+
+  /** @param {AbortSignal} signal aborted when the view is closed */
+  constructor(page, signal) {
+    this.#page = page;
+    this.#signal = signal;
+  }
+
+  async load() {
+    const { users, login, servers } = this.#page;
+    const load = ++this.#loads;
+    const found = await users.list(this.#signal);
+    const own = await login.user(servers); // Only now, because the first request can make the user sign in.
+    if (load !== this.#loads) return;
+    this.#users = found.map((user) => ({ ...user, isOwn: user.name === own.name }));
+    this.#render();
+  }
+
+  async #act(action, argument) {
+    await attempt(() => action(this.#page, argument));
+    await this.load().catch(() => {}); // The view reports why when it next loads them.
+    if (document.activeElement === document.body) this.#add.focus();
+  }
+
+  #render() {
+    const wanted = this.#filter.value.trim().toLowerCase();
+    const matching = this.#users.filter(({ name }) => name.toLowerCase().includes(wanted));
+    this.#add.hidden = false;
+    this.#filter.hidden = this.#users.length < FILTER_FROM && wanted === "";
+    this.#showRows(matching.slice(0, SHOWN_MAX));
+    let hint = matching.length > SHOWN_MAX ? `And ${count(matching.length - SHOWN_MAX)} more.` : "";
+    if (this.#users.length === 0) hint = "There are no users, so everybody may do everything.";
+    else if (matching.length === 0) hint = "No user has such a name.";
+    setText(this.#hint, hint);
+  }
+
+  #showRows(users) {
+    // A dialog returns the focus to the button that opened it, so rows must not be replaced behind it.
+    if (document.querySelector("dialog[open]") !== null && this.#rows.size > 0) return;
+    const keys = users.map((user) => JSON.stringify(user));
+    if (keys.join() === [...this.#rows.keys()].join()) return;
+    const focusedLabel = this.#list.contains(document.activeElement) && document.activeElement.ariaLabel;
+    this.#rows = new Map(keys.map((key, at) => [key, this.#rows.get(key) ?? this.#row(users[at])]));
+    fill(this.#list, [...this.#rows.values()]);
+    [...this.#list.querySelectorAll("button")].find((button) => button.ariaLabel === focusedLabel)?.focus();
+  }
+
+  #row(user) {
+    const button = (text, action, isPossible = true) => {
+      const properties = { "aria-label": `${text}: ${user.name}`, onclick: () => this.#act(action, user) };
+      return isPossible && element("button", properties, text);
+    };
+    const signsIn = user.name !== ANYONE;
+    const hasRevocable = user.has_key || user.old_secrets?.length > 0 || Boolean(user.join_tokens);
+    const permissions = [
+      ...user.permissions.map(describePermission),
+      user.backup_keys ? "backups with keys" : user.backup && "backups",
+    ].filter(Boolean);
+    return element(
+      "li",
+      {},
+      element(
+        "div",
+        { class: "who" },
+        element("h3", {}, user.name, user.isOwn && element("span", { class: "tag" }, "you")),
+        permissions.map((text) => element("span", { class: "badge" }, text)),
+        permissions.length === 0 && element("span", { class: "hint" }, "no permissions"),
+      ),
+      element("small", {}, factsOf(user).join(" · ")),
+      element(
+        "div",
+        { class: "buttons" },
+        button("Permissions", editPermissions),
+        button("New S3 key", issueKey, signsIn),
+        button("New token", issueToken, signsIn),
+        button("Revoke", revoke, signsIn && hasRevocable),
+        button("Remove", removeUser),
+      ),
+    );
+  }
+}
+
+function factsOf(user) {
+  const when = (date) => (date ? exactTime(Date.parse(date)) : "at an unknown date");
+  const limit = user.requests_per_second > 0 && `At most ${count(user.requests_per_second)} requests/s`;
+  if (user.name === ANYONE) return ["Everybody has these permissions, without signing in", limit].filter(Boolean);
+  const madeAfter = user.join_tokens?.made_after;
+  return [
+    user.has_token ? `Token set ${when(user.token_set)}` : "No token",
+    user.has_key ? `S3 key set ${when(user.key_set)}` : "No S3 key",
+    ...(user.old_secrets ?? []).map(({ kind, ends }) => `Old ${kind} valid until ${when(ends)}`),
+    user.join_tokens && `Join tokens may be valid${madeAfter ? ` if made after ${when(madeAfter)}` : ""}`,
+    limit,
+  ].filter(Boolean);
+}

@@ -1,0 +1,71 @@
+/** Requests about users and their secrets. */
+
+import { LEVELS } from "./permissions.js";
+
+/** The user whose permissions apply to everybody, without signing in. */
+export const ANYONE = "anyone";
+
+export class Users {
+  #servers;
+
+  constructor(servers) {
+    this.#servers = servers;
+  }
+
+  /** Return the users as `/users` describes them, each with its `permissions`. */
+  async list(signal) {
+    const { body } = await this.#servers.request("users", { as: "json", signal });
+    // Bucket policies alone also make the server list `anyone`, although there is no such user.
+    const users = body.users.filter((user) => user.name !== ANYONE || "token_set" in user);
+    return users.map((user) => ({ ...user, permissions: permissionsOf(user) }));
+  }
+
+  /** Create a user, and return its `token` and the server's `warnings`. */
+  async add(name, permissions) {
+    const { ok, body } = await this.#put(name, permissions, { "If-None-Match": "*" });
+    if (!ok) throw new Error(`There is already a user named ${name}. Choose another name.`);
+    return body;
+  }
+
+  /** Replace a user's permissions, and return the server's `warnings`. */
+  async change(name, permissions) {
+    const { ok, body } = await this.#put(name, permissions, { "If-Match": "*" });
+    if (!ok) throw new Error(`Somebody has removed ${name} in the meantime.`);
+    return body;
+  }
+
+  async remove(name) {
+    await this.#send("DELETE", name, "", { accept: [404] });
+  }
+
+  /** Replace a user's S3 key, and return it with the other settings of an S3 client. */
+  async newKey(name) {
+    return (await this.#send("POST", name, "/key", { as: "json" })).body;
+  }
+
+  /** Replace a user's token, and return `{token}`. */
+  async newToken(name) {
+    return (await this.#send("POST", name, "/token", { as: "json" })).body;
+  }
+
+  async revoke(name) {
+    await this.#send("POST", name, "/revoke");
+  }
+
+  #put(name, permissions, condition) {
+    const prefixesOf = (level) => permissions.filter((each) => each.level === level).map(({ prefix }) => prefix);
+    const body = JSON.stringify(Object.fromEntries(LEVELS.map((level) => [level, prefixesOf(level)])));
+    const headers = { "Content-Type": "application/json", ...condition };
+    return this.#send("PUT", name, "", { body, headers, as: "json", accept: [412] });
+  }
+
+  #send(method, name, action, options = {}) {
+    // Whoever signs in after a 401 hasn't confirmed this change.
+    return this.#servers.request(`users/${encodeURIComponent(name)}${action}`, { method, maySignIn: false, ...options });
+  }
+}
+
+/** The server sends names, and accepts a space in place of its escape. Other escapes stay, so that nothing changes. */
+function permissionsOf(user) {
+  return LEVELS.flatMap((level) => user[level].map((name) => ({ level, prefix: name.replaceAll("%20", " ") })));
+}

@@ -1,0 +1,184 @@
+"""Managing users and their secrets on the page."""
+
+import shlex
+from contextlib import contextmanager
+
+import pytest
+from playwright.sync_api import expect
+
+from fileserver import testing
+from fileserver.client import Client
+from fileserver.client.errors import DeniedError
+from tests.support.browser import button
+from tests.support.s3_clients import s3_client
+
+
+@pytest.fixture(scope="module")
+def server():
+    with testing.cluster(http_hosts=["files.test"]) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def operator(server):
+    with Client(server.servers, auth=server.operator(server.address())) as client:
+        yield client
+        client.users.remove_all()
+
+
+@contextmanager
+def admin_view(browser, server, token=None, host="127.0.0.1"):
+    with browser.new_page(permissions=["clipboard-read"]) as page:
+        page.goto(f"{server.url().replace('127.0.0.1', host)}/#/admin")
+        if token:
+            page.get_by_label("User", exact=True).fill("root")
+            page.get_by_label("Token").fill(token)
+            page.keyboard.press("Enter")
+        expect(button(page, "Add a user")).to_be_visible()
+        yield page
+        assert page.page_errors() == []
+
+
+@pytest.fixture
+def page(browser, server, operator):
+    """The view of the admin root, in a cluster that requires signing in."""
+    token = operator.users.add("root", admin=[""])
+    operator.users.remove("anyone")
+    with admin_view(browser, server, token) as page:
+        yield page
+
+
+def row(page, name):
+    return page.get_by_role("listitem").filter(has=button(page, f"Remove: {name}"))
+
+
+def shown(page, label):
+    return page.locator(f"dt:text-is('{label}') + dd code").inner_text()
+
+
+def accepts(server, user, token):
+    try:
+        with Client(server.servers, auth=(user, token)) as client:
+            client.list()
+    except DeniedError:
+        return False
+    return True
+
+
+def names(operator):
+    return sorted(user.name for user in operator.users.list())
+
+
+def test_the_first_user_is_confirmed_and_signed_in(browser, server, operator):
+    with admin_view(browser, server) as page:
+        button(page, "Add a user").click()
+        page.keyboard.type("root\n")
+        question = page.get_by_role("dialog", name="Turn on authentication?")
+        expect(button(question, "Cancel")).to_be_focused()
+        page.keyboard.press("Enter")
+        assert names(operator) == []
+        button(page, "Add").click()
+        button(question, "Add and sign in").click()
+        assert accepts(server, "root", shown(page, "Token"))
+        page.keyboard.press("Escape")  # A habit must not cost the only copy of a secret.
+        button(page, "Done").click()
+
+        button(page, "Remove: anyone").click()
+        expect(page.get_by_role("dialog")).to_contain_text("Everybody who isn't signed in loses access")
+        button(page, "Remove").click()
+        expect(row(page, "anyone")).to_have_count(0)
+        page.reload()
+        expect(row(page, "root")).to_contain_text("rootyouadmin all files")
+
+
+def test_a_refused_user_can_be_corrected(page, operator):
+    button(page, "Add a user").click()
+    dialog = page.get_by_role("dialog")
+    for name, folder, problem in (
+        ("", "my docs/", "Give the user a name"),
+        ("an na", "my docs/", "can't contain spaces"),
+        ("..", "my docs/", "just dots"),
+        ("anna", "docs/*", "isn't a folder"),
+        ("anna", "s3://docs/", "isn't a folder"),
+        ("root", "my docs/", "already a user named root"),
+    ):
+        dialog.get_by_label("Name").fill(name)
+        dialog.get_by_label("Bucket or folder").fill(folder)
+        button(page, "Add").click()
+        expect(dialog.get_by_role("alert")).to_contain_text(problem)
+    dialog.get_by_label("Name").fill("<b>/é?#")
+    dialog.get_by_label("Create an S3 key").uncheck()
+    button(page, "Add").dblclick()
+    button(page, "Done").click()
+    expect(row(page, "<b>/é?#")).to_contain_text("write my docs/")
+    expect(row(page, "<b>/é?#")).to_contain_text("No S3 key")
+    assert names(operator) == ["<b>/é?#", "root"]
+
+
+def test_only_taking_access_away_asks(page, operator):
+    operator.users.add("anna", read=["a%20b/", "tab%09/", "100%2520/"])
+    (before,) = (user.read for user in operator.users.list() if user.name == "anna")
+    button(page, "Permissions: anna").click()
+    button(page, "Add a permission").click()
+    page.get_by_label("Access").last.select_option("write")
+    page.get_by_label("Bucket or folder").last.fill("shop")
+    expect(page.get_by_role("dialog")).to_contain_text("such as shop-old/")
+    page.keyboard.type("/\n")
+    expect(row(page, "anna")).to_contain_text("write shop/")
+    expect(button(page, "Permissions: anna")).to_be_focused()
+    assert [user.read for user in operator.users.list() if user.name == "anna"] == [before]
+
+    page.keyboard.press("Enter")
+    page.get_by_label("Access").last.select_option("read")
+    button(page, "Save").click()
+    expect(page.get_by_role("dialog", name="Take access away from anna?")).to_contain_text(": write shop/.")
+    button(page, "Take it away").click()
+    expect(row(page, "anna")).to_contain_text("read shop/")
+
+
+def test_replacing_ones_own_token_keeps_the_page_signed_in(page, server, operator):
+    button(page, "New token: root").click()
+    button(page.get_by_role("dialog", name="Replace your own token?"), "Replace the token").click()
+    assert accepts(server, "root", shown(page, "Token"))
+    button(page, "Done").click()
+    operator.users.add("anna", read=[""])
+    expect(row(page, "anna")).to_be_visible()
+    page.reload()
+    expect(row(page, "anna")).to_be_visible()
+    expect(page.get_by_role("dialog")).to_have_count(0)
+
+
+def test_admins_are_asked_before_they_lock_themselves_out(page, operator):
+    button(page, "Remove: root").click()
+    button(page.get_by_role("dialog", name="Remove your own user?"), "Remove").click()
+    expect(page.get_by_role("alert")).to_contain_text("admin")
+    assert names(operator) == ["root"]
+
+    operator.users.add("second", admin=[""])
+    button(page, "Permissions: root").click()
+    page.get_by_label("Access").select_option("read")
+    button(page, "Save").click()
+    button(page.get_by_role("dialog", name="Give up your own admin rights?"), "Give them up").click()
+    expect(page.get_by_role("heading", name="No files", exact=True)).to_be_visible()
+    expect(page.get_by_role("link", name="Admin")).to_have_count(0)
+
+
+def test_a_replaced_key_is_copied_without_https(browser, server, operator):
+    token = operator.users.add("root", admin=[""])
+    operator.users.add("o'neil", read=[""])
+    old_key = operator.users.new_key("o'neil")
+    with admin_view(browser, server, token, "files.test") as page:
+        assert page.evaluate("navigator.clipboard") is None
+        button(page, "New S3 key: o'neil").click()
+        button(page, "Replace the key").click()
+        button(page, "Copy as environment variables").click()
+        expect(button(page, "Copied")).to_be_focused()
+        page.goto(f"{server.url()}/livez")
+        words = shlex.split(page.evaluate("navigator.clipboard.readText()"))
+    variables = dict(word.split("=", 1) for word in words if word != "export")
+    port = server.address(port="s3").port
+    assert variables["AWS_ENDPOINT_URL"].endswith(f":{port}")
+    with s3_client(port, variables["AWS_ACCESS_KEY_ID"], variables["AWS_SECRET_ACCESS_KEY"]) as s3:
+        assert s3.list_buckets()["Buckets"] == []
+    with s3_client(port, "o'neil", old_key) as s3, pytest.raises(s3.exceptions.ClientError, match="Signature"):
+        s3.list_buckets()
