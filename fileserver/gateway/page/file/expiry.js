@@ -7,7 +7,7 @@ import { icon } from "../parts/icons.js";
 
 const UNITS = { minutes: 60, hours: 3600, days: 86400 };
 
-/** Create a button with the time that is left. `update(expiresAtMs)` has to be called every second. */
+/** Create a button with the time that is left. `update(expiresAtMs, fate)` has to be called every second. */
 export function expiryButton(page, path) {
   const text = element("span", {});
   let current = null;
@@ -15,10 +15,11 @@ export function expiryButton(page, path) {
   button.addEventListener("click", () => changeExpiry(page, path, current));
   return {
     button,
-    update(expiresAtMs) {
+    update(expiresAtMs, fate) {
       current = expiresAtMs;
       const seconds = expiresAtMs === null ? null : Math.max(0, Math.ceil((expiresAtMs - Date.now()) / 1000));
-      setText(text, seconds === null ? "Never expires" : `Expires in ${remaining(seconds)}`);
+      const none = fate?.deletedAtMs ? "Set an expiry" : "Never expires";
+      setText(text, seconds === null ? none : `Expires in ${remaining(seconds)}`);
       button.title =
         expiresAtMs === null ? "Let it expire" : `${new Date(expiresAtMs).toLocaleString("en-GB")}: change it`;
       button.classList.toggle("soon", seconds !== null && seconds < 60);

@@ -5,6 +5,7 @@ import { deleteFile } from "../files/actions.js";
 import { download } from "../files/downloads.js";
 import { move, rename } from "../files/moves.js";
 import { folderOf, shownPath } from "../files/paths.js";
+import { badgeList, showBadges } from "../parts/badges.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { date, exactTime, size } from "../parts/format.js";
 import { icon, iconButton } from "../parts/icons.js";
@@ -12,6 +13,7 @@ import { Content } from "./content.js";
 import { Details } from "./details.js";
 import { Editor } from "./editor.js";
 import { expiryButton } from "./expiry.js";
+import { lifecycleBadges, protectionBadges } from "./fate.js";
 import { textOf } from "./kinds.js";
 import { share } from "./sharing.js";
 import { Versions } from "./versions.js";
@@ -19,6 +21,8 @@ import { Versions } from "./versions.js";
 /** Only this much of a file is read at first. */
 const PREVIEW_BYTES = 512 * 1024;
 const EDITABLE_BYTES_MAX = 4 << 20;
+/** Rules and legal holds change without a new version, so the history doesn't report them. */
+const CHECK_FATE_MS = 10_000;
 
 export class FilePanel {
   #page;
@@ -32,6 +36,10 @@ export class FilePanel {
   #reading = new AbortController();
   #lastRead = null;
   #facts = element("span", {});
+  /** The file's entry in a listing, which has its fate; null until it is known. */
+  #entry = null;
+  #entryAskedAtMs = 0;
+  #badges = badgeList();
   #expiry;
   #details;
   #tabs = element("nav", { class: "tabs", "aria-label": "Parts of the file" });
@@ -60,7 +68,7 @@ export class FilePanel {
         element("h1", {}, element("span", { class: "in" }, shownPath(folder)), shownPath(path.slice(folder.length))),
         this.#actions,
       ),
-      element("p", { class: "facts" }, this.#facts, this.#expiry.button),
+      element("p", { class: "facts" }, this.#facts, this.#expiry.button, this.#badges),
       this.#tabs,
       this.#body,
       this.#details.element,
@@ -93,6 +101,15 @@ export class FilePanel {
     this.#showFacts();
     // The time of a lock, for example, is extended without a change in the history.
     if (!document.hidden && this.#file?.expiresAtMs && this.#file.expiresAtMs < Date.now()) this.#check();
+    else if (!document.hidden && performance.now() - this.#entryAskedAtMs > CHECK_FATE_MS) this.#loadFate();
+  }
+
+  async #loadFate() {
+    if (!this.#file) return;
+    this.#entryAskedAtMs = Infinity;
+    this.#entry = await this.#page.files.info(this.path).catch(() => this.#entry);
+    this.#entryAskedAtMs = performance.now();
+    this.#showFacts();
   }
 
   /** Read the file again if it has changed. */
@@ -131,6 +148,7 @@ export class FilePanel {
       return;
     }
     this.#show();
+    this.#loadFate();
   }
 
   #show() {
@@ -179,8 +197,12 @@ export class FilePanel {
 
   #showFacts() {
     const file = this.#file;
-    this.#expiry.button.hidden = !file;
-    this.#expiry.button.disabled = !this.#page.rights.mayChange(this.path);
+    const fate = file && this.#entry?.version === file.version ? this.#entry.fate : null;
+    showBadges(this.#badges, [...protectionBadges(fate), ...lifecycleBadges(fate)]);
+    const mayChange = this.#page.rights.mayChange(this.path);
+    // Visitors of a public bucket aren't told about its lifecycle rules, so "Never expires" could be wrong for them.
+    this.#expiry.button.hidden = !file || (!file.expiresAtMs && (fate === null || !mayChange));
+    this.#expiry.button.disabled = !mayChange;
     if (!file) {
       const isNew = this.#part instanceof Editor;
       const missing = isNew ? "A new file: save it to create it." : "There is no such file at present.";
@@ -191,7 +213,7 @@ export class FilePanel {
     const facts = [size(file.size), file.modifiedMs && date(file.modifiedMs), `version ${file.version}`];
     setText(this.#facts, `${facts.filter(Boolean).join(" · ")}${client ? ` by ${client}` : ""}`);
     this.#facts.title = file.modifiedMs ? exactTime(file.modifiedMs) : "";
-    this.#expiry.update(file.expiresAtMs);
+    this.#expiry.update(file.expiresAtMs, fate);
   }
 
   #showActions() {

@@ -2,12 +2,14 @@
 
 import { shownPath } from "../files/paths.js";
 import { SHOWN_BYTES_MAX } from "../files/requests.js";
+import { badgeList, showBadges } from "../parts/badges.js";
 import { attempt } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, date, exactTime, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
 import { comparison } from "./comparison.js";
 import { notifyRestored } from "./expiry.js";
+import { protectionBadges } from "./fate.js";
 import { imageType, textOf } from "./kinds.js";
 import { picture } from "./picture.js";
 
@@ -101,6 +103,7 @@ export class Versions {
               change.atMs === null ? "replaced content" : `${change.client ?? ""} ${WHAT[change.what]}`,
             ),
             element("small", {}, `version ${change.version}${change.isKept ? ", kept" : ""}`),
+            showBadges(badgeList(), protectionBadges(change.fate)),
           ),
         ),
       ),
@@ -142,6 +145,7 @@ export class Versions {
             "Restore this version",
           ),
       ),
+      !isPresent && showBadges(badgeList(), protectionBadges(change.fate)), // The panel shows the present one's.
       this.#difference(before, after, previous, change),
     );
   }

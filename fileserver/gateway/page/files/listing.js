@@ -12,6 +12,8 @@ const AGAIN_MS = 1000;
 const [RELOAD_MS_MIN, RELOAD_MS_PER_ENTRY, RELOAD_MS_MAX] = [200, 1, 60_000];
 const CHECK_EXPIRY_MS = 2000;
 const CHECKED_AT_ONCE = 20;
+/** A file that is written all the time is asked about only this often. */
+const FATE_PAUSE_MS = 3000;
 
 export class Listing extends EventTarget {
   /** In natural order. See `Entry` in requests.js. */
@@ -31,6 +33,7 @@ export class Listing extends EventTarget {
   #closed = new AbortController();
   /** The last search, which the next one often narrows down. */
   #found = null;
+  #askedFates = new Set();
 
   constructor(page, folder, { isRecursive = false } = {}) {
     super();
@@ -132,11 +135,17 @@ export class Listing extends EventTarget {
       } else {
         const { what, version, size, expiresAtMs, atMs } = change;
         const total = what === "append" ? (known?.size ?? 0) + size : size;
-        Object.assign(known ?? this.#insert(entry), { version, size: total, expiresAtMs, modifiedMs: atMs });
+        const news = { version, size: total, expiresAtMs, modifiedMs: atMs, fate: null };
+        Object.assign(known ?? this.#insert(entry), news);
         // A file that was moved here keeps its date, which the change doesn't tell.
         if (change.mayBeMove) this.#reloadSoon();
       }
     }
+  }
+
+  /** List the files again, because something has changed that the history doesn't record. */
+  reload() {
+    this.#reloadSoon();
   }
 
   #insert(entry) {
@@ -175,6 +184,15 @@ export class Listing extends EventTarget {
       const present = await this.#page.files.info(entry.path);
       if (present !== null) entry.expiresAtMs = present.expiresAtMs;
     }
+  }
+
+  /** Ask about the fate of a file that was written since the list was loaded. Only visible rows need one. */
+  async loadFate(entry) {
+    if (entry.fate !== null || this.#askedFates.has(entry) || document.hidden) return;
+    this.#askedFates.add(entry);
+    const present = await this.#page.files.info(entry.path).catch(() => null);
+    if (present?.version === entry.version) entry.fate = present.fate;
+    setTimeout(() => this.#askedFates.delete(entry), FATE_PAUSE_MS);
   }
 
   #tell() {

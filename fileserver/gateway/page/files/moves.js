@@ -5,6 +5,7 @@ import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
+import { confirmLeavingSettings } from "./left_behind.js";
 import { forEach } from "./parallel.js";
 import { asFolder, baseName, naturalOrder, parentOf, shownPath, whyInvalidPath } from "./paths.js";
 import { askToReplace, pathField } from "./questions.js";
@@ -71,6 +72,7 @@ function whyImpossible({ path, isFolder, to }) {
 
 /** Move entries to their paths `to`, report the moved ones with `describe`, and return whether there were any. */
 async function execute(page, moves, describe) {
+  if (!(await attempt(() => confirmLeavingSettings(page.files, moves)))) return false;
   const { done, left } = await forEach(moves, "Moved", (each) => moveOne(page, each, false));
   const isReplacing = left.length > 0 && (await askToReplace(left.map(({ to }) => to))) === "replace";
   const replaced = isReplacing ? (await forEach(left, "Moved", (each) => moveOne(page, each, true))).done : [];

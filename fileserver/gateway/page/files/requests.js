@@ -1,5 +1,7 @@
 /** Requests about files. Every change has a condition, so nobody's work is overwritten and repetitions do no harm. */
 
+import { fateOf } from "../file/fate.js";
+
 /** The most that is loaded to be shown. Downloads and uploads have no such limit. */
 export const SHOWN_BYTES_MAX = 64 << 20;
 /** Asks the server to omit Content-Encoding, since the browser can't decode a part of a file. */
@@ -14,6 +16,7 @@ const COMPARED_BYTES = 8 << 20;
  * @property {number} size in bytes
  * @property {number|null} modifiedMs null if it isn't known
  * @property {number|null} expiresAtMs null if never
+ * @property {Fate|null} fate null until the server has been asked about a new version
  */
 
 const LISTED_AT_ONCE = 10_000;
@@ -181,6 +184,18 @@ export class Files {
     if (!target) throw new Error(`${from} no longer exists.`);
   }
 
+  /** Return the `settings` that would stop applying to a folder's files if it moved, and whether that `is_complete`. */
+  async leftBehind(from, to) {
+    // The move itself reports a missing permission, and servers before release 0.10.0 lack this route.
+    const options = { as: "json", accept: [401, 403, 404] };
+    const { ok, body } = await this.#servers.request(`left-behind${queryOf({ from, to })}`, options);
+    return ok ? body : { settings: [], is_complete: false };
+  }
+
+  async createBucket(name) {
+    await this.#servers.request(`buckets/${encodeURIComponent(name)}`, { method: "PUT", headers: this.clientName() });
+  }
+
   /** Change when a file expires, and nothing else. */
   async expire(path, expiresAtMs) {
     await this.#servers.request(fileTarget(path), {
@@ -241,9 +256,11 @@ export function queryOf(parameters) {
   return given.map(([key, value], at) => `${at === 0 ? "?" : "&"}${key}=${encodeURIComponent(value)}`).join("");
 }
 
-function entryOf({ path, version, size, modified, expires_in: expiresIn }) {
+function entryOf(json) {
+  const { path, version, size, modified, expires_in: expiresIn } = json;
   const expiresAtMs = expiresIn ? Date.now() + expiresIn * 1000 : null;
-  return { path, isFolder: false, version, size, modifiedMs: Date.parse(modified) || null, expiresAtMs };
+  const modifiedMs = Date.parse(modified) || null;
+  return { path, isFolder: false, version, size, modifiedMs, expiresAtMs, fate: fateOf(json) };
 }
 
 function expiry(expiresAtMs) {

@@ -1,6 +1,8 @@
 /** Rows of the list of files: one for a file, one for a folder. */
 
 import { fileAddress, folderAddress } from "../addresses.js";
+import { describeDeletion, disappearsAtMs, protectionBadges } from "../file/fate.js";
+import { badgeList, showBadges } from "../parts/badges.js";
 import { element, setText } from "../parts/elements.js";
 import { date, exactTime, remaining, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
@@ -18,19 +20,22 @@ const IMAGE = /\.(png|jpe?g|gif|webp|avif|svg|ico|bmp)$/i;
  * @param {(entry, event) => void} list.onselect called when the user selects the entry, or no longer does
  * @param {(version: number) => object} list.changeOf returns the change with this version, if it is among the latest
  * @param {(folder: string) => string} list.sizeOf
+ * @param {(folder: string) => Badge[]} list.badgesOf
+ * @param {(entry) => void} list.loadFate called whenever a file is shown
  */
-export function makeRow(entry, { shown, isSelected, onselect, changeOf, sizeOf }) {
+export function makeRow(entry, { shown, isSelected, onselect, changeOf, sizeOf, badgesOf, loadFate }) {
   const { path, isFolder } = entry;
   const box = element("input", { type: "checkbox", tabindex: "-1", onclick: (event) => onselect(entry, event) });
   const href = isFolder ? folderAddress(path) : fileAddress(path);
   const link = element("a", { tabindex: "-1", class: "name", href, title: shownPath(path) });
   const cells = { size: cell("size"), expiry: cell("expiry"), changed: cell("changed") };
   const symbol = icon(isFolder ? "folder" : IMAGE.test(path) ? "image" : "file");
+  const badges = badgeList();
   const row = element(
     "div",
     { role: "row", class: isFolder ? "row folder" : "row" },
     element("div", { role: "gridcell", class: "select" }, element("label", {}, box)),
-    element("div", { role: "gridcell", class: "first" }, symbol, link),
+    element("div", { role: "gridcell", class: "first" }, symbol, link, badges),
     ...Object.values(cells),
   );
   let title = null;
@@ -47,12 +52,15 @@ export function makeRow(entry, { shown, isSelected, onselect, changeOf, sizeOf }
     }
     box.checked = isSelected(entry);
     row.setAttribute("aria-selected", box.checked);
+    showBadges(badges, isFolder ? badgesOf(path) : protectionBadges(now.fate));
     if (isFolder) return setText(cells.size, sizeOf(path));
+    loadFate(now);
     row.toggleAttribute("data-open", path === open);
     setText(cells.size, size(now.size));
-    const seconds = now.expiresAtMs ? Math.max(0, (now.expiresAtMs - Date.now()) / 1000) : null;
-    setText(cells.expiry, seconds === null ? "" : remaining(Math.ceil(seconds)));
-    cells.expiry.classList.toggle("soon", seconds !== null && seconds < 60);
+    const seconds = Math.max(0, (disappearsAtMs(now) - Date.now()) / 1000);
+    setText(cells.expiry, seconds === Infinity ? "" : remaining(Math.ceil(seconds)));
+    cells.expiry.classList.toggle("soon", seconds < 60);
+    cells.expiry.title = now.fate?.deletedAtMs ? describeDeletion(now.fate) : "";
     setText(cells.changed, now.modifiedMs === null ? "" : date(now.modifiedMs));
     const client = changeOf(now.version)?.client;
     cells.changed.title =

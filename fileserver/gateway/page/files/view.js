@@ -1,6 +1,8 @@
 /** The view of all files: folders on the left, and the open file next to them if there is room. */
 
 import { folderAddress, pastAddress } from "../addresses.js";
+import { BucketBar } from "../buckets/bar.js";
+import { disappearsAtMs } from "../file/fate.js";
 import { FilePanel } from "../file/panel.js";
 import { isOutage } from "../health.js";
 import { element, fill, setText } from "../parts/elements.js";
@@ -22,7 +24,7 @@ const COLUMNS = { name: "Name", size: "Size", expiry: "Expires in", changed: "Mo
 /** How files are compared. Equal ones, and folders, stay in the order of their names. */
 const ORDERS = {
   size: (one, other) => other.size - one.size,
-  expiry: (one, other) => (one.expiresAtMs ?? Infinity) - (other.expiresAtMs ?? Infinity) || 0,
+  expiry: (one, other) => disappearsAtMs(one) - disappearsAtMs(other) || 0,
   changed: (one, other) => other.modifiedMs - one.modifiedMs || other.version - one.version,
 };
 
@@ -35,6 +37,7 @@ export class FilesView {
   #listing = null;
   #everything = null;
   #sizes = null;
+  #bucketBar;
   /** The row where the keyboard goes on once it has been loaded. */
   #wantedKey = null;
   #selection = new Selection(() => this.#showSelection());
@@ -104,6 +107,8 @@ export class FilesView {
   constructor(page) {
     this.#page = page;
     const { signal } = this.#closed;
+    this.#bucketBar = new BucketBar(page, () => this.#listing.reload(), signal);
+    this.#bucketBar.settings.addEventListener("change", () => this.list.refresh());
     const rows = {
       shown: () => ({ folder: this.#folder, words: this.#words(), open: this.#open }),
       isSelected: (entry) => this.#selection.has(entry),
@@ -114,6 +119,8 @@ export class FilesView {
       },
       changeOf: (version) => page.history.change(version),
       sizeOf: (path) => (this.#isSearching() ? "" : this.#sizes.textOf(path)),
+      badgesOf: (path) => (parentOf(path) === "" ? this.#bucketBar.settings.badgesOf(path) : []),
+      loadFate: (entry) => (this.#everything ?? this.#listing).loadFate(entry),
     };
     this.list = new LongList({
       label: "Files",
@@ -133,10 +140,16 @@ export class FilesView {
         element(
           "div",
           { class: "tools" },
-          element("div", { class: "place" }, this.#path, Object.values(this.#folderTools)),
+          element(
+            "div",
+            { class: "place" },
+            this.#path,
+            element("div", { class: "folder-tools" }, Object.values(this.#folderTools)),
+          ),
           this.#addTools,
           this.#selectionTools,
         ),
+        this.#bucketBar.element,
         this.#head,
         this.list.element,
         this.#empty,
@@ -311,6 +324,7 @@ export class FilesView {
     this.#folderTools.download.hidden ||= isEmpty;
     this.#folderTools.restore.hidden ||= !history.keepsHistory || (isEmpty && this.#folder !== "");
     this.#showPath(isSearching);
+    this.#bucketBar.show(isSearching || !history.isReady || problem ? null : this.#folder);
   }
 
   /** Return a copy of the entries in the chosen order. Folders always come first. */
@@ -382,7 +396,7 @@ export class FilesView {
       fill(
         this.#empty,
         element("h2", {}, "No files yet"),
-        element("p", {}, "Drop some here, or write one in a terminal:"),
+        element("p", {}, "Create a bucket, drop files here, or write one in a terminal:"),
         element("pre", {}, "echo hello | bin/fs write greeting"),
       );
     }

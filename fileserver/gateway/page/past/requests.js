@@ -1,5 +1,6 @@
 /** Requests about kept versions, earlier states, and the rules that keep them. */
 
+import { fateOf } from "../file/fate.js";
 import { Conflict, fileTarget, queryOf } from "../files/requests.js";
 
 /**
@@ -73,12 +74,13 @@ export class Kept {
     }
     return found
       .filter(({ kept, latest }) => kept || latest)
-      .map(({ version, client, deleted, kept, modified, renamed }) => ({
+      .map(({ version, client, deleted, kept, modified, renamed, ...rest }) => ({
         version,
         client,
         what: deleted ? "delete" : "write",
         atMs: Date.parse(renamed ?? modified) || null,
         isKept: Boolean(kept),
+        fate: fateOf(rest),
       }));
   }
 
@@ -179,6 +181,6 @@ export function ruleFor(path, rules) {
   return rules.findLast(({ prefix, state }) => state !== "ended" && path.startsWith(prefix));
 }
 
-function entryOf({ path, version, size }, date) {
-  return { path, isFolder: false, version, size, atMs: Date.parse(date) || null };
+function entryOf({ path, version, size, ...rest }, date) {
+  return { path, isFolder: false, version, size, atMs: Date.parse(date) || null, fate: fateOf(rest) };
 }

@@ -1,7 +1,7 @@
 /** Shows the rule that keeps a folder's versions and what it costs, and lets admins change it. */
 
 import { shownPath } from "../files/paths.js";
-import { ask, attempt, notify } from "../parts/dialogs.js";
+import { ask, attempt, confirmDanger, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural, size } from "../parts/format.js";
 import { ruleFor } from "./requests.js";
@@ -50,23 +50,15 @@ async function confirmLimits(kept, folder, limits, { rule, own }) {
   const count = await kept.countRemovals(folder, limits);
   const removed = count === null ? "those beyond the new limits" : plural(count, "kept version");
   const change = `Versions were kept ${describeLimits(looser)}, and will be kept ${describeLimits(limits)}.`;
-  const pressed = await ask({
-    title: "Remove versions for good?",
-    content: [element("p", {}, `${change} Saving removes ${removed} at once. This can't be undone.`)],
-    buttons: [{ name: "remove", text: "Save and remove", kind: "danger" }],
-  });
-  return pressed !== null;
+  const effect = `${change} Saving removes ${removed} at once. This can't be undone.`;
+  return confirmDanger("Remove versions for good?", "Save and remove", [effect]);
 }
 
 /** Return whether to lock a rule, or to lengthen a locked one. */
-async function confirmLock(limits) {
+function confirmLock(limits) {
   const effect = `Replaced and deleted versions will be protected ${describeLimits(limits)}, even if the disks fill up.`;
-  const pressed = await ask({
-    title: "Lock the rule?",
-    content: [element("p", {}, `${effect} Only the operator, on a server's machine, can undo this.`)],
-    buttons: [{ name: "lock", text: "Save and lock", kind: "danger" }],
-  });
-  return pressed !== null;
+  const finality = "No admin can shorten or end the rule afterwards. Only the operator, on a server's machine, can.";
+  return confirmDanger("Lock the rule?", "Save and lock", [effect, finality]);
 }
 
 /** Ask for the limits of a folder's own rule, and set or end it. */
@@ -85,6 +77,7 @@ export async function changeRule({ kept }, folder, rules) {
     if (lock.checked && limitIn(versions) !== null) return "A locked rule can't limit the number of versions.";
     return null;
   };
+  const protection = "Protect the versions: lock the rule, so that not even admins can remove them";
   const ending = own && !wasLocked ? [{ name: "end", text: "End the rule" }] : [];
   const pressed = await ask({
     title: folder === "" ? "Keep versions of all files" : `Keep versions in ${shownPath(folder)}`,
@@ -95,7 +88,7 @@ export async function changeRule({ kept }, folder, rules) {
       element("label", { for: versions.id }, "Versions of each file"),
       versions,
       element("p", { class: "hint" }, "Versions beyond these limits are removed for good. Ending a rule removes none."),
-      element("label", { class: "choice" }, lock, "Lock the rule, so that not even admins can remove versions"),
+      element("label", { class: "choice" }, lock, protection),
     ],
     buttons: [...ending, { name: "save", text: "Save", kind: "main" }],
     check,

@@ -2,10 +2,12 @@
 
 import { fileAddress, folderAddress, pastAddress } from "../addresses.js";
 import { withExpiryNotes } from "../file/expiry.js";
+import { protectionBadges } from "../file/fate.js";
 import { restore } from "../files/bulk.js";
 import { download } from "../files/downloads.js";
 import { keyOf } from "../files/listing.js";
 import { naturalOrder, parentOf, shownPath } from "../files/paths.js";
+import { badgeList, showBadges } from "../parts/badges.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { count, date, exactTime, plural, size } from "../parts/format.js";
@@ -243,7 +245,7 @@ export class PastView {
     const row = element(
       "div",
       { role: "row", class: isFolder ? "row folder" : "row" },
-      cell("first", icon(isFolder ? "folder" : "file"), link),
+      cell("first", icon(isFolder ? "folder" : "file"), link, showBadges(badgeList(), protectionBadges(entry.fate))),
       cell("size", !isFolder && size(entry.size)),
       cell("changed", atMs && element("span", { title: exactTime(atMs) }, date(atMs))),
       cell("action", !isFolder && (Boolean(this.#at) || this.#page.rights.mayChange(path)) && button),
