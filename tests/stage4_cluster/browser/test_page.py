@@ -377,7 +377,7 @@ def test_every_view_fits_its_window(cluster: Cluster, visit: Visit, options: dic
     write(cluster, name, "a line that is too long for a phone " * 20)
     page = visit(**options)
     views = ("#/overview", "#/files/", "#/files/views/", f"#/file/{name}", f"#/file/{name}?history", "#/changes")
-    for address in views:
+    for address in (*views, "#/admin"):
         page.goto(page.url.partition("#")[0] + address)
         expect(page.get_by_role("main")).not_to_be_empty()
         width = page.evaluate("document.documentElement.scrollWidth - innerWidth")
@@ -387,6 +387,7 @@ def test_every_view_fits_its_window(cluster: Cluster, visit: Visit, options: dic
 @pytest.mark.slow
 def test_the_picture_in_the_readme(cluster: Cluster, visit: Visit) -> None:
     """With UPDATE_PICTURE=1 in the environment, take a new one."""
+    http(cluster, "PUT", "/rules?prefix=shop/&days=30&lock=true")
     prices = {"Violin strings": 18.5, "Rosin": 6.9, "Cello bow": 240, "Metronome": 32}
     for name in ("shop/images/logo.svg", "shop/opening-hours.txt", "shop/newsletter/2026-12.md", "shop/orders.csv"):
         write(cluster, name, "text\n" * 40, client="ben")
@@ -396,6 +397,8 @@ def test_the_picture_in_the_readme(cluster: Cluster, visit: Visit) -> None:
     page = visit("#/file/shop/prices.json?history", client_name="anna", viewport={"width": 1100, "height": 560})
     expect(page.locator("ins").first).to_be_visible()
     expect(page.get_by_role("row")).to_have_count(5)
+    expect(page.get_by_text("Protected for 30 days")).to_be_visible()
+    expect(page.locator(".facts")).to_contain_text("Protected at least until")
     page.locator(":focus").blur()
     picture = page.screenshot()
     assert len(picture) < 150_000
