@@ -155,7 +155,7 @@ def expire_by_lifecycle(world, folder, is_due):
     due = covered if is_due else {}
     for file in () if is_due else world.admin(world.here).dir(world.top, recursive=True):
         name = file.path.removeprefix(world.top)
-        if name and not name.endswith("/"):
+        if name in world.model.tree.files and not name.endswith("/"):
             is_announced = file.lifecycle_deletes_at is not None
             require(
                 is_announced == (name in covered),

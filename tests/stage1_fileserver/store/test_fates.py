@@ -145,6 +145,14 @@ def test_the_earliest_lifecycle_rule_that_applies_deletes_a_file_at_the_announce
     assert shown(vault, 2) == {}
 
 
+def test_a_listing_without_protection_has_only_the_dates_of_lifecycle_rules():
+    writes = many_writes(2)
+    vault = Vault(lifecycle(LifecycleRule("a", prefix="0000001", days=1)), *writes)
+    files = [(write.name, vault.store.lookup(write.name)) for write in writes]
+    (fate,) = fates_in(vault, *dict(files)).of_current_files(files).values()
+    assert set_fields(fate) == {"lifecycle_deletes_at": date_of(TOMORROW_US)}
+
+
 def test_a_lifecycle_beyond_the_last_date_deletes_nothing():
     assert shown(Vault(lifecycle(LifecycleRule("a", days=2**31 - 1)), WRITE), 1) == {}
 

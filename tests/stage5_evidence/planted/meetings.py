@@ -10,7 +10,7 @@ from fileserver.model.commands import CheckPrefix
 from fileserver.mount import contents
 from fileserver.store.commands import reverts
 from fileserver.store.commands.released import reverts as released_reverts
-from fileserver.store.queries.due import Due
+from fileserver.store.queries import due
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
 _SHARED = "servers=1 faults=none clients=1 watchers=0 users=0 past=0 history-bytes=1000000 keepers=4 shared=0.03"
@@ -39,7 +39,7 @@ class LifecycleDeletesHeldLock(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Take a lock for data."""
-        return patch.object(Due, "_spares_as_lock", lambda *_: False)
+        return patch.object(due, "_is_spared_as_lock", lambda *_: False)
 
 
 class RevertIgnoresLocksOfMounts(BuggyServer):
