@@ -24,8 +24,8 @@ TABS_MAX = 40
 
 
 @pytest.fixture
-def url(tmp_path, monkeypatch):
-    """Run ``standalone`` on free ports, and return the address of its page."""
+def url(tmp_path, monkeypatch, released_only):
+    """Run ``standalone`` on free ports, at the cluster version that users get, and return the address of its page."""
     monkeypatch.setenv("QUINTET_ADMIN_SECRET", SECRET)
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     volume = tmp_path / "volume"
