@@ -17,7 +17,16 @@ from typing import TYPE_CHECKING
 from fileserver.client.core.downloads import Download
 from fileserver.client.core.driver import Channel, Driver, Flag, Task, run
 from fileserver.client.core.failures import CertificateRefusedError, NoConnectionError
-from fileserver.client.core.messages import Reply, expect, files_in, pages_in, rule_set_in, status_in, versions_in
+from fileserver.client.core.messages import (
+    Reply,
+    ask_for_listing,
+    expect,
+    files_in,
+    pages_in,
+    rule_set_in,
+    status_in,
+    versions_in,
+)
 from fileserver.client.core.pipelining import EagerSession, PipeliningSession
 from fileserver.client.core.servers import Auth, KnownServers, RenewableAuth
 from fileserver.client.core.session import Retry, Session
@@ -45,6 +54,7 @@ __all__ = [
     "Session",
     "Task",
     "Upload",
+    "ask_for_listing",
     "async_driver",
     "expect",
     "files_in",

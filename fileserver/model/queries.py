@@ -236,8 +236,8 @@ class ListFiles:
     """Whether `FOLDER` stands for all files that have the same name up to the next ``/`` after the prefix."""
     at: int | Partly | None = None
     """The version at which to show the files; None for now. This needs ``with_details``."""
-    with_fates: bool = True
-    """Whether the details include each file's `Fate`. Only a server's own gateway may leave that out."""
+    with_fates: bool = False
+    """Whether the details include each file's `Fate`, which takes time under rules. With ``at``, they always do."""
 
 
 @value

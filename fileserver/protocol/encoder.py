@@ -107,7 +107,7 @@ def _encode(request: Any, once: RequestId | None) -> list[bytes]:
     if type(request) is ListFiles and (
         request.start
         or request.limit is not None
-        or request.with_details != request.with_folders
+        or not request.with_details == request.with_folders == request.with_fates
         or request.at is not None
     ):
         # A page needs a count, and a start in front of its prefix.

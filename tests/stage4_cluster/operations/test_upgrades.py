@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import sys
@@ -16,6 +17,7 @@ from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, RELEASED
 from tests.support.clusters import QUICK_ELECTIONS, ROOT, Cluster, MakeCluster, eventually, noise, run_program
 from tests.support.kept_versions import kept_versions_in, use_kept_versions
 from tests.support.line_client import connected
+from tests.support.programs import invoke
 from tests.support.steady_work import more_than, steady_work
 
 pytestmark = pytest.mark.in_every_sample
@@ -72,6 +74,19 @@ def use_features(cluster: Cluster, server_id: int) -> None:
         client.write("new", noise(0, 200_000), attributes={"a": "b"})
         client.truncate("new", 5)
         assert client.read("new").content == noise(0, 200_000)[:5]
+
+
+async def test_listings_work_on_servers_that_know_no_fates(make_cluster: MakeCluster, previous_release: Path) -> None:
+    cluster = make_cluster(1)
+    cluster.checkout = previous_release
+    await cluster.start()
+    address = f"127.0.0.1:{cluster.port(1)}"
+    with Client(address) as client:
+        client.write("2027/a/b", "x")
+        for prefix in ("2027/", "2027"):  # An unknown request that ends in a number also closes the connection.
+            assert [each.path for each in client.dir(prefix, recursive=True)] == ["2027/a/b"]
+            listed = invoke("fs", "--servers", address, "list", "--json", prefix)
+            assert (json.loads(listed.stdout)["path"], listed.stderr) == ("2027/a/b", b"")
 
 
 async def test_a_new_cluster_serves_with_a_majority(make_cluster: MakeCluster, previous_release: Path) -> None:

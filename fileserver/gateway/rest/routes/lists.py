@@ -57,9 +57,10 @@ class _Page:
             version = self.instant.version
             at = version if self.unknown is None else Partly(version)
         # `after` itself may be in the list, and one more entry tells whether there is a next page.
-        return ListFiles(
-            self.prefix.stem, start, self.limit + 2, with_details=True, with_folders=self.folders is not None, at=at
-        )
+        limit = self.limit + 2
+        with_folders = self.folders is not None
+        stem = self.prefix.stem
+        return ListFiles(stem, start, limit, with_details=True, with_folders=with_folders, at=at, with_fates=True)
 
     def take(self, page: FilePage) -> list[str]:
         """Return the JSON of those next files that belong to the response, and keep the folders for the `end`."""

@@ -101,12 +101,7 @@ async def list_page(call: S3Call, folder: str, prefix: str, delimiter: str, afte
     page: KeyPage[File] = KeyPage(folder, prefix, delimiter, count, after)
     if (start := page.first_key()) is not None:
         query = ListFiles(
-            page.stem,
-            start_name(folder + start),
-            page.limit,
-            with_details=True,
-            with_folders=delimiter == "/",
-            with_fates=False,
+            page.stem, start_name(folder + start), page.limit, with_details=True, with_folders=delimiter == "/"
         )
         page.fill(await call.files(query))
     return page

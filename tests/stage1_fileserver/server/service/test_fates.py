@@ -33,7 +33,8 @@ def retain(root, name):
 
 def test_a_reader_gets_the_fields_that_are_set(root, anna):
     version = retain(root, b"conf/a")
-    requests = b"info conf/a", b"dir conf/a", b"versions conf/a 1", b"past %d 1 0 conf/a conf/a" % version
+    listings = b"dir conf/a", b"fate-page 1 0 conf/a conf/a", b"past %d 1 0 conf/a conf/a" % version
+    requests = b"info conf/a", b"versions conf/a 1", *listings
     for request in requests:
         entry = json.loads(content_of(ask(anna, request)))
         assert entry["protected_until"] == FUTURE
@@ -66,9 +67,9 @@ def test_a_line_of_a_listing_describes_one_file(root):
         parse_entries(b"%b, %b" % (line, line))
 
 
-def test_the_listings_of_s3_do_without_fates(root):
+def test_the_listings_of_s3_mounts_and_transfers_do_without_fates(root):
     retain(root, b"conf/a")
-    for request in (b"object-page 9 0 conf/ conf/", b"all-versions 9"):
+    for request in (b"info-page 9 conf/ conf/", b"dir-page 9 conf/ conf/", b"all-versions 9"):
         reply = ask(root, request)
         assert b"conf/a" in reply
         assert b"protected_until" not in reply

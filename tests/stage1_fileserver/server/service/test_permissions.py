@@ -106,7 +106,7 @@ REQUESTS = {
     b"dir": b"dir other",
     b"dir-page": b"dir-page 5 a other",
     b"info-page": b"info-page 5 a other",
-    b"object-page": b"object-page 5 1 a other",
+    b"fate-page": b"fate-page 5 1 a other",
     b"uploads": b"uploads 5 other",
     b"parts": b"parts other id 5",
     b"export": b"export other",
