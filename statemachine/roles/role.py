@@ -145,10 +145,10 @@ class RoleState:
         log = self.raft.log
         if not message.last_log_index and not self.raft.options.may_found:
             return False
-        candidates_last = (message.last_log_term, message.last_log_index)
-        if self.raft.lost_entry is not None and candidates_last < self.raft.lost_entry:
+        lost_entry = self.raft.lost_entry
+        if lost_entry is not None and (message.last_log_term, message.last_log_index) < lost_entry:
             return False
-        return candidates_last >= (log.last_term, log.last_index)
+        return (message.last_log_term, message.last_log_index) >= (log.last_term, log.last_index)
 
     def _answer_vote(self, candidate: ServerId, term: int, *, granted: bool, pre_vote: bool) -> None:
         raft = self.raft

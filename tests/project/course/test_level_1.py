@@ -44,6 +44,14 @@ def solved(tmp_path_factory):
     return directory
 
 
+@pytest.mark.quick
+def test_every_gap_and_every_mistake_still_fits_the_source():
+    for gap in GAPS:
+        assert assignment.lines_of(gap, (ROOT / gap.file).read_text())
+    for _, _, file, right, _ in MISTAKES:
+        assert right in (ROOT / file).read_text()
+
+
 def test_the_copy_is_small_and_has_no_solution(tmp_path):
     assignment.write(copy := tmp_path / "copy")
     files = [path for path in copy.rglob("*") if path.is_file()]
