@@ -288,7 +288,7 @@ async def test_verify_replaces_a_deleted_log_on_a_full_disk(mount: Mount, make_c
         await keep_full(cluster, client)
         cluster.segments(1)[-1].unlink()
         verified = run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "verify")
-        assert "hold the same files" in verified.stdout, verified.stderr
+        assert "server 1 can read all of its files" in verified.stdout, verified.stderr
         turn_log_over(cluster, client, lambda: None)
         cluster.kill(1)
         await cluster.start()
