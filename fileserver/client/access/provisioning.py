@@ -96,7 +96,7 @@ async def plan_user(session: Session, wanted: WantedUser, caller: str | None) ->
 async def plan_permissions(
     session: AnySession, name: str, permissions: tuple[Permission, ...], *, exists: bool | None
 ) -> Plan:
-    """Plan to create a user, or to replace its permissions for files. Its other settings stay, such as for backups.
+    """Plan to create a user, or to replace all its permissions. Its secrets and its rate limit stay.
 
     ``exists`` says which of the two to attempt. With None, that depends on whether the caller sees the user.
     """
@@ -114,9 +114,8 @@ async def plan_permissions(
     warnings = []
     is_needed = True
     if old is not None:
-        permissions += tuple(each for each in old.permissions if each[0] in BACKUP_LEVELS)
         await _check_version(session, old, permissions, sets_secret=False)
-        warnings = _promotion_warnings(users, encoded, permissions)
+        warnings = [*_promotion_warnings(users, encoded, permissions), *_backup_warnings(old, permissions)]
         # Everybody sees their own user, so only the store can refuse a caller who manages nobody.
         is_caller_admin = any(Rights.of(each.permissions).cover(old.permissions) for each in users.values())
         is_needed = {*permissions} != {*old.permissions} or not is_caller_admin
@@ -145,6 +144,15 @@ def _promotion_warnings(users: Mapping[bytes, User], name: bytes, permissions: S
             why = f"the folder admin {admin} may know the secrets of the existing user {user}"
             return [f"{why}, whose new permissions reach further: replace them with `users token` and `users key`"]
     return []
+
+
+def _backup_warnings(old: User, permissions: Sequence[Permission]) -> list[str]:
+    """Return a warning if a user loses a permission to take backups."""
+    levels = [level.decode() for level, _ in old.permissions if level in BACKUP_LEVELS]
+    if not levels or Rights.of(permissions).may_back_up:
+        return []
+    name = old.name.decode(errors="replace")
+    return [f"{name} can no longer take backups: to allow that again, use `users change` with --{max(levels)}"]
 
 
 async def _check_version(

@@ -136,6 +136,15 @@ def test_only_taking_access_away_asks(page, operator):
     expect(row(page, "anna")).to_contain_text("read shop/")
 
 
+def test_ending_a_users_backups_asks(page, operator):
+    operator.users.add("saver", read=["a/"], backup=True)
+    button(page, "Permissions: saver").click()
+    button(page, "Save").click()
+    expect(page.get_by_role("dialog", name="Take access away from saver?")).to_contain_text("taking backups")
+    button(page, "Take it away").click()
+    expect(row(page, "saver")).not_to_contain_text("backups")
+
+
 def test_replacing_ones_own_token_keeps_the_page_signed_in(page, server, operator):
     button(page, "New token: root").click()
     button(page.get_by_role("dialog", name="Replace your own token?"), "Replace the token").click()

@@ -10,6 +10,7 @@ import { ANYONE } from "./requests.js";
 import { showSecrets } from "./secrets.js";
 
 const OUTSIDERS = "Everybody who isn't signed in";
+const BACKUPS = "taking backups, which only quintet-fs users change can allow again";
 
 /** Ask for a new user, create it, and show its secrets. The first one becomes the page's own user. */
 export async function addUser({ users, files, login, servers }, isFirst) {
@@ -72,7 +73,8 @@ export async function editPermissions({ users, files, rights }, user) {
   const losesAdmin = () => user.isOwn && !covers(editor.permissions, ADMIN_OF_ALL);
   let changed = null;
   const run = async () => {
-    const lost = user.permissions.filter((old) => !covers(editor.permissions, old));
+    const lost = user.permissions.filter((old) => !covers(editor.permissions, old)).map(describePermission);
+    if (user.backup && !covers(editor.permissions, ADMIN_OF_ALL)) lost.push(BACKUPS);
     const gained = editor.permissions.filter((each) => !covers(user.permissions, each));
     if (lost.length > 0 && !(await confirmLoss(user, lost, losesAdmin()))) return false;
     if (user.name === ANYONE && gained.length > 0 && !(await confirmPublic(gained))) return false;
@@ -101,7 +103,7 @@ function confirmLoss({ name }, lost, losesAdmin) {
   }
   const who = name === ANYONE ? OUTSIDERS : name;
   return confirmDanger(`Take access away from ${name}?`, "Take it away", [
-    `${who} loses this at once, also on open connections: ${lost.map(describePermission).join(", ")}.`,
+    `${who} loses this at once, also on open connections: ${lost.join(", ")}.`,
   ]);
 }
 

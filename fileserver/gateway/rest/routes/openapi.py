@@ -604,7 +604,9 @@ _OPERATIONS: Final[Json] = {
     "PUT /users/{user} setUser": _operation(
         "Create a user, or replace its permissions",
         {
-            "200": _ok("Replaced. Secrets, the rate limit and backup permissions stay.", _json(_object(_WARNINGS))),
+            "200": _ok(
+                "Replaced, including any for backups. Secrets and the rate limit stay.", _json(_object(_WARNINGS))
+            ),
             "201": _ok("Created. The token can't be shown again.", _json(_object(_WARNINGS, token=_TEXT))),
             "409": _LAST_ADMIN,
         },

@@ -114,14 +114,27 @@ def test_the_list_is_that_of_the_command(site, tmp_path):
     assert site.users()["listed"] == listed
 
 
-def test_a_put_replaces_only_what_its_body_can_express(site):
+def test_a_put_keeps_the_secrets_and_the_rate_limit(site):
     with site.root_client() as root:
-        site.tokens["saver"] = root.users.add("saver", read=["a/"], write=["b/"], backup=True, requests_per_second=900)
+        site.tokens["saver"] = root.users.add("saver", read=["a/"], write=["b/"], requests_per_second=900)
         root.users.new_key("saver")
     before = site.users()["saver"]
     changed = site.ask("root", "PUT", "/users/saver", {"read": ["c/"]})
     assert (changed.status, changed.json) == (200, {"warnings": []})
     assert site.users("saver")["saver"] == before | {"read": ["c/"], "write": []}
+
+
+@pytest.mark.parametrize("level", ["backup", "backup_keys"])
+def test_a_put_grants_nothing_but_its_body_and_warns_that_backups_end(site, level):
+    with site.root_client() as root:
+        for name in ("by_command", "by_put"):
+            root.users.add(f"{level}_{name}", read=["a/"], **{level: True})
+        root.users.change(f"{level}_by_command", read=["a/"])
+    (warning,) = site.ask("root", "PUT", f"/users/{level}_by_put", {"read": ["a/"]}).json["warnings"]
+    assert warning.endswith(f"--{level.replace('_', '-')}")
+    users = site.users()
+    assert "backup" not in users[f"{level}_by_put"]
+    assert users[f"{level}_by_put"].keys() == users[f"{level}_by_command"].keys()
 
 
 def test_all_permissions_can_be_removed(site):
