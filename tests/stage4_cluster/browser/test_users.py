@@ -145,6 +145,17 @@ def test_ending_a_users_backups_asks(page, operator):
     expect(row(page, "saver")).not_to_contain_text("backups")
 
 
+def test_names_that_a_proxy_would_resolve_are_never_sent(page, operator):
+    changes = []
+    page.on("request", lambda request: request.method == "GET" or changes.append(request.url))
+    for name in ("team/../root", "root/", "./root", ".."):
+        operator.users.add(name, read=["team/"])
+    for name in ("team/../root", "root/", "./root", ".."):
+        button(page, f"New S3 key: {name}").click()
+        expect(page.get_by_role("alert").last).to_contain_text(f"the name {name}. Use quintet-fs users")
+    assert changes == []
+
+
 def test_replacing_ones_own_token_keeps_the_page_signed_in(page, server, operator):
     button(page, "New token: root").click()
     button(page.get_by_role("dialog", name="Replace your own token?"), "Replace the token").click()

@@ -35,6 +35,11 @@ export function shownPath(path) {
   return path.replace(/[\0-\x1f]/g, (character) => String.fromCharCode(0x2400 + character.charCodeAt(0)));
 }
 
+/** Browsers and proxies resolve "." and ".." in a URL's path, even percent-encoded ones, and merge slashes. */
+export function isSafeInUrl(text) {
+  return !text.split("/").some((part) => ["", ".", ".."].includes(part));
+}
+
 /** Return why nothing can have this path, or null. */
 export function whyInvalidPath(path) {
   const bytes = new TextEncoder().encode(path).length;

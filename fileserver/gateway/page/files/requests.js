@@ -1,6 +1,7 @@
 /** Requests about files. Every change has a condition, so nobody's work is overwritten and repetitions do no harm. */
 
 import { fateOf } from "../file/fate.js";
+import { isSafeInUrl } from "./paths.js";
 
 /** The most that is loaded to be shown. Downloads and uploads have no such limit. */
 export const SHOWN_BYTES_MAX = 64 << 20;
@@ -239,9 +240,7 @@ export class Files {
 
 /** Return the URL of a file, relative to any server. Other routes about one file have the same form. */
 export function fileTarget(path, parameters = {}, route = "files") {
-  // Browsers and proxies resolve "." and ".." in a URL, even percent-encoded ones, and merge slashes.
-  const isPlain = !path.split("/").some((part) => ["", ".", ".."].includes(part));
-  if (isPlain) return `${route}/${encodeURIComponent(path)}${queryOf(parameters)}`;
+  if (isSafeInUrl(path)) return `${route}/${encodeURIComponent(path)}${queryOf(parameters)}`;
   return `${route}/${queryOf({ name: path, ...parameters })}`;
 }
 

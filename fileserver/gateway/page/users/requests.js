@@ -1,5 +1,6 @@
 /** Requests about users and their secrets. */
 
+import { isSafeInUrl } from "../files/paths.js";
 import { LEVELS } from "./permissions.js";
 
 /** The user whose permissions apply to everybody, without signing in. */
@@ -60,6 +61,8 @@ export class Users {
   }
 
   #send(method, name, action, options = {}) {
+    // A folder's admin can name a user "team/../root", for which a proxy would ask for the key of root.
+    if (!isSafeInUrl(name)) throw new Error(`A URL can't safely contain the name ${name}. Use quintet-fs users.`);
     // Whoever signs in after a 401 hasn't confirmed this change.
     return this.#servers.request(`users/${encodeURIComponent(name)}${action}`, { method, maySignIn: false, ...options });
   }
