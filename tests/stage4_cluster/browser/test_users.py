@@ -156,6 +156,17 @@ def test_names_that_a_proxy_would_resolve_are_never_sent(page, operator):
     assert changes == []
 
 
+def test_an_open_editor_does_not_give_back_what_another_admin_has_taken(page, operator):
+    operator.users.add("anna", read=["a/", "payroll/"])
+    button(page, "Permissions: anna").click()
+    operator.users.change("anna", read=["a/"])
+    button(page, "Save").click()
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("changed the permissions of anna")
+    assert [user.read for user in operator.users.list() if user.name == "anna"] == [(b"a/",)]
+    button(page, "Cancel").click()
+    expect(row(page, "anna")).not_to_contain_text("payroll/")
+
+
 def test_replacing_ones_own_token_keeps_the_page_signed_in(page, server, operator):
     button(page, "New token: root").click()
     button(page.get_by_role("dialog", name="Replace your own token?"), "Replace the token").click()

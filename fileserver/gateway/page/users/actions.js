@@ -78,7 +78,7 @@ export async function editPermissions({ users, files, rights }, user) {
     const gained = editor.permissions.filter((each) => !covers(user.permissions, each));
     if (lost.length > 0 && !(await confirmLoss(user, lost, losesAdmin()))) return false;
     if (user.name === ANYONE && gained.length > 0 && !(await confirmPublic(gained))) return false;
-    changed = await users.change(user.name, editor.permissions);
+    changed = await users.change(user, editor.permissions);
     return true;
   };
   const pressed = await ask({

@@ -14,8 +14,8 @@ export class Users {
   }
 
   /** Return the users as `/users` describes them, each with its `permissions`. */
-  async list(signal) {
-    const { body } = await this.#servers.request("users", { as: "json", signal });
+  async list(signal, { maySignIn = true } = {}) {
+    const { body } = await this.#servers.request("users", { as: "json", signal, maySignIn });
     // Bucket policies alone also make the server list `anyone`, although there is no such user.
     const users = body.users.filter((user) => user.name !== ANYONE || "token_set" in user);
     return users.map((user) => ({ ...user, permissions: permissionsOf(user) }));
@@ -28,8 +28,14 @@ export class Users {
     return body;
   }
 
-  /** Replace a user's permissions, and return the server's `warnings`. */
-  async change(name, permissions) {
+  /** Replace the permissions of a user from `list`, unless they have changed. Return the server's `warnings`. */
+  async change(listed, permissions) {
+    const { name } = listed;
+    // A dialog can be open for long, and saving it would give back what another admin has taken away.
+    const current = (await this.list(null, { maySignIn: false })).find((user) => user.name === name);
+    if (current !== undefined && grantsOf(current) !== grantsOf(listed)) {
+      throw new Error(`Somebody has changed the permissions of ${name} in the meantime. Cancel, and open them again.`);
+    }
     const { ok, body } = await this.#put(name, permissions, { "If-Match": "*" });
     if (!ok) throw new Error(`Somebody has removed ${name} in the meantime.`);
     return body;
@@ -66,6 +72,10 @@ export class Users {
     // Whoever signs in after a 401 hasn't confirmed this change.
     return this.#servers.request(`users/${encodeURIComponent(name)}${action}`, { method, maySignIn: false, ...options });
   }
+}
+
+function grantsOf({ permissions, backup }) {
+  return JSON.stringify([permissions, backup]);
 }
 
 /** The server sends names, and accepts a space in place of its escape. Other escapes stay, so that nothing changes. */
