@@ -261,7 +261,7 @@ SITUATIONS = {
     "locked-rule": Situation(
         [write(NAME), call("lock_rule", folder=""), write(NAME, 5000)],
         _has_protected_past,
-        steps=_DESTRUCTIVE | {"remove_delete_marker"},
+        steps=_DESTRUCTIVE | {"read_versions", "remove_delete_marker"},
         varied=_ATTACKS | {"write", "delete", "remove_delete_marker"},
         impossible={"purge without a rule"},
     ),

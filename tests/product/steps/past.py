@@ -176,6 +176,8 @@ def read_versions(world, name):
     model, path = world.model, world.top + name
     assume(model.may(world.user, "read", name))
     sizes = {each["size"] for each in json_lines(world.fs("versions", "--json", path)) if not each.get("deleted")}
+    lines = world.fs("versions", path).output.splitlines()
+    require(all(len(line.split()) == 5 for line in lines), f"scripts can't split the lines {lines}")
     known = [it.tree.files[name] for it in model.instants if name in it.tree.files and model.knows(it)]
     kept = {len(file.content) for file in known if not file.is_lock}
     require(kept <= sizes, f"the list lacks versions with {kept - sizes} bytes")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 
 import click
 
@@ -15,17 +16,19 @@ from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.json_output import JSON, fields_of, print_json
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal, visible
-from fileserver.client import FileVersion, LoggedChange
+from fileserver.client import LoggedChange
 from fileserver.client.arguments import check_version
 from fileserver.client.history.former_names import former_name, last_rename
 from fileserver.client.history.log import describe_timestamp, describe_truncation, read_log, truncated_at
 from fileserver.client.results import local_date, versioned
 from fileserver.client.session import run, versions_in
+from fileserver.model.keeping.kept import Version
 from fileserver.model.queries import ListVersions
-from fileserver.protocol.details import fate_as_json, json_date
+from fileserver.protocol.details import json_date
 
 _HEADINGS = f"{'version':>12}  {'seconds ago':>11}  {'change':<6}  {'bytes':>13}  {'client':<12}  name"
 _NOBODY = "-"
+_NOTED_FATES_MAX = 10
 _GAP = "some changes are missing here, because there were too many at once, or the cluster was restored or replaced"
 
 
@@ -118,7 +121,7 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
 
     Each line shows the version, state, size in bytes, date and client (-: unknown). The state is current, kept, deleted
     (a deletion), or recent (only in the history, which will soon drop it). If a version is protected, or a
-    lifecycle rule will delete it, the line ends by saying so.
+    lifecycle rule will delete it, the line ends by saying so. In a pipe, that note goes to standard error.
     """
     with cluster.connected() as client:
         found = versions_in(run(client.session.call(ListVersions(find_name(client, name)))))
@@ -147,8 +150,9 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
             fate = f"  ({', '.join(phrases)})" if phrases else ""
             print_line(f"{each.version:>12}  {state:<7}  {each.size_bytes:>13,}  {date:<32}  {author}{fate}")
         else:
-            fate = _fate_words(each)
-            print_line(f"{each.version} {state} {each.size_bytes} {date.replace(' ', 'T')} {author}{fate}")
+            print_line(f"{each.version} {state} {each.size_bytes} {date.replace(' ', 'T')} {author}")
+    if not is_table and not as_json:
+        _note_fates(found)
     if renamed and former:
         text = shown(former.decode(), sys.stderr)
         command = command_line("versions", text)
@@ -157,7 +161,10 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
         warn(f"version {renamed.id} was renamed; any earlier versions are under its old name, which ls --at shows")
 
 
-def _fate_words(version: FileVersion) -> str:
-    """Return a word for each field that is set, such as ``legal_hold=true``, with a space before it."""
-    fields = fate_as_json(version).items()
-    return "".join(f" {key}={'true' if value is True else value}" for key, value in fields if value)
+def _note_fates(found: Sequence[Version]) -> None:
+    """Describe the newest fates on standard error, since scripts rely on five words in each line of the output."""
+    described = [(each.file.version, phrases) for each in found if (phrases := describe_fate(each.fate))]
+    for version, phrases in described[:_NOTED_FATES_MAX]:
+        warn(f"version {version}: {', '.join(phrases)}")
+    if omitted := len(described[_NOTED_FATES_MAX:]):
+        warn(f"and {omitted:,} more protected, which --json lists")

@@ -12,7 +12,7 @@ from botocore.exceptions import ClientError
 
 from fileserver.client import AsyncClient, Client
 from fileserver.model.keeping.kept import FATE_FIELDS
-from tests.support.programs import invoke
+from tests.support.programs import invoke, typed
 from tests.support.s3_clients import s3_client
 from tests.support.without_raft import server_without_raft
 
@@ -93,12 +93,24 @@ def test_bin_fs_shows_each_field(server):
         assert fate_of(json.loads(fs(server, command, "--json", NAME))) == EXPECTED
         assert {*fate_of(json.loads(fs(server, command, "--json", "plain"))).values()} == {None, False}
     info = fs(server, "info", NAME)
-    words = fs(server, "versions", NAME).split()
+    _, table = typed(b"", "fs", "--servers", server.servers[0], "versions", NAME)
+    notes = fs(server, "versions", NAME)
     for field in FATE_FIELDS:
         assert re.search(rf"(?m)^fate +{field.label}{' 21.*' * field.is_date}$", info)
-        assert f"{field.name}={EXPECTED[field.name] if field.is_date else 'true'}" in words
+        for shown in (table, notes):
+            assert field.label + " 21" * field.is_date in shown
     assert "fate" not in fs(server, "info", "plain")
     assert len(fs(server, "versions", "plain").split()) == 5
+
+
+def test_piped_versions_have_five_words_as_released(server):
+    with Client(server.servers) as client:
+        numbers = [client.write("vault/busy", "1") for _ in range(12)]
+    done = invoke("fs", "--servers", server.servers[0], "versions", "vault/busy")
+    assert [len(line.split()) for line in done.stdout.splitlines()] == [5] * 12
+    *notes, rest = done.stderr.decode().splitlines()
+    assert [note.partition(": protected until ")[0] for note in notes] == [f"version {n}" for n in numbers[:1:-1]]
+    assert rest.startswith("and 2 more")
 
 
 def test_http_and_its_description_show_each_field(server):
