@@ -17,7 +17,7 @@ import attrs
 
 from fileserver.model.files import MAX_EXPTIME_SECONDS, MICROSECONDS, Exptime, File, Name
 from fileserver.model.schema import ClockUs, Derived, Since, StoredAs
-from fileserver.model.values import value
+from fileserver.model.values import TRAILING, value
 from fileserver.model.versions import PROTECTION_IN_CLUSTER_TIME_SINCE, PROTECTION_SINCE
 
 DAY_US: Final = 86_400 * MICROSECONDS
@@ -199,8 +199,11 @@ def exptime_for(ttl_seconds: int) -> Exptime:
     return ttl_seconds if ttl_seconds < FOREVER else 0
 
 
-def _shown(label: str, description: str) -> dict[str, str]:
-    return {"label": label, "description": description}
+_SHOWN: Final = "shown"
+
+
+def _shown(label: str, description: str) -> dict[str, object]:
+    return {_SHOWN: (label, description), TRAILING: True}
 
 
 @attrs.frozen(eq=False, kw_only=True)
@@ -253,7 +256,9 @@ class FateField(NamedTuple):
     description: str
 
 
-FATE_FIELDS: Final = tuple(FateField(each.name, each.default is None, **each.metadata) for each in attrs.fields(Fate))
+FATE_FIELDS: Final = tuple(
+    FateField(each.name, each.default is None, *each.metadata[_SHOWN]) for each in attrs.fields(Fate)
+)
 NO_FATE: Final = Fate()
 """The fate of a version that nothing protects or deletes. Compare with ``is``."""
 
