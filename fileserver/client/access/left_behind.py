@@ -14,7 +14,7 @@ from fileserver.client.access.prefix_settings import PrefixSettings, read_settin
 from fileserver.client.core.messages import expect
 from fileserver.client.history.past import AnySession
 from fileserver.model.files import Name
-from fileserver.model.keeping.kept import KeepRule
+from fileserver.model.keeping.kept import KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.names import path_of
 from fileserver.model.queries import GetBucket
@@ -104,6 +104,8 @@ def _rules(settings: PrefixSettings, move: Move) -> Iterator[Setting]:
             next_rule = settings.keeping_rule(new)
             if next_rule is None or (next_rule.age_us, next_rule.versions) != (rule.age_us, rule.versions):
                 yield Setting("rule", rule.prefix, f"the retention rule for {_shown(rule.prefix)} ({_limits(rule)})")
+        elif rule.state is RuleState.SUSPENDED and rule is settings.deciding_rule(old) and settings.keeping_rule(new):
+            yield Setting("rule", rule.prefix, f"the rule that keeps no new versions of {_shown(rule.prefix)}")
 
 
 def _limits(rule: KeepRule) -> str:

@@ -41,9 +41,13 @@ class PrefixSettings:
         """Return whether the caller is known to be an admin of a prefix."""
         return self.sees_all or prefix.startswith(self._admin)
 
+    def deciding_rule(self, prefix: Name) -> KeepRule | None:
+        """Return the rule that decides whether new versions under a prefix are kept, if there is one."""
+        return rule_in_force(self.rules, self._lengths, prefix)
+
     def keeping_rule(self, prefix: Name) -> KeepRule | None:
         """Return the rule that keeps the versions under a prefix, if any does."""
-        rule = rule_in_force(self.rules, self._lengths, prefix)
+        rule = self.deciding_rule(prefix)
         return rule if rule is not None and rule.state is RuleState.KEEPING else None
 
     def locked_rule(self, prefix: Name) -> KeepRule | None:

@@ -38,7 +38,8 @@ class _HurriedSession:
 
 def announce_left_behind(client: Client, moves: Sequence[tuple[bytes, bytes]], *, is_dry_run: bool) -> None:
     """Name the settings that folders would leave behind. On a terminal, exit unless the user accepts that."""
-    asks = is_terminal(sys.stdin) and not is_dry_run
+    # A script that captures the output may have inherited a terminal as its input, where nobody would see the question.
+    asks = is_terminal(sys.stdin) and is_terminal(sys.stderr) and not is_dry_run
     # Nobody reads a script's warning in time, so it mustn't hold up the move.
     session = client.session if asks else _HurriedSession(client.session, _CHECK_SECONDS)
     try:

@@ -1,6 +1,9 @@
 """The settings of buckets at a glance, new buckets, and what a moved folder leaves behind."""
 
 import json
+import os
+import subprocess
+import sys
 from urllib.parse import urlencode
 
 import pytest
@@ -38,9 +41,14 @@ def expire(s3, bucket, prefix, status="Enabled"):
 class Site:
     """A server with the admin root."""
 
-    def __init__(self, server, root, token, s3):
-        self.server, self.root, self.s3 = server, root, s3
+    def __init__(self, server, root, token, s3, directory):
+        self.server, self.root, self.s3, self.directory = server, root, s3, directory
         self.tokens = {"root": token}
+
+    def fs(self, user):
+        token_file = self.directory / user
+        token_file.write_text(self.tokens[user])
+        return "fs", "--servers", self.server.servers[0], "--user", user, "--token-file", str(token_file)
 
     def ask(self, method, target, user="root"):
         web = Web(self.server.address(port="http").port, 0)
@@ -56,14 +64,14 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def site():
+def site(tmp_path_factory):
     with server_without_raft() as server:
         with Client(server.servers) as first:
             token = first.users.add("root", admin=[""])
         with Client(server.servers, auth=("root", token)) as root:
             root.users.remove("anyone")
             with s3_client(server.address(port="s3").port, "root", root.users.new_key("root")) as s3:
-                site = Site(server, root, token, s3)
+                site = Site(server, root, token, s3, tmp_path_factory.mktemp("tokens"))
                 _furnish(site)
                 yield site
 
@@ -195,6 +203,16 @@ def test_what_a_folder_leaves_behind(site, source, target, left):
     assert site.left_behind(source, target) == left
 
 
+def test_a_folder_that_was_left_out_of_a_rule_loses_that_exception(site):
+    done = invoke(*site.fs("root"), "keep", "team-a/cache/", "--leave-out")
+    assert done.returncode == 0
+    exception = "the rule that keeps no new versions of team-a/cache/"
+    assert site.left_behind("team-a/cache/", "team-a/tmp/") == [exception]
+    assert exception in site.left_behind("team-a/", "team-b/")
+    assert site.left_behind("team-a/cache/a/", "team-a/cache/b/") == []
+    assert site.left_behind("team-a/cache/", "unkept/") == []
+
+
 def test_others_learn_only_what_they_may_see_anyway(site):
     assert site.left_behind("site/", "web/", "writer") == [WWW, TMP]
     assert site.left_behind("home/anna/", "old/", "anna") == ["the quota for home/", *ANNAS_FOLDER]
@@ -205,11 +223,8 @@ def test_only_folders_leave_settings_behind(site):
     assert [site.ask("GET", f"/left-behind?{query}").status for query in ("", "from=a/", "from=a&to=b/")] == [400] * 3
 
 
-def test_mv_warns_in_a_script_and_asks_on_a_terminal(site, tmp_path):
-    def fs(user):
-        (tmp_path / user).write_text(site.tokens[user])
-        return "fs", "--servers", site.server.servers[0], "--user", user, "--token-file", str(tmp_path / user)
-
+def test_mv_warns_in_a_script_and_asks_on_a_terminal(site):
+    fs = site.fs
     for name in ("backups/a/1", "backups/b/1", "backups/c/1", "backups/d/1", "backups/file"):
         site.root.write(name, b"")
 
@@ -225,3 +240,14 @@ def test_mv_warns_in_a_script_and_asks_on_a_terminal(site, tmp_path):
     assert (done.returncode, len([*map(json.loads, done.stdout.splitlines())])) == (0, 3)
     assert done.stderr.decode().splitlines()[1:] == [f"  {LOCKED}", "  and possibly others that only an admin can see"]
     assert [each.path for each in site.root.list("moved/")] == ["moved/a/1", "moved/b/1", "moved/c/1", "moved/file"]
+
+
+def test_mv_asks_no_script_that_was_started_on_a_terminal(site):
+    site.root.write("backups/script/1", b"")
+    command = [sys.executable, "-m", "fileserver.cli", *site.fs("root"), "mv", "backups/script/", "scripted/"]
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb", buffering=0) as keys, open(terminal, "rb") as stdin:
+        keys.write(b"n\n")  # A question gets this answer, instead of blocking the test.
+        done = subprocess.run(command, stdin=stdin, capture_output=True, text=True, check=False)
+    assert (done.returncode, LOCKED in done.stderr) == (0, True)
+    assert site.root.exists("scripted/1")
