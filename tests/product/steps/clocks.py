@@ -125,7 +125,8 @@ def outlast_protection(world, how):
 def await_lifecycle(world):
     """A lifecycle rule deletes a file at the date that is shown for it.
 
-    S3 isn't used once the clocks have moved, since the gateway's process keeps the real time.
+    S3 isn't used once the clocks have moved. The gateway's process keeps the real time, so it would go on using request
+    ids that the cluster has forgotten after an hour.
     """
     assume(world.here is world.other)
     _restart_with_own_clocks(world)
