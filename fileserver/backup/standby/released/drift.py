@@ -58,6 +58,7 @@ class ReviewingDriftFinder(DriftFinder):
         """Raise Diverged if the watch shows that others have set tags or TTLs. A comparison may miss those."""
         with suppress(BadRequestError):  # The target may have lost its history, which mustn't block the comparison.
             await self._catch_up()
+            self._accept_examined()  # Otherwise the comparison could take the sender's last deletion for a foreign one.
         if self._amended:
             await self._review()
 
@@ -81,12 +82,16 @@ class ReviewingDriftFinder(DriftFinder):
         self._touched.clear()
         return is_watched
 
-    async def find(self, source_version: int) -> None:
-        """Accept what has been reviewed and repaired, and then look for more. Raises Gap."""
+    def _accept_examined(self) -> None:
+        """Accept the target's changes that the watch has reported, unless any awaits a review or a repair."""
         if not (self._suspects or self._unreviewed or self._has_gap):
             boundary = self._watch.feed.boundary
             self._pair.checked_version = max(self._pair.checked_version, boundary)
             self._ledger.accepted = max(self._ledger.accepted, boundary, self._audited_version)
+
+    async def find(self, source_version: int) -> None:
+        """Accept what has been reviewed and repaired, and then look for more. Raises Gap."""
+        self._accept_examined()
         if self._known_disconnections != self._watch.watcher.disconnections:
             await self._catch_up()
         await super().find(source_version)
