@@ -24,7 +24,8 @@ from __future__ import annotations
 import contextlib
 import errno
 import threading
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -88,14 +89,15 @@ def small_file_lent(filesystem: FileSystem, directory: Path) -> Iterator[None]:
                 _grow(filesystem, handle, _small_bytes())
 
 
-@contextlib.contextmanager
-def _as_far_as_possible() -> Iterator[None]:
-    """End a ``with`` block quietly if space or other resources run out."""
+def _has_resources_for(step: Callable[[], None]) -> bool:
+    """Take a step, and return False if space or other resources run out. Raises OSError."""
     try:
-        yield
+        step()
     except OSError as error:
         if error.errno not in FULL_ERRORS | TEMPORARY_ERRORS:
             raise
+        return False
+    return True
 
 
 def _small_bytes() -> int:
@@ -199,15 +201,16 @@ class Reserve:
     # Getting space
 
     def top_up(self) -> bool:
-        """Take as much of the missing space as there is, and return whether that is all. Raises OSError."""
+        """Take as much of the missing space as there is, and return whether there was enough. Raises OSError.
+
+        The event loop may raise the demand while this runs in a thread. So an incomplete reserve doesn't show that the
+        disk is full, unless an allocation has failed too.
+        """
         with self._lock, _lending:
             self._wanted = self._compute_wanted()
-            for name in NAMES:
-                with _as_far_as_possible():
-                    self._top_up(name)
-            with _as_far_as_possible():
-                self.inodes.top_up()
-            return self.is_whole
+            steps = [*(partial(self._top_up, name) for name in NAMES), self.inodes.top_up]
+            successes = [_has_resources_for(step) for step in steps]
+            return all(successes) or self.is_whole
 
     def _top_up(self, name: str) -> None:
         if not self._wanted[name]:

@@ -504,23 +504,25 @@ class SegmentedLog:
             return
         if self._is_reserve_short:
             self._top_up_reserve()
-        if self._blank is None:
+        # A save in another thread can take the blank file at any moment, so its absence later proves nothing.
+        blank = self._blank
+        if blank is None:
             last_bytes = max(self._position.capacity_bytes, self._earlier_bytes)
             size_bytes = self._segment_bytes or next_size_bytes(last_bytes)
-            self._find_blank(size_bytes, write_zeros=self._average_save_bytes < BIG_SAVE_BYTES)
+            self._blank = blank = self._find_blank(size_bytes, write_zeros=self._average_save_bytes < BIG_SAVE_BYTES)
         self._top_up_reserve()
-        self._no_room_to_prepare = self._blank is None
+        self._no_room_to_prepare = blank is None
 
-    def _find_blank(self, size_bytes: int, *, write_zeros: bool) -> None:
+    def _find_blank(self, size_bytes: int, *, write_zeros: bool) -> Blank | None:
         """Recycle a segment or create one. Without the space for that, take a smaller one from the reserve."""
         filesystem = self._filesystem
         if not self._is_reserve_short:
             with self._preparing():
                 spare = self._spares.take(size_bytes)
-                self._blank = spare or make_blank(filesystem, self._directory, size_bytes, write_zeros=write_zeros)
-        if self._blank is None:
-            with self._preparing():
-                self._blank = take_blank(filesystem, self._directory, self.reserve)
+                return spare or make_blank(filesystem, self._directory, size_bytes, write_zeros=write_zeros)
+        with self._preparing():
+            return take_blank(filesystem, self._directory, self.reserve)
+        return None
 
     @contextlib.contextmanager
     def _preparing(self) -> Iterator[None]:
@@ -542,11 +544,11 @@ class SegmentedLog:
         held = self.reserve
         held.log_segment_bytes = max(held.log_segment_bytes, self._position.capacity_bytes)
         with self._health.critical("reserving space in", self._directory):
-            is_whole = held.top_up()
-            if not is_whole:
+            has_space = held.top_up()
+            if not has_space:
                 self._free_prepared_space()
-                is_whole = held.top_up()
-        self._is_reserve_short = not is_whole
+                has_space = held.top_up()
+        self._is_reserve_short = not has_space
 
     def has_free_space(self) -> bool:
         """Return whether there is some space beside the reserve. Raises DiskFailed."""
@@ -587,7 +589,7 @@ class SegmentedLog:
                     discard(self._filesystem, blank)
             if self._blank is None:  # The log hasn't outgrown its segment, so the size doesn't double.
                 size_bytes = self._segment_bytes or next_size_bytes(self._position.capacity_bytes // 2)
-                self._find_blank(size_bytes, write_zeros=False)
+                self._blank = self._find_blank(size_bytes, write_zeros=False)
             if self._blank is None:
                 return False
             retired = self._segments[-1]

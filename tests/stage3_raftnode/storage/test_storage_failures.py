@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from itertools import product
+from itertools import count, product
 from pathlib import Path
 from random import Random
 
@@ -62,6 +62,35 @@ class TestDiskFull:
             storage.prepare_next()
             assert flags(storage) == (False, False)
         assert recover(disk).last_index == index
+
+    def test_a_state_that_grows_during_a_top_up_is_no_full_disk(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        disk = SimulatedDisk()
+        close = SimulatedDisk.close
+        sizes = count(1 << 20, 2 << 20)
+        with opened(disk) as (storage, _), monkeypatch.context() as patch:
+
+            def close_and_grow(self: SimulatedDisk, handle: int) -> None:
+                close(self, handle)
+                storage.reserve.expect_snapshot(next(sizes))  # The event loop does that while a thread tops up.
+
+            patch.setattr(SimulatedDisk, "close", close_and_grow)
+            storage.top_up_reserve()
+            assert not storage.reserve.is_whole
+            assert not storage.disk_full
+
+    def test_a_segment_that_is_used_at_once_is_no_full_disk(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        small_segments(monkeypatch, 4096)
+        top_up = reserve.Reserve.top_up
+        with opened(SimulatedDisk()) as (storage, _), monkeypatch.context() as patch:
+            index = fill_segment(storage)
+
+            def save_and_top_up(self: reserve.Reserve) -> bool:
+                storage.save(None, [stretch(index, 1, bytes(3000))])  # The event loop saves while a thread prepares.
+                return top_up(self)
+
+            patch.setattr(reserve.Reserve, "top_up", save_and_top_up)
+            storage.prepare_next()
+            assert flags(storage) == (False, True)
 
     def test_a_restart_does_not_shrink_the_room_for_changes_in_flight(self) -> None:
         disk, piece = SimulatedDisk(), bytes(128 << 10)

@@ -22,7 +22,7 @@ HTTP, S3 = 100, 300
 async def write_and_seal(cluster: Cluster, files: dict[str, bytes]) -> None:
     async with connected(cluster.port(1)) as client:
         await client.send(b"".join(change("write", name, content) for name, content in files.items()))
-        assert all(reply.startswith(b"OK ") for reply in await client.replies(len(files)))
+        assert [reply for reply in await client.replies(len(files)) if not reply.startswith(b"OK ")] == []
     await until_content(cluster, disk_bytes=sum(map(len, files.values())), cached_bytes=0)
 
 
