@@ -25,7 +25,6 @@ import enum
 import errno
 import os
 import random
-import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -42,6 +41,9 @@ APPEND_BLOCK_BYTES = 512
 """Appends are padded to a multiple of this. That is less than on a real disk, to leave more old data in place."""
 
 RANDOM_BYTES = 4096
+NOMINAL_BYTES = 128 << 20
+"""The capacity that a disk without a limit reports. Faults set a limit later, and the slack that the reserve holds on a
+larger disk would absorb most of them."""
 
 
 class Call(enum.Enum):
@@ -409,7 +411,7 @@ class SimulatedDisk:
 
     def capacity_bytes(self, directory: Path) -> int:
         """See FileSystem."""
-        return sys.maxsize if self.space_bytes is None else self.space_bytes
+        return NOMINAL_BYTES if self.space_bytes is None else self.space_bytes
 
     def take_space(self, handle: int, size_bytes: int) -> None:
         """See FileSystem. The space survives a power cut, since a real journal commits it within seconds."""
