@@ -43,6 +43,7 @@ from raftnode.storage import (
 from raftnode.storage.checksums import CHECKSUM, Checksum
 from raftnode.storage.errors import DiskHealth, LogCorrupt, SnapshotCorrupt, WrongDirectory
 from raftnode.storage.filesystem import OpenMode, write_all
+from raftnode.storage.log_end import LOG_END_NAME
 from raftnode.storage.log_format import (
     CHECKED_FROM,
     FRAME_HEAD,
@@ -192,8 +193,8 @@ def log_examples() -> list[bytes]:
     opened.save(None, (Stretch(41, 5, (b"behind",)), Stretch(42, 6, (b"and", b"more"))))
     opened.close()
     note()
-    torn = dict(split_files(found[1]))
-    torn = {name: content[:-5] for name, content in torn.items()}
+    # A torn frame was never flushed, so no record of the log's end includes it.
+    torn = {name: content[:-5] for name, content in split_files(found[1]).items() if name != LOG_END_NAME}
     return [b"", *found, join_files(torn)]
 
 
