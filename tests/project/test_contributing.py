@@ -170,7 +170,7 @@ def test_the_examples_of_fields(source: Path, tmp_path: Path) -> None:
     (tmp_path / "tests/test_example.py").write_text(NEW_FIELDS)
     declared = (f"tests/stage1_fileserver/backup/test_{name}.py" for name in ("file_fields", "stored_settings"))
     replay = f"{REPLAY}[{FIRST_RELEASES[RELEASED_VERSION]}]"
-    # That test backs up a renamed file. The example gives it a new field, so an older cluster rightly refuses it.
+    # The example gives a renamed file a new field, so an older cluster rightly refuses this test's backup.
     applicable = "not test_an_older_cluster_takes_a_newer_backup"
     done = run_tests(tmp_path, "tests/test_example.py", *declared, replay, "-k", applicable)
     assert done.returncode == 0, done.stdout + done.stderr

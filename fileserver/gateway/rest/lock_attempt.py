@@ -133,7 +133,7 @@ class LockAttempt:
         await self._place.renew()
 
     async def _save_place(self) -> None:
-        """Leave the entry to the client's next request. It expires soon if there is none."""
+        """Leave the entry to the client's next request. Without one, the entry expires soon."""
         if self._saved_places is None or not self._place.version or self._is_closing():
             return
         entry = Entry(self._place.version, self._place.entry)

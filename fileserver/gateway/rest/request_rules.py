@@ -26,7 +26,7 @@ class _Rule(NamedTuple):
 
 
 _READS: Final = ("GET", "HEAD")
-"""These may ignore a range or a cache's validator, since their status then says that the response is complete."""
+"""Reads may ignore a range or a cache's validator, since their status then says that the response is complete."""
 _CHANGING_GETS: Final = ("GET /set", "GET /delete")
 _PUT: Final = "PUT /files/*"
 _PUT_USER: Final = "PUT /users/*"

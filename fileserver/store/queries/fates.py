@@ -42,7 +42,7 @@ class Fates:
         bucket = bucket_of(prefix)
         self._may_expire: Final = bucket in self._rules.lifecycles if bucket else bool(self._rules.lifecycles)
         self._shared_end: ProtectionEnd | None = None
-        """That of the current files without a retention or a hold, if there are `_shared_rules`."""
+        """The end for the current files without a retention or a hold, if there are `_shared_rules`."""
 
     def of_current_files(self, files: Sequence[tuple[Name, File]]) -> dict[Name, Fate]:
         """Return the fates of the files in a listing, without those that have none."""
