@@ -208,8 +208,8 @@ class Reserve:
         """
         with self._lock, _lending:
             self._wanted = self._compute_wanted()
-            steps = [*(partial(self._top_up, name) for name in NAMES), self.inodes.top_up]
-            successes = [_has_resources_for(step) for step in steps]
+            successes = [_has_resources_for(partial(self._top_up, name)) for name in NAMES]
+            successes.append(_has_resources_for(self.inodes.top_up))
             return all(successes) or self.is_whole
 
     def _top_up(self, name: str) -> None:

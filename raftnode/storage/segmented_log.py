@@ -516,13 +516,15 @@ class SegmentedLog:
     def _find_blank(self, size_bytes: int, *, write_zeros: bool) -> Blank | None:
         """Recycle a segment or create one. Without the space for that, take a smaller one from the reserve."""
         filesystem = self._filesystem
+        blank = None
         if not self._is_reserve_short:
             with self._preparing():
                 spare = self._spares.take(size_bytes)
-                return spare or make_blank(filesystem, self._directory, size_bytes, write_zeros=write_zeros)
-        with self._preparing():
-            return take_blank(filesystem, self._directory, self.reserve)
-        return None
+                blank = spare or make_blank(filesystem, self._directory, size_bytes, write_zeros=write_zeros)
+        if blank is None:
+            with self._preparing():
+                blank = take_blank(filesystem, self._directory, self.reserve)
+        return blank
 
     @contextlib.contextmanager
     def _preparing(self) -> Iterator[None]:
