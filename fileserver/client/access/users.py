@@ -15,7 +15,6 @@ from fileserver.client.access.chosen_secrets import check_secret
 from fileserver.client.arguments import AnyName, encode_client, encode_prefix, whole_number
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
-from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import rule_set_in
@@ -186,7 +185,7 @@ class AsyncUsers:
 class Users:
     """The users of a cluster, for blocking programs."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: AnySession) -> None:
         self._core = AsyncUsers(session)
 
     def list(self) -> Sequence[User]:
