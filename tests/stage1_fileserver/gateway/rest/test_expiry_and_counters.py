@@ -70,7 +70,7 @@ def test_every_route_declares_an_expiry_or_rejects_it(web: Web) -> None:
         for method, operation in operations.items():
             if "parameters" not in operation or "expir" in str(operation["parameters"]).lower():
                 continue
-            answer = web(method.upper(), route.format(name="a", version=1), Expires_In="60")
+            answer = web(method.upper(), route.format(name="a", version=1, user="anna"), Expires_In="60")
             assert answer.status == 400, (method, route)
             assert method == "head" or "Expires-In" in answer.json["detail"], (method, route)
 
