@@ -23,6 +23,7 @@ from fileserver.cli.__main__ import run
 from fileserver.server.frontends.line import LineConversation
 from raftnode.disk_tasks import saver
 from raftnode.eventloop import ticks
+from raftnode.network import peer
 from raftnode.node.node import Node
 from statemachine.roles.leader import majority_first
 
@@ -93,6 +94,8 @@ def main() -> None:
     # test_costs.py checks in simulated time that a leader notices the load by itself.
     majority_first.MajorityFirst._is_busy = True  # noqa: SLF001
     majority_first.REVIEW_US = 500_000
+    # A suspended server's kernel acknowledges late. Its peers would take that for congestion, and use the urgent lane.
+    peer._CONGESTION_SECONDS = 0  # noqa: SLF001
     _stop_periodic_tasks()
     import_module("fileserver.cli.fileserver")
     _accept_gateways(directory)
