@@ -207,6 +207,7 @@ class BlobsLostInRecovery(_BlobBug):
 
     conditions = f"{_LARGE} faults=recovery,full-disk,slow-disk fault-pause-us=1000000 {_APPENDS}"
     crashes_with = ("BlobDamaged",)
+    first_seed = 38
 
     def make_new_cluster(self) -> NewCluster:
         """Write no blobs."""

@@ -93,7 +93,7 @@ class LeaseCountedFromReply(BuggyServer):
     """A client that reads its reply late relies on a lock that another one has."""
 
     conditions = _LOCKS
-    first_seed = 30
+    first_seed = 56
 
     def patched(self) -> AbstractContextManager[object]:
         """Start the lease when its renewal is granted."""
