@@ -83,7 +83,7 @@ def _let_pass(world, seconds):
 
 @step(weight=0, is_costly=True)
 def restart_with_clock_ahead(world):
-    """By this clock, locked rules and defaults have ended."""
+    """By this clock, locked rules, defaults and retentions have ended."""
     _restart_with_own_clocks(world, 3 * DAY_SECONDS)
 
 

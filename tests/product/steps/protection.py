@@ -1,5 +1,7 @@
 """Locked rules and Object Lock, and attempts to get around them. The world checks promise 8 after every step."""
 
+from datetime import UTC, datetime, timedelta
+
 from fileserver.gateway.s3.api.versions import id_of
 from tests.product.clusters import eventually
 from tests.product.model import FOLDERS, NAMES, require
@@ -9,7 +11,8 @@ from tests.product.steps.files import write
 from tests.product.steps.s3 import answer, ask, id_at
 from tests.product.world import assume
 
-_RETENTION = {"RetainUntilDate": "2140-01-01T00:00:00Z"}
+_RETENTION = {"RetainUntilDate": f"{datetime.now(UTC) + timedelta(days=2):%Y-%m-%dT%H:%M:%SZ}"}
+"""Later than a default retention ends, but earlier than the clock of ``restart_with_clock_ahead``."""
 _LAST_KEY = "zz"
 
 
