@@ -197,6 +197,8 @@ EXCUSED = (
     "kept: if earlier and earlier[-1].kind is not VersionKind.TOMBSTONE",
     # A folder revert is refused if a version that it needs has no entry.
     "reverting: if not (entry and entry.file)",
+    # The past hides a lock once it has gone, so a folder revert finds none whose file is missing now.
+    "reverting: unless now.version",
     # These need several particular changes of one file in a row, some with an upgrade in between.
     # test_rare_histories.py compares the model with the store on each.
     "kept: if any((it.has_saved for _, it in sources))",
