@@ -675,8 +675,9 @@ def test_work_in_a_queue_that_the_copy_had_emptied(source, target, top):
     assert_refused_until_discarded(source, target, top)
 
 
+@pytest.mark.parametrize("is_busy", [False, True])
 @pytest.mark.parametrize("has_work", [False, True])
-def test_a_standby_that_is_rolled_back_under_a_running_copy(source, top, has_work, tmp_path):
+def test_a_standby_that_is_rolled_back_under_a_running_copy(source, top, has_work, is_busy, tmp_path):
     with cluster() as spare, Client(spare.servers) as target, following(source, target, top) as standby:
         cover_now(standby)
         spare.stop()
@@ -686,6 +687,8 @@ def test_a_standby_that_is_rolled_back_under_a_running_copy(source, top, has_wor
             source.write(top + name, "2")
             cover_now(standby)
         cover_now(standby)
+        if is_busy:  # The copy then has something to send before it looks at the standby's watch.
+            source.write(top + "b", "3")
         spare.stop()
         shutil.rmtree(spare.directory)
         shutil.move(tmp_path / "image", spare.directory)

@@ -8,6 +8,7 @@ from typing import Final
 
 from fileserver.backup.standby.comparing import Pair
 from fileserver.backup.standby.drift import DriftFinder
+from fileserver.backup.standby.guard import TargetRolledBack
 from fileserver.backup.standby.planning import SentTransaction
 from fileserver.backup.standby.released.review import refuse_foreign_changes
 from fileserver.backup.standby.released.stamps import Ledger
@@ -32,6 +33,8 @@ class ReviewingDriftFinder(DriftFinder):
         self._known_disconnections: int | None = None
         """The watch's count when it last caught up. A new connection repeats amendments, including the sender's."""
         self._audited_version = 0
+        self._committed_version = 0
+        """The target's version after the sender's latest transaction."""
 
     async def start(self) -> None:
         """Start watching the target, if it has a history."""
@@ -42,6 +45,7 @@ class ReviewingDriftFinder(DriftFinder):
         """Expect the changes and the amendments of one of the sender's transactions."""
         super().note_commit(sent)
         self._touched = sent.touched
+        self._committed_version = max(self._committed_version, sent.version)
 
     def note_failure(self) -> None:
         """Allow for amendments from a transaction whose outcome the sender doesn't know."""
@@ -80,7 +84,20 @@ class ReviewingDriftFinder(DriftFinder):
             await watcher.receive(self._driver.now() + _POLL_SECONDS)
         self._known_disconnections = disconnections
         self._touched.clear()
+        if is_watched and self._has_gap:
+            self._refuse_rollback()
         return is_watched
+
+    def _refuse_rollback(self) -> None:
+        """Raise TargetRolledBack if the watch has caught up, but ends before a version that the target once had.
+
+        A rolled-back target reuses its version numbers, so the ledger would take new work for accepted. This has to be
+        noticed before the next commit, which could overwrite that work, or raise the version and hide the rollback.
+        """
+        if self._watch.feed.boundary < max(self._ledger.accepted, self._committed_version):
+            self._ledger.reset()
+            self._committed_version = 0
+            raise TargetRolledBack
 
     def _accept_examined(self) -> None:
         """Accept the target's changes that the watch has reported, unless any awaits a review or a repair."""
