@@ -35,7 +35,13 @@ def catch_up(standby, source):
 def cover_now(standby):
     """Wait until the standby reports that it has all changes up to now."""
     began = time.monotonic()
-    step_until(standby, lambda: standby.report() and standby.report().behind_seconds < time.monotonic() - began)
+
+    def is_covered():
+        elapsed = time.monotonic() - began  # Measured first, so that a stall can't make the report look newer.
+        report = standby.report()
+        return report is not None and report.behind_seconds < elapsed
+
+    step_until(standby, is_covered)
 
 
 def files_of(client, prefix=""):
