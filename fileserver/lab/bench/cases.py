@@ -74,6 +74,8 @@ class Measured:
     errors: int
     stolen_share: float = 0.0
     """See :attr:`fileserver.lab.bench.load.outcome.Outcome.stolen_share`."""
+    busiest_thread_us: float = 0.0
+    """CPU time of the servers' busiest thread per operation."""
 
     @classmethod
     def of(cls, outcome: Outcome) -> Measured:
@@ -87,6 +89,7 @@ class Measured:
             generator_us=outcome.generator_us_per_operation(),
             errors=outcome.errors.total(),
             stolen_share=outcome.stolen_share,
+            busiest_thread_us=outcome.busiest_thread_us_per_operation() or 0.0,
         )
 
 
@@ -100,6 +103,7 @@ def median_of(rounds: Sequence[Measured]) -> Measured:
         generator_us=statistics.median(each.generator_us for each in rounds),
         errors=sum(each.errors for each in rounds),
         stolen_share=statistics.median(each.stolen_share for each in rounds),
+        busiest_thread_us=statistics.median(each.busiest_thread_us for each in rounds),
     )
 
 

@@ -2,7 +2,8 @@
 
 The kernel has a CPU clock for every process. ``clock_gettime`` reads it, given an id that is made from the process id
 (``clock_getcpuclockid(3)``). The clock counts nanoseconds, of all threads including those that have ended;
-``/proc/PID/stat`` counts only hundredths of a second.
+``/proc/PID/stat`` counts only hundredths of a second. Threads of other processes have no such clock, so their time
+comes from ``schedstat``, which can lag by one tick of the scheduler.
 
 While a virtual machine has work to do, its host may run others. The kernel counts that time as *steal* (proc(5)).
 """
@@ -11,7 +12,9 @@ from __future__ import annotations
 
 import errno
 import time
+from collections import Counter
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 
 _PROCESS_CLOCK_BITS = 3
@@ -42,6 +45,25 @@ def _cpu_ns(pid: int) -> int:
         raise
 
 
+def thread_cpu_us(pid: int, thread_id: int) -> int:
+    """Return the CPU time of a thread, or 0 if it has ended. The main thread has the id of its process."""
+    try:
+        fields = Path(f"/proc/{pid}/task/{thread_id}/schedstat").read_bytes().split()
+    except (FileNotFoundError, ProcessLookupError):
+        return 0
+    return int(fields[0]) // 1000
+
+
+def _cpu_us_by_thread(pids: Iterable[int]) -> Counter[int]:
+    used_us = Counter[int]()
+    for pid in pids:
+        with suppress(FileNotFoundError, ProcessLookupError):
+            for task in Path(f"/proc/{pid}/task").iterdir():
+                thread_id = int(task.name)
+                used_us[thread_id] = thread_cpu_us(pid, thread_id)
+    return used_us
+
+
 def _machine_times() -> list[int]:
     """Return how long all CPUs did what `_TIMES` lists, in the kernel's ticks; all 0 except on Linux."""
     try:
@@ -58,6 +80,7 @@ class CpuMeter:
         """Measure from now on. Raises ProcessGone."""
         self._pids = tuple(pids)
         self._servers_us = cpu_us(self._pids)
+        self._threads_us = _cpu_us_by_thread(self._pids)
         self._own_ns = time.process_time_ns()
         self._machine = _machine_times()
 
@@ -67,6 +90,16 @@ class CpuMeter:
             return cpu_us(self._pids) - self._servers_us if self._pids else None
         except ProcessGone:
             return None
+
+    def threads_us(self) -> Counter[int]:
+        """Return what each thread of the processes has used so far, by its id. Threads that have ended are missing."""
+        return _cpu_us_by_thread(self._pids) - self._threads_us
+
+    def busiest_thread_us(self) -> int | None:
+        """Return the most that one thread has used so far; None if that is unknown, or if a process has ended."""
+        if self.servers_us() is None:
+            return None
+        return max(self.threads_us().values(), default=None)
 
     def own_us(self) -> int:
         """Return what this process has used so far."""

@@ -49,7 +49,7 @@ def cases_table(
 ) -> TextTable:
     """Return a row for each case, with the medians of its rounds.
 
-    If there are ceilings, which are the results of something simpler in the same cases, the last columns compare each
+    If there are ceilings, which are the results of something simpler in the same cases, two more columns compare each
     case with them.
     """
     rows = []
@@ -69,7 +69,7 @@ def cases_table(
         if ceilings:
             ceiling = alone[result.name]
             row += (f"{median.per_second / ceiling.per_second:.0%}", f"{median.server_us / ceiling.server_us:.1f}")
-        rows.append(row)
+        rows.append((*row, f"{median.busiest_thread_us:.1f}"))
     header: tuple[str, ...] = (
         "case",
         "op/s",
@@ -82,6 +82,7 @@ def cases_table(
     )
     if ceilings:
         header += (f"op/s, share of {ceiling_name}", f"server CPU, multiple of {ceiling_name}")
+    header += ("busiest thread us/op",)  # New columns go last, so that the released ones keep their positions.
     return TextTable(title, header, tuple(rows))
 
 

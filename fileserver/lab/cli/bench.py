@@ -52,6 +52,7 @@ from fileserver.lab.cli.bench_scale import scale
 from fileserver.lab.cli.bench_standby import standby
 from fileserver.lab.cli.bench_steps import steps
 from fileserver.lab.cli.bench_suite import suite
+from fileserver.lab.cli.bench_uploads import uploads
 from fileserver.local_cluster.launcher import NotReady
 
 PROGRAM = "bin/bench"
@@ -66,6 +67,7 @@ _OTHERS = {
     "distance": distance,
     "large-files": large_files,
     "s3-puts": s3_puts,
+    "uploads": uploads,
     "scale": scale,
     "patches": patches,
     "counters": counters,
@@ -206,8 +208,8 @@ def measure_one(
     comparison, "disk" the disk alone, "large-files" more content than fits in memory, "s3-puts" large objects, "scale"
     how costs grow with the files, "patches" random writes into one file, "backup" backups, "standby" the delay of copy
     --follow, "counters" contended and expiring files, "recipes" a rate limiter and a work queue, "distance" latency
-    across zones and regions, "idempotency" the keys of HTTP, and "mount" programs that use a mount.
-    See bin/bench suite --help and so on.
+    across zones and regions, "idempotency" the keys of HTTP, "uploads" S3 uploads and the lock renewals beside them,
+    and "mount" programs that use a mount. See bin/bench suite --help and so on.
     """
     kind = kind or ("write" if read_percent is None else "mixed")
     if read_percent is not None and kind != "mixed":

@@ -24,7 +24,7 @@ PLAIN_EVERY_SECONDS = 5.0
 RECENT_INTERVALS = 10
 BUSY_MAX = 0.9
 STOLEN_SHOWN_MIN = 0.01
-PLAIN_WIDTH = 160
+PLAIN_WIDTH = 200
 NO_BREAK = "\N{NO-BREAK SPACE}"
 
 messages = Console(stderr=True)
@@ -134,6 +134,7 @@ def in_lines(text: str, width: int) -> str:
 def to_json(kind: str, load: Load, outcome: Outcome) -> dict[str, object]:
     """Return everything that was measured, and the load, as a JSON object."""
     server_us = outcome.server_us_per_operation()
+    busiest_us = outcome.busiest_thread_us_per_operation()
     return {
         "kind": kind,
         "read_percent": load.read_percent,
@@ -151,6 +152,7 @@ def to_json(kind: str, load: Load, outcome: Outcome) -> dict[str, object]:
         "unsent": outcome.unsent,
         "longest_gap_us": outcome.longest_gap_us,
         "server_cpu_us_per_operation": None if server_us is None else round(server_us, 2),
+        "busiest_thread_cpu_us_per_operation": None if busiest_us is None else round(busiest_us, 2),
         "generator_cpu_us_per_operation": round(outcome.generator_us_per_operation(), 2),
         "stolen_share": round(outcome.stolen_share, 4),
         "total": outcome.figures().to_json(),
@@ -195,6 +197,10 @@ def remarks(load: Load, outcome: Outcome) -> list[str]:
     server_us = outcome.server_us_per_operation()
     if server_us is not None:
         lines.append(f"CPU time of all servers: {server_us:.1f} us per operation")
+    busiest_us = outcome.busiest_thread_us_per_operation()
+    if busiest_us is not None:
+        share = busiest_us * outcome.operations / 1e6 / outcome.seconds
+        lines.append(f"CPU time of their busiest thread: {busiest_us:.1f} us per operation, {share:.0%} of a core")
     if not outcome.operations:
         return [*lines, "no request was successful"]
     own_us = outcome.generator_us_per_operation()

@@ -372,6 +372,7 @@ class _Generator:
         outcome = self._outcome
         meter = self._meter
         assert meter is not None, "the warm-up is over"
+        outcome.busiest_thread_cpu_us = meter.busiest_thread_us()
         outcome.server_cpu_us = meter.servers_us()
         outcome.generator_cpu_us = meter.own_us()
         outcome.stolen_share = meter.stolen_share()

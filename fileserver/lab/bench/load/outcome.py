@@ -77,6 +77,8 @@ class Outcome:
     """The longest time without a successful reply to any client."""
     server_cpu_us: int | None = None
     """The CPU time of the servers, if their processes are known."""
+    busiest_thread_cpu_us: int | None = None
+    """The CPU time of their busiest thread, which limits the throughput if there are enough cores."""
     generator_cpu_us: int = 0
     stolen_share: float = 0.0
     """See :meth:`fileserver.lab.bench.cpu.CpuMeter.stolen_share`."""
@@ -107,6 +109,12 @@ class Outcome:
         """Return the CPU time of all servers per operation, if it is known."""
         operations = self.operations
         return self.server_cpu_us / operations if self.server_cpu_us is not None and operations else None
+
+    def busiest_thread_us_per_operation(self) -> float | None:
+        """Return the CPU time of the servers' busiest thread per operation, if it is known."""
+        if self.busiest_thread_cpu_us is None or not self.operations:
+            return None
+        return self.busiest_thread_cpu_us / self.operations
 
     def generator_us_per_operation(self) -> float:
         """Return the CPU time of the load generator per operation."""

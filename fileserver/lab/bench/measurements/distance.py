@@ -49,9 +49,30 @@ class _PunctualNetwork(ProxyNetwork):
 
 def measure_distance(directory: Path, count: int, seconds: float, tell: Callable[[str], None]) -> TextTable:
     """Run the benchmark on ``count`` servers in an empty directory. Raises RequestsFailed, NotReady and OSError."""
-    ids = range(1, count + 1)
     requests = {"write": prepared(_WRITES), "read": prepared(_READS)}
     rows = []
+    with distant_servers(count, directory) as (servers, set_round_trip_us):
+        _check(generator.fill(_WRITES.at(servers.addresses)))
+        for sites, round_trip_us in _ROUND_TRIPS_US.items():
+            tell(f"measuring {sites}")
+            set_round_trip_us(round_trip_us)
+            for case, latencies_us in _measure_cases(servers, requests, seconds):
+                if min(latencies_us) < round_trip_us:
+                    raise RequestsFailed(f"a {case} was faster than a round trip, so it has bypassed the delay")
+                cells = [f"{each / 1000:.1f}" for each in (round_trip_us, *latencies_us)]
+                rows.append((sites, case, *cells))
+    return TextTable(f"Latency in ms with {count} servers", _HEADER, tuple(rows), left=2)
+
+
+@contextmanager
+def distant_servers(count: int, directory: Path) -> Iterator[tuple[Servers, Callable[[int], None]]]:
+    """Run a cluster, and yield it with a function that sets the round trip between its servers. Raises NotReady."""
+    ids = range(1, count + 1)
+
+    def set_round_trip_us(round_trip_us: int) -> None:
+        delays = dict.fromkeys(permutations(ids, 2), Impairment(delay_us=round_trip_us // 2))
+        trio.from_thread.run_sync(network.impose, 0, delays, trio_token=token)
+
     with (
         closing(_PunctualNetwork(ids, Random(0))) as network,
         _running(network) as token,
@@ -59,17 +80,7 @@ def measure_distance(directory: Path, count: int, seconds: float, tell: Callable
     ):
         servers.launch(*ids)
         servers.await_ready()
-        _check(generator.fill(_WRITES.at(servers.addresses)))
-        for sites, round_trip_us in _ROUND_TRIPS_US.items():
-            tell(f"measuring {sites}")
-            delays = dict.fromkeys(permutations(ids, 2), Impairment(delay_us=round_trip_us // 2))
-            trio.from_thread.run_sync(network.impose, 0, delays, trio_token=token)
-            for case, latencies_us in _measure_cases(servers, requests, seconds):
-                if min(latencies_us) < round_trip_us:
-                    raise RequestsFailed(f"a {case} was faster than a round trip, so it has bypassed the delay")
-                cells = [f"{each / 1000:.1f}" for each in (round_trip_us, *latencies_us)]
-                rows.append((sites, case, *cells))
-    return TextTable(f"Latency in ms with {count} servers", _HEADER, tuple(rows), left=2)
+        yield servers, set_round_trip_us
 
 
 @contextmanager

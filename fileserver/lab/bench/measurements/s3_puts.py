@@ -17,7 +17,7 @@ from statistics import median
 from typing import Final, NamedTuple
 
 from fileserver.config import Address
-from fileserver.lab.bench.cpu import cpu_us
+from fileserver.lab.bench.cpu import CpuMeter, cpu_us
 from fileserver.lab.bench.local import await_settled, children_of, local_servers, wait_until
 from fileserver.lab.bench.measurements.disk import measure_copies
 from fileserver.lab.bench.results import TextTable
@@ -41,6 +41,7 @@ class _Round(NamedTuple):
     bytes_per_second: float
     cpu_ms: float
     """For each put."""
+    busiest_thread_ms: float
 
 
 class _Target(NamedTuple):
@@ -88,6 +89,7 @@ def measure_s3_puts(
     if theirs:
         ratio = median(own.cpu_ms / other.cpu_ms for own, other in zip(ours, theirs, strict=True))
         rows.append(("against MinIO's", f"{ratio:.2f} times {median(each.cpu_ms for each in theirs):,.0f} ms"))
+    rows.append(("our busiest thread, per put", f"{median(each.busiest_thread_ms for each in ours):,.0f} ms"))
     title = f"one client puts {size_bytes // _MIB} MiB through the leader of {servers} servers"
     return TextTable(title, ("what", "value"), tuple(rows), left=2)
 
@@ -130,6 +132,7 @@ def _measure(target: _Target, content: bytes, seconds: float) -> _Round:
     pids = target.pids()
     count = 0
     used_us = cpu_us(pids)
+    meter = CpuMeter(pids)
     begun_at = time.monotonic()
     with closing(_connect(target.address)) as connection:
         while not count or time.monotonic() < begun_at + seconds:
@@ -137,7 +140,11 @@ def _measure(target: _Target, content: bytes, seconds: float) -> _Round:
                 raise NotReady(f"{target.address} has answered a put with status {status}")
             count += 1
     target.settle()
-    return _Round(count * len(content) / (time.monotonic() - begun_at), (cpu_us(pids) - used_us) / count / 1000)
+    return _Round(
+        bytes_per_second=count * len(content) / (time.monotonic() - begun_at),
+        cpu_ms=(cpu_us(pids) - used_us) / count / 1000,
+        busiest_thread_ms=(meter.busiest_thread_us() or 0) / count / 1000,
+    )
 
 
 def _connect(address: Address) -> HTTPConnection:

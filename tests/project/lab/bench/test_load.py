@@ -4,8 +4,11 @@ import json
 import os
 import subprocess
 import sys
+import threading
+import time
 from array import array
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import count, islice
 from pathlib import Path
@@ -413,6 +416,24 @@ def test_stolen_cpu_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
     assert meter.stolen_share() == 0.2
 
 
+@pytest.mark.linux("/proc")
+def test_the_busiest_thread_is_charged_only_for_the_measured_period() -> None:
+    def spin(cpu_seconds: float) -> int:
+        until = time.thread_time() + cpu_seconds
+        while time.thread_time() < until:
+            pass
+        return threading.get_native_id()
+
+    spin(0.3)
+    meter = CpuMeter([os.getpid()])
+    with ThreadPoolExecutor(1) as pool:
+        worker = pool.submit(spin, 0.2).result()
+        spin(0.05)
+        [(busiest, _)] = meter.threads_us().most_common(1)
+        assert busiest == worker
+        assert 200_000 <= (meter.busiest_thread_us() or 0) <= (meter.servers_us() or 0) - 50_000
+
+
 def test_the_cpu_time_of_a_process() -> None:
     meter = CpuMeter([os.getpid()])
     began_us = cpu_us([os.getpid()])
@@ -424,5 +445,6 @@ def test_the_cpu_time_of_a_process() -> None:
         meter = CpuMeter([process.pid])
         assert meter.servers_us() is not None
     assert meter.servers_us() is None
+    assert meter.busiest_thread_us() is None
     with pytest.raises(ProcessGone, match=f"process {process.pid} has ended"):
         cpu_us([process.pid])

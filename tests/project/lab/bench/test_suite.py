@@ -25,7 +25,9 @@ from fileserver.lab.cli.bench_suite import NAMES, suite
 from fileserver.lab.pages import write_part
 from tests.support.clusters import program_command, program_environment
 
-ROUND = Measured(per_second=1000.0, p50_us=500, p99_us=1500, server_us=20.0, generator_us=5.0, errors=0)
+ROUND = Measured(
+    per_second=1000.0, p50_us=500, p99_us=1500, server_us=20.0, generator_us=5.0, errors=0, busiest_thread_us=9.0
+)
 
 
 def run_bench(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
@@ -66,17 +68,19 @@ def test_remarks_below_the_table() -> None:
     assert "256 bytes of x.txt," in describe(attrs.evolve(load, sample=Path("x.txt")))
     latencies = (array("L", [5] * 100), array("L"))
     outcome = Outcome(1.0, [Interval(0, latencies)], unsent=7, server_cpu_us=2000, generator_cpu_us=950_000)
+    outcome.busiest_thread_cpu_us = 800
     assert remarks(load, outcome) == [
         "CPU time of all servers: 20.0 us per operation",
+        "CPU time of their busiest thread: 8.0 us per operation, 0% of a core",
         "CPU time of this program: 9500.0 us per operation, 95% of a core",
         "this program may limit the throughput: run several of them at once, with --keep, to find out",
         "rate: 1,000 requests per second were due, 100 were answered",
         "rate NOT reached: 7 requests were due but not sent, as no client was free",
     ]
     outcome.stolen_share = 0.009
-    assert len(remarks(load, outcome)) == 5
+    assert len(remarks(load, outcome)) == 6
     outcome.stolen_share = 0.17
-    assert remarks(load, outcome)[3] == "other virtual machines took 17% of this machine's CPU time (steal)"
+    assert remarks(load, outcome)[4] == "other virtual machines took 17% of this machine's CPU time (steal)"
     assert remarks(load, Outcome()) == ["no request was successful"]
 
 
@@ -137,9 +141,12 @@ def test_tables() -> None:
     tables = results.tables()
     assert list(tables) == ["suite: cases", "suite: growth"], "those that aren't empty"
     assert tables["suite: cases"].markdown().splitlines() == [
-        "| case | op/s | p50 ms | p99 ms | server CPU us/op | generator CPU us/op | stolen | errors |",
-        "| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |",
-        "| write-1 | 1,000 | 0.50 | 1.50 | 20.0 | 5.0 | 0% | 0 |",
+        (
+            "| case | op/s | p50 ms | p99 ms | server CPU us/op | generator CPU us/op | stolen | errors |"
+            " busiest thread us/op |"
+        ),
+        "| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |",
+        "| write-1 | 1,000 | 0.50 | 1.50 | 20.0 | 5.0 | 0% | 0 | 9.0 |",
     ]
     assert tables["suite: growth"].markdown().splitlines()[2] == "| a \\| b | 3 KiB | 2 KiB | NOT, 1 errors |"
     assert json.loads(json.dumps(results.to_json()))["growth"][0]["limit"] == "2 KiB"
@@ -149,8 +156,8 @@ def test_cases_are_compared_with_one_server_alone() -> None:
     alone = CaseResult("write-1", (attrs.evolve(ROUND, per_second=8_000.0, server_us=2.5),))
     results = SuiteResults(5, (CaseResult("write-1", (ROUND,)),), (), (), (alone,))
     header, _, row = results.tables()["suite: cases"].markdown().splitlines()
-    assert header.endswith("| errors | op/s, share of one server alone | server CPU, multiple of one server alone |")
-    assert row.endswith("| 0 | 12% | 8.0 |")
+    assert "| errors | op/s, share of one server alone | server CPU, multiple of one server alone | busiest" in header
+    assert row.endswith("| 0 | 12% | 8.0 | 9.0 |")
     assert results.to_json()["ceilings"][0]["name"] == "write-1"
 
 
@@ -218,6 +225,7 @@ def test_a_run_with_its_own_cluster(tmp_path: Path) -> None:
     assert result == json.loads(file.read_text())
     assert (result["kind"], result["read_percent"], result["rate"]) == ("mixed", 50, 100.0)
     assert result["server_cpu_us_per_operation"] > result["generator_cpu_us_per_operation"] > 0
+    assert result["busiest_thread_cpu_us_per_operation"] > 0
     assert result["total"]["operations"] == sum(point["operations"] for point in result["series"]) > 0
     assert ElementTree.fromstring(picture.read_text()) is not None
     assert "starting 2 servers" in done.stderr
