@@ -2,11 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import TypeAlias
 
 Chunk: TypeAlias = bytes | bytearray | memoryview
 """Any buffer that can be read, sent or written."""
+
+
+def skip_bytes(parts: Sequence[Chunk], size_bytes: int) -> list[Chunk]:
+    """Return the parts without their first ``size_bytes`` bytes, uncopied."""
+    for position, part in enumerate(parts):
+        if size_bytes < len(part):
+            return [memoryview(part)[size_bytes:], *parts[position + 1 :]]
+        size_bytes -= len(part)
+    return []
 
 
 def join_small(parts: Iterable[Chunk], large_bytes_min: int) -> list[Chunk]:

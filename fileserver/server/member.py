@@ -272,6 +272,7 @@ def _transport(
         on_refused_as_removed=inbox.refused_as_removed,
         refusals=inbox.refusals,
         opens_lanes=True,
+        workers=loop.workers,
         inflows=inbox.inflows,
         network=OsNetwork(loop) if tls is None else TlsNetwork(attrs.evolve(tls, hosts=hosts), loop),
     )

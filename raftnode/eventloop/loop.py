@@ -22,6 +22,7 @@ import trio
 from raftnode.eventloop.clock import WakingClock
 from raftnode.eventloop.other_tasks import OtherTasks, trio_descriptor
 from raftnode.eventloop.polling import READABLE, Poller, make_poller
+from raftnode.eventloop.workers import Workers
 
 _log: Final = logging.getLogger(__name__)
 SHARE_US: Final = 1_000
@@ -65,6 +66,8 @@ class EventLoop:
         self._is_crowded = False
         """Whether several clients were ready together when clients were last served."""
         self._sleep: trio.CancelScope | None = None
+        self.workers: Final = Workers()
+        self.add(self.workers.fileno(), self.workers.run_callbacks)
 
     def add(self, fd: int, serve: Serve) -> None:
         """Call ``serve`` whenever the descriptor is readable. Raises OSError if the system can't watch one more."""
@@ -92,6 +95,7 @@ class EventLoop:
     def close(self) -> None:
         """Close the poller."""
         self.poller.close()
+        self.workers.close()
 
     async def run(self, turn: Callable[[], None] = _no_turn, deadline_us: Callable[[], int] = _never) -> None:
         """Serve sockets until cancelled, and take a turn whenever woken or when ``deadline_us`` has come."""
@@ -121,6 +125,8 @@ class EventLoop:
             if now_us >= checked_us + CHECK_US:
                 checked_us = now_us
                 self.between_turns()
+                for worker in self.workers.running:
+                    worker.let_catch_up()
             due_us = deadline_us()
             if self._is_crowded:
                 # The last turn may have woken clients and servers on this machine, and what they send now shares the
@@ -145,6 +151,8 @@ class EventLoop:
         while True:
             if self.now_us() >= shared_us + SHARE_US:
                 await trio.lowlevel.checkpoint()
+                for worker in self.workers.running:
+                    worker.let_catch_up()
                 shared_us = self.now_us()
             due_us = deadline_us()
             ready = self.poller.poll(0, _READY_MAX)

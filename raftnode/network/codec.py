@@ -165,6 +165,14 @@ def encode(message: PeerMessage, clock_us: int, flags: int) -> bytes:
     return b"".join(parts)
 
 
+def encode_in_parts(message: ApplicationMessage, clock_us: int, flags: int) -> list[bytes]:
+    """Return the same bytes as `encode`, without copying the message's strings."""
+    parts = [encode(ApplicationMessage(message.kind, ()), clock_us, flags)]
+    for string in message.strings:
+        parts += (_LENGTH.pack(len(string)), string)
+    return parts
+
+
 def _take_apart(proposals: Proposals) -> tuple[list[int], list[bytes]]:
     if len(proposals.items) > PROPOSALS_COUNT_MAX:
         raise BadMessage(f"{len(proposals.items)} proposals in one message, more than {PROPOSALS_COUNT_MAX}")

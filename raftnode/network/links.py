@@ -11,9 +11,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol, runtime_checkable
 
 from raftnode.buffers import Chunk
+
+BULK_BYTES_MIN: Final = 448 * 1024
+"""Less data than this isn't worth a switch to another thread."""
 
 
 class Address(NamedTuple):
@@ -99,6 +102,20 @@ class Link(Protocol):
 
     def close(self) -> None:
         """Close the link; data already sent still arrives. Closing it again has no effect."""
+
+
+@runtime_checkable
+class ThreadableLink(Link, Protocol):
+    """A link that a worker thread can use too, though never at the same time as the loop."""
+
+    def expect_bulk(self) -> None:
+        """Use larger buffers from now on."""
+
+    def block_until(self, event: int, seconds: float = ...) -> None:
+        """Block this thread until the link is ``READABLE`` or ``WRITABLE``. This may return early."""
+
+    def shut_down(self) -> None:
+        """End both directions, which wakes a thread in `block_until`. Closing the link doesn't."""
 
 
 class Listener(Protocol):

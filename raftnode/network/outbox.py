@@ -78,10 +78,10 @@ class Outbox:
         self._background_bytes += len(message)
         return True
 
-    def put_unsent(self, rest: memoryview) -> None:
+    def put_unsent(self, *rest: Chunk) -> None:
         """Queue the rest of a frame that was partly sent without the outbox, which has to be empty."""
         assert self.is_empty
-        self._chunk = [rest]
+        self._chunk = [*rest]
 
     def peek(self) -> list[Chunk]:
         """Return the next bytes to send, as a list of buffers; empty if there is nothing to send."""

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from math import inf
 
 import attrs
 import trio
 
+from raftnode.network.bulk_receiving import BulkReceiver
 from raftnode.network.frames import MESSAGE_BYTES_MAX, FrameDecoder
 from raftnode.network.handshake import Hello, Lane
 from raftnode.network.inflow import Inflow
@@ -103,12 +105,12 @@ class Peer:
         self.uncongested_until_bytes = main.offered_bytes + _BACKLOG_BYTES_MAX
         return main
 
-    def send_in_background(self, message: bytes) -> bool:
+    def send_in_background(self, parts: Sequence[bytes]) -> bool:
         """Send a message that all others overtake. Return False if it was dropped."""
         lane = self.lanes[Lane.BACKGROUND]
         if lane.link is not None or lane.keeps_messages:
-            return lane.send(message, urgent=False)
-        return self.main.send_in_background(message)
+            return lane.send_parts(parts)
+        return self.main.send_in_background(b"".join(parts))
 
 
 @attrs.define(slots=True, eq=False)
@@ -125,6 +127,10 @@ class Incoming:
     is_active: bool = False
     """Whether messages have arrived since the peer's urgent lane was last read."""
     had_background_lane: bool = False
+    bulk: BulkReceiver | None = None
+    """Set if a worker thread may receive."""
+    is_polled: bool = True
+    """False while the worker has the link and the decoder."""
 
     def note_progress(self, inflow: Inflow, size_bytes: int) -> None:
         """Count received bytes, but not the heartbeats of a peer that has only one connection."""

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 
 import attrs
 import trio
 
+from raftnode.buffers import Chunk, skip_bytes
+from raftnode.eventloop.workers import Worker, Workers
+from raftnode.network.bulk_sending import BulkSender
 from raftnode.network.frames import BULK, FRAME_BYTES_MAX, URGENT, frame_head
-from raftnode.network.links import Link, Poller
+from raftnode.network.links import Link, Poller, ThreadableLink
 from raftnode.network.outbox import LARGE_BYTES_MIN, URGENT_BYTES_MAX, Outbox
 
 _PUMP_BYTES_MAX = 1024 * 1024
@@ -23,6 +27,9 @@ class LinkSender:
     _message_bytes_max: int
     keeps_messages: bool = False
     """Whether to queue messages while there is no connection."""
+    _workers: Workers | None = None
+    """If set, large messages are sent by a thread."""
+    _bulk: BulkSender | None = attrs.field(default=None, init=False)
     link: Link | None = attrs.field(default=None, init=False)
     work: trio.lowlevel.ParkingLot = attrs.field(factory=trio.lowlevel.ParkingLot, init=False)
     """Wakes the connection's task, which waits for messages to send or for the time to dial."""
@@ -41,12 +48,22 @@ class LinkSender:
         if link is not None and is_one_frame and self.outbox.is_empty:
             channel = URGENT if urgent and size_bytes <= URGENT_BYTES_MAX else BULK
             head = frame_head(size_bytes, channel, more=False)
-            if size_bytes < LARGE_BYTES_MIN:
+            if size_bytes < LARGE_BYTES_MIN and self._bulk is None:
                 self._send_now(link, head + message)
             else:
-                self._send_now(link, head, message)
+                self._send_parts_now(link, (head, message))
             return True
         return self._queue(message, urgent=urgent)
+
+    def send_parts(self, parts: Sequence[bytes]) -> bool:
+        """Send an ordinary message like `send`, and join its parts only if it has to wait in the outbox."""
+        size_bytes = sum(map(len, parts))
+        is_one_frame = size_bytes <= min(FRAME_BYTES_MAX, self._message_bytes_max)
+        if self.link is None or not is_one_frame or not self.outbox.is_empty:
+            return self.send(b"".join(parts), urgent=False)
+        self.offered_bytes += size_bytes
+        self._send_parts_now(self.link, (frame_head(size_bytes, BULK, more=False), *parts))
+        return True
 
     def send_in_background(self, message: bytes) -> bool:
         """Send a message when no other is waiting. Return False if it was dropped."""
@@ -54,17 +71,26 @@ class LinkSender:
             return self.send(message, urgent=False)
         return self.outbox.put_background(message)
 
-    def _send_now(self, link: Link, data: bytes, more: bytes = b"") -> None:
+    def _send_now(self, link: Link, data: bytes) -> None:
         """Send a frame directly, and put the rest that the network has no room for into the empty outbox."""
         try:
-            sent_bytes = link.send_parts((data, more)) if more else link.send(data)
+            sent_bytes = link.send(data)
         except OSError:
             self.lose(link)
             return
-        if sent_bytes < len(data) + len(more):
-            in_more_bytes = sent_bytes - len(data)
-            rest = memoryview(more)[in_more_bytes:] if in_more_bytes >= 0 else memoryview(data + more)[sent_bytes:]
-            self.outbox.put_unsent(rest)
+        if sent_bytes < len(data):
+            self.outbox.put_unsent(memoryview(data)[sent_bytes:])
+            self.work.unpark_all()
+
+    def _send_parts_now(self, link: Link, parts: Sequence[Chunk]) -> None:
+        """Do the same for a frame in several parts."""
+        try:
+            sent_bytes = (self._bulk or link).send_parts(parts)
+        except OSError:
+            self.lose(link)
+            return
+        if sent_bytes < sum(map(len, parts)):
+            self.outbox.put_unsent(*skip_bytes(parts, sent_bytes))
             self.work.unpark_all()
 
     def _queue(self, message: bytes, *, urgent: bool) -> bool:
@@ -90,7 +116,7 @@ class LinkSender:
             if not chunk:
                 break
             try:
-                sent_bytes = link.send_parts(chunk)
+                sent_bytes = (self._bulk or link).send_parts(chunk)
             except OSError:
                 self.lose(link)
                 return False
@@ -120,6 +146,9 @@ class LinkSender:
             self.outbox.clear()
         self.link = link
         self._poller = poller
+        if self._workers is not None and isinstance(link, ThreadableLink):
+            link.expect_bulk()
+            self._bulk = BulkSender(link, Worker(self._workers), self.work.unpark_all, partial(self.lose, link))
 
     async def send_queued(self, link: Link) -> None:
         """Send what is queued until the connection is lost."""
@@ -129,6 +158,8 @@ class LinkSender:
                     await self.work.park()
                 elif self._pump(link):
                     await trio.lowlevel.checkpoint()
+                elif self._bulk is not None and self._bulk.is_full:
+                    await self.work.park()
                 elif self.link is link:
                     await link.wait_writable()
         except (trio.ClosedResourceError, OSError):
@@ -141,6 +172,9 @@ class LinkSender:
         if self.link is link:
             assert self._poller is not None, "it has watched the link"
             self._poller.remove(link)
+            if self._bulk is not None:
+                self._bulk.stop()
+                self._bulk = None
             link.close()
             self.link = None
             self.work.unpark_all()
@@ -151,7 +185,7 @@ class LinkSender:
         if self.link is not link:
             return  # Closed after the poller reported it.
         try:
-            is_lost = link.receive_into(memoryview(bytearray(1))) is not None
+            is_lost = (self._bulk or link).receive_into(memoryview(bytearray(1))) is not None
         except OSError:
             is_lost = True
         if is_lost:

@@ -12,6 +12,8 @@ with a handshake (:mod:`raftnode.network.handshake`); after that, messages go on
 * Two more connections keep heartbeats and bulk data apart (:mod:`raftnode.network.lanes`).
 * A process that claims the id of a running member is refused (:mod:`raftnode.network.copies`).
 * One task receives from all peers (:class:`raftnode.network.links.Poller`).
+* Threads send and receive large background messages (:mod:`raftnode.network.bulk_sending` and
+  :mod:`raftnode.network.bulk_receiving`).
 * ``send`` never waits. If nothing is queued, the message goes to the network immediately. What the network doesn't take
   is queued (:class:`raftnode.network.outbox.Outbox`), and the peer's task sends it.
 
@@ -20,8 +22,8 @@ Ordinary messages to one peer arrive in order. So do background messages, except
 After any connection broke, the sender can't tell which messages arrived; ``on_connect`` says when to send them again.
 
 **Invariants.** A sender's ``link`` is set exactly while the handshake is complete and the connection isn't known to be
-broken. Only a peer's latest main connection is read, and its lanes. Callbacks are called by the transport's own tasks,
-never within ``send``.
+broken. Only a peer's latest main connection is read, and its lanes. Callbacks are called by the transport's own tasks
+or the event loop, never in another thread or within ``send``.
 """
 
 from __future__ import annotations
@@ -37,7 +39,9 @@ import attrs
 import trio
 
 from raftnode.buffers import Chunk
+from raftnode.eventloop.workers import Worker, Workers
 from raftnode.network.address_book import AddressBook
+from raftnode.network.bulk_receiving import Batch, BulkReceiver
 from raftnode.network.copies import REPORT_SECONDS, Copies, Recovery, is_member
 from raftnode.network.frames import BadFrame, FrameDecoder
 from raftnode.network.handshake import (
@@ -59,7 +63,7 @@ from raftnode.network.handshake import (
 )
 from raftnode.network.inflow import Inflow
 from raftnode.network.lanes import LaneKeeper
-from raftnode.network.links import Address, Link, Listener, Network, Poller, peer_address
+from raftnode.network.links import Address, Link, Listener, Network, Poller, ThreadableLink, peer_address
 from raftnode.network.outbox import Outbox
 from raftnode.network.peer import Incoming, Peer, TransportLimits
 from raftnode.network.sender import LinkSender
@@ -124,6 +128,8 @@ class Transport:
     connection is lost: Raft has no use for old messages."""
     opens_lanes: bool = False
     """Whether urgent and background messages get connections of their own (:mod:`raftnode.network.lanes`)."""
+    workers: Workers | None = None
+    """If set, threads move the bulk data of background lanes. They don't wait for ``before_receive``."""
     inflows: defaultdict[int, Inflow] = attrs.Factory(lambda: defaultdict(Inflow))
     """The progress of background data, by sender."""
     network: Network = attrs.Factory(OsNetwork)
@@ -189,13 +195,14 @@ class Transport:
             self._add_peer(server_id)
         self.on_peers_set()
 
-    def _new_sender(self, *, keeps_messages: bool = False) -> LinkSender:
+    def _new_sender(self, *, keeps_messages: bool = False, workers: Workers | None = None) -> LinkSender:
         outbox = Outbox(self.limits.outbox_bytes_max, self.limits.outbox_urgent_count_max)
-        return LinkSender(outbox, self.limits.message_bytes_max, keeps_messages)
+        return LinkSender(outbox, self.limits.message_bytes_max, keeps_messages, workers)
 
     def _add_peer(self, server_id: int) -> Peer:
         main = self._new_sender(keeps_messages=self.keep_for_absent)
-        peer = Peer(server_id, main, {lane: self._new_sender() for lane in Lane})
+        lanes = {lane: self._new_sender(workers=self.workers if lane is Lane.BACKGROUND else None) for lane in Lane}
+        peer = Peer(server_id, main, lanes)
         self._peers[server_id] = peer
         if self._nursery is not None:
             self._nursery.start_soon(self._keep_connection, peer)
@@ -260,10 +267,10 @@ class Transport:
             sender = peer.route_urgent()
         return sender.send(message, urgent=urgent)
 
-    def send_in_background(self, to: int, message: bytes) -> bool:
-        """Send a message like `send`, but let all later messages of other kinds overtake it."""
+    def send_in_background(self, to: int, *parts: bytes) -> bool:
+        """Send the parts as one message like `send`, but let all later messages of other kinds overtake it."""
         peer = self._peers.get(to)
-        return peer is not None and peer.send_in_background(message)
+        return peer is not None and peer.send_in_background(parts)
 
     def queued_bytes(self, to: int) -> int:
         """Return how many bytes of messages are queued for a peer, without those handed to the network."""
@@ -750,12 +757,17 @@ class Transport:
             self._poller.add(link, partial(self._receive_urgent, main, lane))
         else:
             self._poller.add(link, partial(self._receive, lane))
+            if self.workers is not None and isinstance(link, ThreadableLink):
+                lane.bulk = BulkReceiver(link, Worker(self.workers), lane.decoder)
         main.peer.incoming_lanes[theirs.lane] = lane
         return True
 
     def _close_incoming(self, incoming: Incoming) -> None:
         peer = incoming.peer
-        self._poller.remove(incoming.link)
+        if incoming.is_polled:
+            self._poller.remove(incoming.link)
+        if incoming.bulk is not None:
+            incoming.bulk.stop()
         incoming.link.close()
         incoming.is_open = False
         if incoming.hello.lane != Lane.URGENT:
@@ -811,6 +823,32 @@ class Transport:
             self.deliver(peer.server_id, messages)
         if not size_bytes:
             self._end_incoming(incoming)
+        elif incoming.bulk is not None and incoming.bulk.takes_next(messages):
+            self._poller.remove(incoming.link)
+            incoming.is_polled = False
+            incoming.bulk.receive(partial(self._deliver_batch, incoming, incoming.bulk))
+
+    def _deliver_batch(self, lane: Incoming, bulk: BulkReceiver, batch: Batch) -> None:
+        """Deliver what a worker has received, and let the worker or the poller continue."""
+        if not lane.is_open:
+            return
+        sender = lane.peer.server_id
+        if batch.bad_frame:
+            self._warn(f"closed the connection from server {sender}", batch.bad_frame)
+        if not batch.size_bytes:
+            self._close_incoming(lane)
+            return
+        lane.note_progress(self.inflows[sender], batch.size_bytes)
+        if batch.messages:
+            self.deliver(sender, batch.messages)
+        if bulk.takes_next(batch.messages):
+            bulk.receive(partial(self._deliver_batch, lane, bulk))
+        elif lane.is_open:
+            try:
+                self._poller.add(lane.link, partial(self._receive, lane))
+                lane.is_polled = True
+            except OSError:  # The system can't watch one more. The peer will dial again.
+                self._close_incoming(lane)
 
     def _end_incoming(self, incoming: Incoming) -> None:
         peer = incoming.peer

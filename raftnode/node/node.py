@@ -91,8 +91,8 @@ class MessageSender(Protocol):
     def send(self, to: int, message: bytes, *, urgent: bool = False) -> bool:
         """Send a message now or soon; return False if it was dropped. Urgent messages overtake others."""
 
-    def send_in_background(self, to: int, message: bytes) -> bool:
-        """Send a message that all others overtake; return False if it was dropped."""
+    def send_in_background(self, to: int, *parts: bytes) -> bool:
+        """Send the parts as one message that all others overtake; return False if it was dropped."""
 
     def set_peers(self, addresses: Mapping[int, str], members_index: int) -> None:
         """Exchange messages with these servers, and with no others, from now on.
@@ -255,10 +255,12 @@ class Node:
 
     def send(self, to: int, message: ApplicationMessage | DateReport, *, is_background: bool = False) -> bool:
         """Send a message to the application of another server; return False if it was dropped."""
-        data = codec.encode(message, self.clock.now_us(), self.disk_space.own_flags())
+        clock_us = self.clock.now_us()
+        flags = self.disk_space.own_flags()
         if is_background:
-            return self._transport.send_in_background(to, data)
-        return self._transport.send(to, data)
+            assert isinstance(message, ApplicationMessage), "dates are never sent in the background"
+            return self._transport.send_in_background(to, *codec.encode_in_parts(message, clock_us, flags))
+        return self._transport.send(to, codec.encode(message, clock_us, flags))
 
     def count_changes_with(self, count_changes: Callable[[], int]) -> None:
         """Make snapshots after many changes too, since a short entry can contain thousands."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import os
+import select
 import socket
 from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence
@@ -38,6 +39,9 @@ PROBES = 3
 PROBE_INTERVAL_SECONDS = 2
 ATTEMPT_SECONDS = 1
 """How long to try one address of a host before the next, or a lookup before the previous answer."""
+_BLOCK_SECONDS_MAX = 10
+"""A link may be closed just before a thread blocks on it, and its descriptor may be reused. This frees that thread."""
+_BULK_STEP_BYTES = 512 * 1024
 _BACKLOG = 128
 _READY_MAX = 1024
 """Most links to report at once; the others follow."""
@@ -109,6 +113,24 @@ class TcpLink:
     async def wait_writable(self) -> None:
         """See :class:`raftnode.network.links.Link`."""
         await trio.lowlevel.wait_writable(self._socket)
+
+    def expect_bulk(self) -> None:
+        """See :class:`raftnode.network.links.ThreadableLink`."""
+        if isinstance(self._socket, TlsSocket):
+            self._socket.send_step_bytes = _BULK_STEP_BYTES
+
+    def block_until(self, event: int, seconds: float = _BLOCK_SECONDS_MAX) -> None:
+        """See :class:`raftnode.network.links.ThreadableLink`."""
+        descriptor = self._socket.fileno()
+        if descriptor >= 0:
+            poller = select.poll()
+            poller.register(descriptor, select.POLLIN if event == polling.READABLE else select.POLLOUT)
+            poller.poll(seconds * 1000)
+
+    def shut_down(self) -> None:
+        """See :class:`raftnode.network.links.ThreadableLink`."""
+        with suppress(OSError):  # The connection may be broken already.
+            self._socket.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
         """See :class:`raftnode.network.links.Link`."""

@@ -9,7 +9,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftnode.network.codec import PROPOSALS_COUNT_MAX, BadMessage, Envelope, PeerMessage, decode, encode
+from raftnode.attachments import ApplicationMessage
+from raftnode.network.codec import (
+    PROPOSALS_COUNT_MAX,
+    BadMessage,
+    Envelope,
+    PeerMessage,
+    decode,
+    encode,
+    encode_in_parts,
+)
 from raftnode.network.proposals import Proposals, Propose
 from statemachine.interface.messages import (
     AppendEntries,
@@ -137,3 +146,9 @@ def test_any_numbers_and_entries_come_back(values: tuple[int, ...], entries: lis
         term, leader_id, prev_log_index, prev_log_term, entries_term, tuple(entries), leader_commit, round_number
     )
     assert decode(encode(message, clock_us, flags)) == Envelope(clock_us, flags, message)
+
+
+@pytest.mark.parametrize("strings", [(), (b"",), (b"head", bytes(1000), b"tail")])
+def test_a_message_in_parts_has_the_same_bytes(strings: tuple[bytes, ...]) -> None:
+    message = ApplicationMessage(2, strings)
+    assert b"".join(encode_in_parts(message, 5, 7)) == encode(message, 5, 7)

@@ -901,9 +901,9 @@ class SimulatedServer:
         self.transmit(to, message, Channel.URGENT if urgent else Channel.MAIN)
         return True
 
-    def send_in_background(self, to: int, message: bytes) -> bool:
+    def send_in_background(self, to: int, *parts: bytes) -> bool:
         """See Sender."""
-        self.transmit(to, message, Channel.BACKGROUND)
+        self.transmit(to, b"".join(parts), Channel.BACKGROUND)
         return True
 
     def transmit(self, to: int, message: bytes, channel: Channel) -> None:
