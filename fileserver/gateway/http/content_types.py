@@ -49,8 +49,10 @@ def _essence(media_type: str) -> str | None:
 
 def policy_for(media_type: str) -> str:
     """Return the `Response.policy` that lets a browser show content of any type, but not run it."""
-    essence = _essence(media_type) or ""
-    return _VIEWER_POLICY if essence.startswith(DOWNLOADED) and not _is_active(essence) else SANDBOX
+    if not media_type.lower().startswith(DOWNLOADED):
+        return SANDBOX
+    essence = _essence(media_type)
+    return _VIEWER_POLICY if essence and not _is_active(essence) else SANDBOX
 
 
 def attributes_for(media_type: str | None) -> Attributes:

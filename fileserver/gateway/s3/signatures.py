@@ -5,7 +5,7 @@ from __future__ import annotations
 import hmac
 import re
 from base64 import b64encode
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from email.utils import mktime_tz, parsedate_tz
@@ -57,7 +57,7 @@ _is_canonical_path: Final = re.compile(rb"[-A-Za-z0-9._~/]*").fullmatch
 _SPACES: Final = re.compile(r"[ \t]+")
 _FREE_TEXT_HEADERS: Final = ("content-disposition", "x-amz-meta-")
 
-Query: TypeAlias = list[tuple[str, str]]
+Query: TypeAlias = Sequence[tuple[str, str]]
 """Names and values, decoded as Latin-1 like headers."""
 
 
@@ -320,12 +320,16 @@ def _split_credential(credential: str, timestamp: str, service: str, code: str) 
 
 
 def _query_of(request: Request) -> Query:
-    query = request.raw_query
-    return parse_qsl(query.decode("latin-1"), keep_blank_values=True, encoding="latin-1") if query else []
+    return _parse_query(request.raw_query) if request.raw_query else ()
+
+
+@lru_cache(maxsize=1)  # Authenticating a presigned URL needs its query three times in a row.
+def _parse_query(raw_query: bytes) -> Query:
+    return tuple(parse_qsl(raw_query.decode("latin-1"), keep_blank_values=True, encoding="latin-1"))
 
 
 def _headers_in(query: Query) -> dict[str, str]:
-    headers = {name.lower(): value for name, value in query if _is_moved_header(name) and name not in _V4_PARAMETERS}
+    headers = {name.lower(): value for name, value in query if name not in _V4_PARAMETERS and _is_moved_header(name)}
     if not all(is_header_name(name) and not has_control_character(value) for name, value in headers.items()):
         raise S3Error("InvalidArgument", "A header in the query has a character that no header can have.")
     return headers

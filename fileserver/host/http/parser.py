@@ -117,6 +117,8 @@ class RequestParser:
                 self._framing_bytes += end - at
                 self._head_parser.begin(data[at:end])
                 self._next = _Next.HEADER
+                if data.find(b"\n", end, limit) >= 0:  # The headers usually arrive together with this line.
+                    return self._parse_headers(data, end, limit)
             case _Next.HEADER:
                 return self._parse_headers(data, at, limit)
             case _Next.CHUNK_SIZE:

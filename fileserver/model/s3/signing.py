@@ -6,6 +6,7 @@ All texts stand for bytes in Latin-1, as HTTP's headers do.
 from __future__ import annotations
 
 import hmac
+import re
 from collections.abc import Iterable
 from functools import lru_cache
 from hashlib import sha256
@@ -16,6 +17,7 @@ ALGORITHM: Final = "AWS4-HMAC-SHA256"
 UNSIGNED_PAYLOAD: Final = "UNSIGNED-PAYLOAD"
 EXPIRES_SECONDS_MAX: Final = 7 * 24 * 3600
 """How long a presigned URL can last."""
+_is_unreserved: Final = re.compile(r"[-A-Za-z0-9._~]*").fullmatch
 
 
 def canonical_query(parameters: Iterable[tuple[str, str]]) -> str:
@@ -44,4 +46,4 @@ def sign(key: bytes, text: str) -> str:
 
 
 def _quote(text: str) -> str:
-    return quote(text, safe="", encoding="latin-1")
+    return text if _is_unreserved(text) else quote(text, safe="", encoding="latin-1")

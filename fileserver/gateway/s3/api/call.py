@@ -31,6 +31,7 @@ OWNER_ID: Final = "quintet"
 OWNER: Final = xml.field("ID", OWNER_ID) + xml.field("DisplayName", OWNER_ID)
 _DOCUMENT_BYTES_MAX: Final = 8 << 20
 """Enough for 1,000 keys with every character escaped, or for 10,000 parts."""
+_PERCENT: Final = ord("%")
 _NUMBER_MAX: Final = 2**31 - 1
 
 
@@ -80,7 +81,8 @@ class Location:
 def decoded(encoded: bytes) -> str:
     """Undo percent-encoding. Raises S3Error."""
     try:
-        return unquote_to_bytes(encoded).decode()
+        plain = unquote_to_bytes(encoded) if _PERCENT in encoded else encoded
+        return plain.decode()
     except UnicodeDecodeError:
         raise S3Error("InvalidURI", "The URI isn't percent-encoded UTF-8.") from None
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Final
 
 from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError
@@ -37,8 +36,10 @@ _CACHE_HEADERS: Final = ("ETag", "Last-Modified", "Cache-Control", "Expires", ve
 async def get_object(call: S3Call) -> Response:
     """Answer GetObject or HeadObject."""
     for _ in attempts():
-        with suppress(GoneError, NoSuchFileError):  # The object was replaced between two reads.
+        try:
             return await _get(call)
+        except (GoneError, NoSuchFileError):
+            continue  # The object was replaced between two reads.
     raise AssertionError("the last attempt raises an error")
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.gateway.http.conditions import HEADERS as CONDITION_HEADERS
@@ -156,6 +156,7 @@ _GUARDED_HEADERS: Final = re.compile(
     f"|{minio_extensions.HEADERS.pattern}"
 )
 """The beginnings of the other headers that ask for a condition, a protection or a feature."""
+_is_guarded: Final = lru_cache(maxsize=64)(_GUARDED_HEADERS.match)
 _is_guarded_or_stored: Final = re.compile(f"{_GUARDED_HEADERS.pattern}|{_STORED_HEADERS.pattern}").match
 _DEFAULTS: Final = {
     "x-amz-expected-bucket-owner": (OWNER_ID, ACCOUNT),
@@ -202,7 +203,7 @@ def handler_for(call: S3Call) -> Handler:
     ):
         raise invalid_argument("versionId", call.query["versionId"], "This operation doesn't accept a version id.")
     is_storing = request.method in ("PUT", "POST")
-    must_be_evaluated = _is_guarded_or_stored if is_storing else _GUARDED_HEADERS.match
+    must_be_evaluated = _is_guarded_or_stored if is_storing else _is_guarded
     for name in filter(must_be_evaluated, request.headers):
         if name not in route.headers:
             value = request.headers[name]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from email.utils import formatdate
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 import pytest
 from botocore import auth
@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.signatures import check_expiry, headers_in_query, is_signed, signature_of, sts_signature
+from fileserver.model.s3.signing import canonical_query
 
 pytestmark = [pytest.mark.full, pytest.mark.covered]
 
@@ -237,3 +238,10 @@ def test_a_signature_for_sts_covers_the_body_and_is_useless_for_s3(signer, monke
 def test_a_signature_for_s3_is_useless_for_sts(signer):
     with pytest.raises(S3Error):
         sts_signature(signed(signer), b"", time.time())
+
+
+def test_a_canonical_query_escapes_every_reserved_byte():
+    for byte in range(256):
+        text = f"a{chr(byte)}"
+        escaped = quote(text.encode("latin-1"), safe="")
+        assert canonical_query([(text, text)]) == f"{escaped}={escaped}"
