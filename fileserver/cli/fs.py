@@ -34,6 +34,7 @@ from fileserver.client.options import variable_for
 from fileserver.client.streaming.local_file import Readable
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
+from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.registry import default_servers
 from raftnode.network.tls.files import TlsFiles
 
@@ -95,6 +96,19 @@ class FileClient(ProgramGroup):
                 formatter.write_dl(
                     [(name.ljust(width), each.get_short_help_str(limit)) for name, each in commands.items()]
                 )
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Run a command, or name the one that does the job of a guessed one; see click."""
+        try:
+            return super().invoke(ctx)
+        except click.NoSuchCommand as error:
+            from fileserver.cli.fs_commands.guesses import HINTS  # noqa: PLC0415 - keeps the start fast
+
+            group = [ctx.invoked_subcommand] if ctx.invoked_subcommand else []
+            hint = HINTS.get((*group, error.command_name))
+            if hint is None:
+                raise
+            raise click.UsageError(f"{error.message} {as_typed(hint)}", error.ctx) from None
 
     def main(self, *arguments: Any, **options: Any) -> Any:
         """Run the program; see click.

@@ -84,7 +84,8 @@ def test_a_damaged_backup_changes_nothing(backup: Path, new: Run, tmp_path: Path
         assert one_line(done).startswith(f"{damaged} can't be restored: it is")
         assert int(new("write", "x", "x").stdout) == number + 1, "the cluster is as before"
     done = new("restore", tmp_path / "missing")
-    assert (done.returncode, one_line(done)) == (2, f"{tmp_path}/missing: No such file or directory")
+    assert done.returncode == 2
+    assert one_line(done).startswith(f"{tmp_path}/missing: No such file or directory: restore reads a backup")
 
 
 def test_a_backup_can_be_checked_without_a_cluster(backup: Path, tmp_path: Path) -> None:

@@ -124,7 +124,7 @@ def restore(
             "restore before you create any bucket, or bring back just the current files with --only ''"
         )
     except OSError as error:
-        fail(f"{name}: {error.strerror}{': run this with sudo' if isinstance(error, PermissionError) else ''}")
+        fail(f"{name}: {error.strerror}{_advice_for(error, file)}")
     if not check:
         _tell_of_access(restored.settings)
         _warn_if_signed_out(cluster, restored.settings)
@@ -133,6 +133,14 @@ def restore(
     _report(restored, _verdict(restored) if check else "restored", as_json=as_json)
     if restored.damaged or restored.unverified:
         fail(f"{name} is damaged: look for what was left out in another backup", Exit.PARTLY_DONE)
+
+
+def _advice_for(error: OSError, file: str) -> str:
+    if isinstance(error, PermissionError):
+        return ": run this with sudo"
+    if isinstance(error, FileNotFoundError) and file != "-" and not Path(file).exists():
+        return ": restore reads a backup on this machine; to bring back a file of the cluster, see bin/fs revert --help"
+    return ""
 
 
 def _needed_release(error: ClusterTooOld) -> str:
