@@ -68,8 +68,8 @@ def test_an_extension_is_refused_with_advice(server, bucket, line, header, advic
 @pytest.mark.parametrize(
     ("path", "advice"),
     [
-        ("/b/?events=b&events=a&ping=10", b"watch"),
-        ("/?events=a", b"watch"),
+        ("/b/?events=b&events=a&ping=10", b"log --follow"),
+        ("/?events=a", b"log --follow"),
         ("/minio/admin/v3/add-user?accessKey=a", b"users add"),
         ("/minio/v2/metrics/cluster", b"HTTP port"),
     ],
