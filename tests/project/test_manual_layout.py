@@ -22,8 +22,6 @@ from tests.project.reference_pages import (
 from tests.runner import ROOT
 
 DOCS = ROOT / "docs"
-MOVED = {"configuration.md", "performance.md", "protocol.md"}
-"""Pages that only point to the reference, for links from release 0.4.0."""
 
 
 @pytest.mark.parametrize(
@@ -42,7 +40,7 @@ def test_the_readme_has_the_figures_of_the_page_on_performance() -> None:
 
 def test_the_index_lists_every_page() -> None:
     listed = {DOCS / path for path in re.findall(r"\]\(([^)#]+)", (DOCS / "README.md").read_text())}
-    assert {*DOCS.rglob("*.md")} - listed == {DOCS / name for name in (*MOVED, "README.md")}
+    assert {*DOCS.rglob("*.md")} - listed == {DOCS / "README.md"}
 
 
 @pytest.mark.full

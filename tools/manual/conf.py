@@ -4,11 +4,19 @@ The source is the whole checkout, so that the pages stay plain Markdown with the
 """
 
 import re
+from collections.abc import Iterator
 from pathlib import Path
 
 from sphinx.application import Sphinx
 
 ROOT = Path(__file__).parents[2]
+REDIRECTS = {
+    "index": "README",
+    "docs/configuration": "docs/reference/configuration",
+    "docs/performance": "docs/reference/performance",
+    "docs/protocol": "docs/reference/protocol",
+}
+"""The site's entrance, and the former addresses of pages that have moved."""
 
 project = html_title = "Quintet"
 extensions = ["myst_parser"]
@@ -16,11 +24,6 @@ source_suffix = {".md": "markdown"}
 root_doc = "README"
 include_patterns = ["*.md", "docs/**", "fileserver/**/README.md"]
 exclude_patterns = [".*", "build", "data", "tests", "**/__pycache__"]
-exclude_patterns += [
-    "docs/configuration.md",
-    "docs/performance.md",
-    "docs/protocol.md",
-]  # Only pointers, for old links.
 myst_heading_anchors = 6
 myst_disable_syntax = ["myst_role", "myst_target", "myst_line_comment", "myst_block_break"]
 smartquotes = False  # Smart quotes would turn --option into a dash.
@@ -30,7 +33,6 @@ html_theme = "furo"
 html_copy_source = html_show_copyright = html_use_index = False
 html_search_scorer = str(ROOT / "tools/manual/scorer.js")
 templates_path = ["."]
-html_additional_pages = {"index": "index.html"}
 
 
 def linked_pages(text: str) -> list[str]:
@@ -70,7 +72,16 @@ def add_navigation(_app: Sphinx, page: str, source: list[str]) -> None:
             source[0] += "\n".join(["", "```{toctree}", ":hidden:", f":caption: {caption}", *pages, "```", ""])
 
 
+def redirects(app: Sphinx) -> Iterator[tuple[str, dict[str, str], str]]:
+    """Yield the name, the variables and the template of each page that only leads to another."""
+    for page, target in REDIRECTS.items():
+        if target not in app.env.found_docs:
+            raise ValueError(f"{page} redirects to {target}, which doesn't exist")
+        yield page, {"target": target}, "redirect.html"
+
+
 def setup(app: Sphinx) -> None:
     """Register the hooks; Sphinx calls this."""
     app.connect("source-read", unlink_directories)
     app.connect("source-read", add_navigation)
+    app.connect("html-collect-pages", redirects)
