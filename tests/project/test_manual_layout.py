@@ -16,6 +16,7 @@ from tests.project.reference_pages import (
     PAGES,
     PYTHON_NAME,
     REFERENCE,
+    REPLIES,
     descriptions,
     sections_about,
 )
@@ -52,7 +53,9 @@ def test_the_generated_pages_are_current(tmp_path: Path) -> None:
 
 
 def test_the_reference_describes_every_request() -> None:
-    assert [word for word in GRAMMAR if not sections_about(word.decode())] == [], "add them to reference/protocol.md"
+    public = {each.word for each in descriptions() if each.audience == "public"}
+    assert [word for word in public if not sections_about(word)] == [], "add them to reference/protocol.md"
+    assert {word.decode() for word in GRAMMAR} - public == REPLIES.keys(), f"update the replies in {DESCRIPTIONS}"
 
 
 def test_each_request_has_its_own_description() -> None:
@@ -71,5 +74,6 @@ def test_no_option_shows_a_missing_bound() -> None:
 
 
 def test_the_reference_sends_no_reader_to_the_source() -> None:
-    assert PYTHON_NAME.findall((REFERENCE / "requests.md").read_text()) == [], f"use plain words in {DESCRIPTIONS}"
+    meanings = " ".join(each.text for each in descriptions())
+    assert PYTHON_NAME.findall(meanings) == [], f"use plain words in {DESCRIPTIONS}"
     assert [page.name for page in REFERENCE.glob("*.md") if re.search(r"fileserver/\S*\.py", page.read_text())] == []
