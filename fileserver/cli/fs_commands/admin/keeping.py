@@ -98,7 +98,7 @@ def keep(
     A rule covers all files whose names begin with PREFIX, unless a rule with a longer prefix applies. It completely
     replaces any previous rule for PREFIX: omitted limits are removed, and without limits, versions are kept forever.
     Tightening a limit deletes the excess versions immediately and permanently. Only an admin of PREFIX can change its
-    rule, and a locked rule can only be lengthened. On a terminal, keep asks before it removes or locks versions.
+    rule, and a locked rule can only be lengthened. On a terminal, keep asks before it removes or protects versions.
     """
     has_limits = days is not None or versions is not None
     changes_rule = has_limits or is_off or is_left_out or locks or dry_run
