@@ -1,7 +1,8 @@
 """Follow the README and then docs/first-hour.md on one cluster, as a non-root user, at the released cluster version.
 
 Only the ports and the temporary directory are replaced. The leader that gets killed is always server 1, because the
-examples use its ports. Other tests cover the installation, ``bin/test`` and the commands that need sudo.
+examples use its ports. Other tests cover the installation, ``bin/test``, the single server with S3, and the
+commands that need sudo.
 """
 
 import os
@@ -112,7 +113,7 @@ def reader():
 
 def test_the_readme_and_then_the_first_hour(reader):
     assert int(reader.type("id -u")) != 0
-    start, conversation, kill, restart, _sudo, fs, mount, s3, python = BLOCK.findall(README)
+    start, conversation, kill, restart, _one_server, _undo, _sudo, fs, s3, python, mount = BLOCK.findall(README)
     cluster = reader.start_cluster(start)
     converse(reader, conversation, kill)
     run_python = f".venv/bin/python -c {shlex.quote(python)}"
