@@ -6,7 +6,7 @@ import platform
 import re
 import sqlite3
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -31,6 +31,7 @@ from fileserver.lab.bench.local import temporary_directory
 from fileserver.lab.bench.published import BENCHMARKS, SERVERS, Figure
 from fileserver.lab.bench.results import TextTable
 from fileserver.lab.bench.scale_cases import Run
+from fileserver.lab.bench.sizing import measure_sizing
 from fileserver.lab.cli.bench_output import tell
 from fileserver.lab.pages import write_part
 from fileserver.local_cluster.launcher import NotReady
@@ -38,6 +39,8 @@ from fileserver.platforms.machine import usable_cores
 
 PAGE: Final = Path("docs/reference/performance.md")
 README: Final = Path("README.md")
+SIZING_PAGE: Final = Path("docs/reference/operations.md")
+_SIZING: Final = "sizing"
 _PART: Final = "figures"
 
 
@@ -45,35 +48,42 @@ _PART: Final = "figures"
 @click.option(
     "--fraction", type=FiniteRange(min=0.001, max=1), default=1.0, help="Rehearse at this fraction of the full sizes."
 )
-def measure_figures(fraction: float) -> None:
-    """Measure the manual's figures, and rewrite them in docs/reference/performance.md and README.md.
+@click.option("--only-sizing", is_flag=True, help="Measure only the sizing table, which needs no idle machine.")
+def measure_figures(fraction: float, only_sizing: bool) -> None:
+    """Measure the manual's figures, and rewrite them in README.md and the reference's performance.md and operations.md.
 
-    This takes up to eight minutes on two idle cores. If a benchmark fails, the pages stay unchanged and the exit status
-    is 1.
+    This takes up to twelve minutes on two idle cores. If a benchmark fails, the pages stay unchanged and the exit
+    status is 1.
     """
-    check_writable(PAGE, README)
-    figures: list[Figure] = []
+    pages = [SIZING_PAGE] if only_sizing else [SIZING_PAGE, PAGE, README]
+    check_writable(*pages)
+    timed = {} if only_sizing else BENCHMARKS
+    benchmarks = {**timed, _SIZING: measure_sizing}
+    results = {}
     failed = []
-    for number, name in enumerate(BENCHMARKS, start=1):
-        click.echo(f"{number} of {len(BENCHMARKS)}: {name}")
+    for number, (name, benchmark) in enumerate(benchmarks.items(), start=1):
+        click.echo(f"{number} of {len(benchmarks)}: {name}")
         try:
-            figures += _measure(name, fraction)
+            results[name] = _measure(benchmark, fraction)
         except (NotReady, ProcessGone, WrongContent, ClientError, OSError, sqlite3.Error) as error:
             warn(f"FAILED: {name}: {error}")
             failed.append(name)
     if failed:
         fail(f"the pages are unchanged, because these benchmarks failed: {', '.join(failed)}", Exit.FAILED)
-    write_part(PAGE, _PART, _full_table(figures))
-    write_part(README, _PART, _headlines(figures))
-    click.echo(f"updated {PAGE} and {README}")
+    write_part(SIZING_PAGE, _PART, _sizing_table(results[_SIZING]))
+    if timed:
+        figures = [figure for name in timed for figure in results[name]]
+        write_part(PAGE, _PART, _full_table(figures))
+        write_part(README, _PART, _headlines(figures))
+    click.echo(f"updated {', '.join(map(str, pages))}")
 
 
-def _measure(name: str, fraction: float) -> list[Figure]:
+def _measure(benchmark: Callable[[Run], Iterator[Figure]], fraction: float) -> list[Figure]:
     """Run one benchmark, and print its figures at once, so that a later failure doesn't lose them."""
     started_at = time.monotonic()
     meter = CpuMeter()
     with temporary_directory() as directory:
-        figures = list(BENCHMARKS[name](Run(directory, SERVERS, fraction, tell)))
+        figures = list(benchmark(Run(directory, SERVERS, fraction, tell)))
     for figure in figures:
         click.echo(f"  {figure.what}: {figure.result} ({figure.setup})")
     click.echo(f"  took {time.monotonic() - started_at:.0f} s, with {meter.stolen_share():.0%} of the CPU time stolen")
@@ -86,6 +96,15 @@ def _full_table(figures: Sequence[Figure]) -> str:
     return (
         f"The figures are for Quintet {__version__} under Python {platform.python_version()}.\n"
         f"All servers and clients share one machine with {usable_cores()} cores ({_cpu_model()}) and one disk.\n\n"
+        f"{table.markdown()}"
+    )
+
+
+def _sizing_table(figures: Sequence[Figure]) -> str:
+    rows = tuple((each.what, each.result, each.setup) for each in figures)
+    table = TextTable("", ("object", "memory, including the content", "measured from"), rows, left=1)
+    return (
+        f"The figures are for Quintet {__version__} under Python {platform.python_version()} on {_cpu_model()}.\n\n"
         f"{table.markdown()}"
     )
 

@@ -9,6 +9,7 @@ import subprocess
 import sys
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from io import BufferedRWPair
 from random import Random
 from typing import Final
@@ -23,6 +24,7 @@ from fileserver.local_cluster.launcher import LocalCluster, NotReady
 OBJECTS: Final = 5_000_000
 SAMPLED: Final = 100_000
 CAP_BYTES: Final = 2 << 30
+_TINY_BYTES: Final = 16
 _PIPELINED: Final = 200
 _PATIENCE_SECONDS: Final = 900.0
 
@@ -65,14 +67,16 @@ def measure(run: Run) -> Iterator[Row]:
         yield _slow_turns(run, cluster)
 
 
-def memory_per_object(cluster: LocalCluster, first: int, total: int, tell: Callable[[str], None]) -> float:
+def memory_per_object(
+    cluster: LocalCluster, first: int, total: int, tell: Callable[[str], None], *, size_bytes: int = _TINY_BYTES
+) -> float:
     """Return the bytes of memory that each object adds to the leader, once the first ones have filled its buffers."""
     leader = cluster.leader()
     _fs(cluster, "write", "photos/", "")
 
     def memory_after(numbers: range) -> int:
         tell(f"storing objects {numbers.start + 1:,} to {numbers.stop:,}")
-        _send_all(cluster.leader_address(), _put, numbers)
+        _send_all(cluster.leader_address(), partial(_put, size_bytes=size_bytes), numbers)
         return cluster.memory_bytes(leader)
 
     before_bytes = memory_after(range(first))
@@ -122,16 +126,17 @@ def _send_all(address: Address, send: _Send, numbers: Sequence[int]) -> None:
             send(stream, numbers[start : start + _PIPELINED])
 
 
-def _object(number: int) -> tuple[bytes, bytes]:
-    """Return a name and 16 bytes of content. The names arrive in no order, in 1,000 folders."""
-    noise = hashlib.sha256(b"%d" % number).digest()
+def _object(number: int, size_bytes: int = _TINY_BYTES) -> tuple[bytes, bytes]:
+    """Return a name and random content. The names arrive in no order, in 1,000 folders."""
+    noise = hashlib.shake_128(b"%d" % number).digest(16 + size_bytes)
     name = f"photos/library/user-{number % 1000:04}/2026/thumbnails/{noise[:16].hex()}.jpg"
     return name.encode(), noise[16:]
 
 
-def _put(stream: BufferedRWPair, numbers: Sequence[int]) -> None:
+def _put(stream: BufferedRWPair, numbers: Sequence[int], size_bytes: int = _TINY_BYTES) -> None:
     """Store objects with attributes like those of boto3, as the gateway does."""
-    for name, content in map(_object, numbers):
+    for number in numbers:
+        name, content = _object(number, size_bytes)
         etag = hashlib.md5(content, usedforsecurity=False).hexdigest()
         crc = b64encode(crc32(content).to_bytes(4)).decode()
         attributes = f'{{"checksum-crc32":"{crc}","checksum-etag":"{etag}","content-type":"image/jpeg"}}'

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from fileserver import __version__
 from fileserver.lab.bench.published import BENCHMARKS
-from fileserver.lab.cli.measure_figures import PAGE, README, measure_figures
+from fileserver.lab.cli.measure_figures import PAGE, README, SIZING_PAGE, measure_figures
 from tests.runner import ROOT
 from tests.support.mounts import require_mounts
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.linux("/proc")
 def copied_pages(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     PAGE.parent.mkdir(parents=True)
-    for page in (PAGE, README):
+    for page in (PAGE, README, SIZING_PAGE):
         shutil.copy(ROOT / page, page)
 
 
@@ -38,7 +38,7 @@ def test_every_figure_is_replaced_and_the_prose_stays():
     require_mounts()
     done = CliRunner().invoke(measure_figures, ["--fraction", "0.005"], catch_exceptions=False)
     assert done.exit_code == 0, done.output
-    for page in (PAGE, README):
+    for page in (PAGE, README, SIZING_PAGE):
         old, old_prose = split(ROOT / page)
         new, new_prose = split(page)
         assert new_prose == old_prose
@@ -51,11 +51,20 @@ def test_every_figure_is_replaced_and_the_prose_stays():
     assert [row for row in rows_of(headlines) if row not in table] == []
 
 
+def test_the_sizing_table_can_be_measured_alone():
+    done = CliRunner().invoke(measure_figures, ["--only-sizing", "--fraction", "0.002"], catch_exceptions=False)
+    assert done.exit_code == 0, done.output
+    table, _ = split(SIZING_PAGE)
+    assert "| 300 to 900 objects |" in table
+    for page in (PAGE, README):
+        assert page.read_text() == (ROOT / page).read_text()
+
+
 @pytest.mark.usefixtures("new_processes")
 def test_servers_that_cannot_start_fail_the_run_and_leave_the_pages_alone(monkeypatch, tmp_path):
     monkeypatch.setattr("sys.executable", str(tmp_path / "missing-python"))
     done = CliRunner().invoke(measure_figures, ["--fraction", "0.005"], catch_exceptions=False)
     assert done.exit_code == 1
     assert [name for name in BENCHMARKS if f"FAILED: {name}: " not in done.output] == []
-    for page in (PAGE, README):
+    for page in (PAGE, README, SIZING_PAGE):
         assert page.read_text() == (ROOT / page).read_text()
