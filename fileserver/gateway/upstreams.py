@@ -53,6 +53,15 @@ class _OwnServer(Address):
         return "this server"
 
 
+class _LocalSession(PipeliningSession):
+    """A session with the server on this machine, where uploads don't compete for a network.
+
+    Uploads can only share rounds and flushes if the server has them at the same time, each on its own connection.
+    """
+
+    upload_connections = 16
+
+
 class Principal(NamedTuple):
     """The sender whose permissions a session has."""
 
@@ -76,7 +85,7 @@ class _Sender:
         def new_session(*, is_counted: bool) -> PipeliningSession:
             act_as = ActAs(name or b"-", credential, is_counted)
             greeting: list[SignIn | ActAs] = [act_as] if sign_in is None else [sign_in, act_as]
-            return PipeliningSession(driver, [_OwnServer("server", 0)], timeout_seconds, retry=retry, greeting=greeting)
+            return _LocalSession(driver, [_OwnServer("server", 0)], timeout_seconds, retry=retry, greeting=greeting)
 
         self.counted: Final = new_session(is_counted=True)
         self.uncounted: Final = new_session(is_counted=False)

@@ -15,13 +15,14 @@ from collections import OrderedDict
 from collections.abc import Awaitable
 from functools import cached_property, partial
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import ClassVar, Final, NamedTuple
 
 from fileserver.client.core.call import Call
 from fileserver.client.core.driver import Flag, Task
 from fileserver.client.core.failures import AttemptError, NoReplyError, QueuedTooLongError
 from fileserver.client.core.session import Session
 from fileserver.model.commands import Proposal
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.queries import Dump
 
 CONNECTIONS: Final = 3
@@ -36,6 +37,9 @@ _QUEUED_TOO_LONG: Final = "earlier requests have waited for the servers all this
 
 class PipeliningSession(Session):
     """A session for tasks. Each event loop has its own queues; only idle connections pass from one to another."""
+
+    upload_connections: ClassVar[int] = 0
+    """If set, this many uploads run at once. In a batch, the server would replicate one blob after the other."""
 
     @cached_property
     def _of_thread(self) -> threading.local:
@@ -52,6 +56,8 @@ class PipeliningSession(Session):
             queue = queues.urgent_changes if call.is_change else queues.urgent_queries
         elif call.is_long:
             queue = queues.long
+        elif call.content_bytes > PIECE_BYTES and self.upload_connections:
+            queue = queues.uploads
         else:
             queue = queues.changes if call.is_change else queues.queries
         return queue.submit(call)
@@ -72,6 +78,7 @@ class PipeliningSession(Session):
         if getattr(local, "home", None) != home:
             local.queues = _Queues(
                 long=_Queue(self, commands_max=1),
+                uploads=_Queue(self, commands_max=1, connections=self.upload_connections),
                 dumps=_Queue(self, commands_max=1),
                 queries=_Queue(self, BATCH_COMMANDS_MAX),
                 changes=_Queue(self, BATCH_COMMANDS_MAX),
@@ -106,6 +113,7 @@ class EagerSession(PipeliningSession):
 
 class _Queues(NamedTuple):
     long: _Queue
+    uploads: _Queue
     dumps: _Queue
     queries: _Queue
     changes: _Queue
@@ -125,10 +133,11 @@ class _Batch:
 class _Queue:
     """Requests of one kind."""
 
-    def __init__(self, session: Session, commands_max: int) -> None:
+    def __init__(self, session: Session, commands_max: int, connections: int = CONNECTIONS) -> None:
         self._session: Final = session
         self._driver: Final = session.driver
         self._commands_max: Final = commands_max
+        self._connections: Final = connections
         self._queued: Final = OrderedDict[Call, tuple[Flag, float]]()
         """For each call, the flag that its task waits for, and when it was queued."""
         self._batches: Final[list[_Batch]] = []
@@ -169,7 +178,7 @@ class _Queue:
                     batch.task.cancel()
 
     def _start_batch(self) -> None:
-        if not self._is_starting and self._queued and len(self._batches) < CONNECTIONS:
+        if not self._is_starting and self._queued and len(self._batches) < self._connections:
             batch = _Batch()
             batch.task = self._driver.spawn(partial(self._run, batch), "requests")
             self._batches.append(batch)
