@@ -151,6 +151,9 @@ class AloneBackend:
 
     submit_bulk = submit_slow = submit
 
+    def send_ahead(self, staging: int, blocks: Sequence[bytes]) -> None:
+        """Do nothing: there is no other server."""
+
     def keep(self, blob_id: BlobId, blocks: Sequence[bytes], *, caches: bool = True) -> None:
         """Keep the bytes in memory for as long as the store refers to them."""
         self.store.sealer.table.open(blob_id).blocks = dict(enumerate(blocks))

@@ -31,12 +31,14 @@ from raftnode.network.links import Link
 from raftnode.versions import FIRST_VERSION, ClusterVersion
 
 LOWEST_VERSION = 11
-HIGHEST_VERSION = 13
+HIGHEST_VERSION = 14
 """The protocol versions that this release supports. A version covers frames, the codec and Raft's messages."""
 DIRECTIONS_VERSION = 12
 """From this version on, a server refuses a hello that is meant for another one, and says where that one is."""
 LANES_VERSION = 13
 """From this version on, a server accepts lanes."""
+PUSHES_VERSION = 14
+"""From this version on, a server accepts attachments that it hasn't requested."""
 NOBODY = (1 << 63) - 1
 """The recipient of a probe. Since no server has this id, each one answers and then closes the connection."""
 CLUSTER_NAME_BYTES_MAX = 250

@@ -11,6 +11,8 @@ class Inflow:
 
     has_lane: bool = False
     """Whether the peer's release has a background lane. It then loses messages only in an interruption."""
+    takes_pushes: bool = True
+    """False if the peer's handshake shows a release that only accepts the attachments that it has requested."""
     received_bytes: int = 0
     is_halfway: bool = False
     """Whether a message has begun to arrive."""

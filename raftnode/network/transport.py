@@ -48,6 +48,7 @@ from raftnode.network.handshake import (
     DIRECTIONS_VERSION,
     LANES_VERSION,
     NOBODY,
+    PUSHES_VERSION,
     BadHello,
     Hello,
     Lane,
@@ -728,6 +729,7 @@ class Transport:
         self._greet(peer, hello)
         inflow = self.inflows[peer.server_id]
         inflow.has_lane = hello.highest_version >= LANES_VERSION
+        inflow.takes_pushes = hello.highest_version >= PUSHES_VERSION
         decoder = FrameDecoder(self.limits.message_bytes_max)
         incoming = Incoming(peer, link, decoder, hello, None if inflow.has_lane else inflow)
         self._poller.add(link, partial(self._receive, incoming))  # This fails if the system can't watch one more.

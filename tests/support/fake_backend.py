@@ -61,6 +61,9 @@ class ManualBackend:
     def submit_bulk(self, batch: ChangeBatch) -> None:
         self.bulk.append(batch)
 
+    def send_ahead(self, staging, blocks) -> None:
+        pass
+
     def keep(self, blob_id, blocks, *, caches=True) -> None:
         self.store.sealer.table.open(blob_id).blocks = dict(enumerate(blocks))
 

@@ -16,7 +16,7 @@ from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
 from fileserver.model.queries import ListFiles, Log, ReadEntry
-from fileserver.server.blobs.messages import BlobList, decode
+from fileserver.server.blobs.messages import BlobAhead, BlobList, decode
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 from raftnode.network.codec import BadMessage
@@ -237,6 +237,8 @@ def _(message: ProposalStatus) -> str:
 @describe_message.register
 def _(message: ApplicationMessage) -> str:
     about = decode(message)
+    if isinstance(about, BlobAhead):
+        return f"the first blob of staging {about.staging.number} in session {about.staging.session}"
     if isinstance(about, BlobList):
         return f"blobs {', '.join(str(blob_id.number) for blob_id in about.ids)}: {about.step.name.lower()}"
     return f"blob {about.blob_id.number} from block {about.first}: {about.kind.name.lower()}"

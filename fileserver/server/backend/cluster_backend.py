@@ -183,6 +183,10 @@ class ClusterBackend:
         """Submit a step of a staging in the session's bulk lane."""
         self._changes.submit(batch, Lane.BULK)
 
+    def send_ahead(self, staging: int, blocks: Sequence[bytes]) -> None:
+        """Push a small blob to the leader while the log assigns its id."""
+        self.blobs.send_ahead(staging, blocks)
+
     def keep(self, blob_id: BlobId, blocks: Sequence[bytes], *, caches: bool = True) -> None:
         """Save the bytes of a promised blob."""
         self.blobs.keep(blob_id, blocks, caches=caches)

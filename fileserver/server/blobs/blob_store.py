@@ -20,8 +20,9 @@ from fileserver.server.blobs.distributor import BlobDistributor
 from fileserver.server.blobs.exchange import BlobExchange
 from fileserver.server.blobs.fetch_queue import FETCHERS, SPARE_FETCHERS, Fetch, FetchQueue, FirstPeer
 from fileserver.server.blobs.fetcher import BlobFetcher
-from fileserver.server.blobs.messages import BlobList, Kind, decode
+from fileserver.server.blobs.messages import BlobAhead, BlobList, Kind, Step, decode
 from fileserver.server.blobs.options import BlobOptions
+from fileserver.server.blobs.pusher import BlobPusher
 from fileserver.server.blobs.reader import READERS, BlobReader, ReadCallback
 from fileserver.server.blobs.receiver import BlobReceiver
 from fileserver.server.blobs.scrubber import Scrubber
@@ -72,7 +73,8 @@ class BlobStore:
         )
         self.scrubber: Final = Scrubber(directory, store, node, states, self.cache, self.reader, options, runtime)
         self.receiver: Final = BlobReceiver(store, states, fetches, self.writer)
-        self.distributor: Final = BlobDistributor(node, self.receiver, self.exchange, runtime)
+        self.pusher: Final = BlobPusher(store, node, states, self.writer, self.exchange, runtime)
+        self.distributor: Final = BlobDistributor(node, self.receiver, self.exchange, self.pusher, runtime)
         self._sweeper: Final = Sweeper(node, states, self.writer, self.exchange, runtime)
         self._expect(store.stagings.promised)
         # The store and the node exist first, because they load the snapshot.
@@ -115,6 +117,8 @@ class BlobStore:
             self._next_number = self._store.sealer.next_number
             self._directory.upgrade(self._store.cluster_version)
             self.writer.look_again()
+        if self.pusher.unnamed:
+            self.distributor.spread_promised()
         may_lack_blobs = self.states.expected or self.states.damaged or self.states.unsaved
         if may_lack_blobs or self._node.disk_space.is_incomplete:
             self._node.disk_space.is_incomplete = self._is_incomplete()
@@ -149,6 +153,10 @@ class BlobStore:
             is_outdated = self._store.saved_history_bytes not in (None, self._store.history.limit_bytes)
             if is_outdated or self._node.raft.snapshot is None:
                 self._node.request_snapshot()  # The next start has to know with which limit the history frees blobs.
+
+    def send_ahead(self, staging: int, blocks: Sequence[bytes]) -> None:
+        """Begin to replicate the first blob of a staging, which this server is about to promise."""
+        self.pusher.send_ahead(staging, blocks)
 
     def keep(self, blob_id: BlobId, blocks: Sequence[bytes], *, caches: bool = True) -> None:
         """Take the bytes of a blob that this server has promised."""
@@ -233,5 +241,13 @@ class BlobStore:
             return
         if isinstance(decoded, BlobList):
             self.distributor.receive(sender, decoded)
+        elif isinstance(decoded, BlobAhead):
+            self.pusher.hold(sender, decoded)
+            self.distributor.spread_promised()
+        elif decoded.kind is Kind.PUSH:
+            self.pusher.accept(sender, decoded.blob_id, decoded.blocks)
+            self.distributor.receive(sender, BlobList(Step.OFFER, (decoded.blob_id,)))
+        elif decoded.kind in (Kind.REQUEST, Kind.CLAIM):
+            self.pusher.answer(sender, decoded)
         else:
             self.exchange.receive(sender, decoded)

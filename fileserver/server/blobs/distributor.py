@@ -14,10 +14,14 @@ timing out.
 
 The clients of any other member would wait too. So the leader gives the others a moment to keep up, unless they
 missed the last one.
+
+A small blob takes a shortcut on fast links (:mod:`fileserver.server.blobs.pusher`): its bytes replace the first
+`SPREAD` and `OFFER`. Nobody waits for a member that gets it in this way, since the window keeps that from lagging.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -29,6 +33,7 @@ from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.exchange import BlobExchange
 from fileserver.server.blobs.fetch_queue import FirstPeer
 from fileserver.server.blobs.messages import BlobList, Step
+from fileserver.server.blobs.pusher import BlobPusher
 from fileserver.server.blobs.receiver import BlobReceiver
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime
@@ -37,6 +42,8 @@ GRACE_US_MAX: Final = 50_000
 """After a majority, the others get as much time again as the majority has taken, up to this much."""
 FORGOTTEN_US: Final = 5_000_000
 """An upload that hasn't asked for this long has ended, or asks another leader."""
+_EARLY_ANSWERS_MAX: Final = 64
+"""As many blobs as fit into a window for pushes."""
 
 
 @attrs.define(eq=False)
@@ -59,17 +66,23 @@ class _Spread:
 class BlobDistributor:
     """The parts of the leader and the members. :mod:`fileserver.server.backend.pending_blobs` has the upload's."""
 
-    def __init__(self, node: Node, receiver: BlobReceiver, exchange: BlobExchange, runtime: Runtime) -> None:
+    def __init__(
+        self, node: Node, receiver: BlobReceiver, exchange: BlobExchange, pusher: BlobPusher, runtime: Runtime
+    ) -> None:
         self._advanced: Final[set[BlobIds]] = set()
         self._node: Final = node
         self._receiver: Final = receiver
         self._exchange: Final = exchange
+        self._pusher: Final = pusher
         self._now_us: Final = runtime.now_us
         self._uploads: Final[dict[BlobIds, Callable[[], None]]] = {}
+        self._early_answers: Final[deque[tuple[int, BlobIds]]] = deque(maxlen=_EARLY_ANSWERS_MAX)
+        """The leader can replicate a blob that was sent ahead before this server learns its id."""
         self._spreads: Final[dict[BlobIds, _Spread]] = {}
         self._storing: Final[dict[tuple[int, BlobIds], int]] = {}
         """The offers that this server is working on, with their senders, and `BlobExchange.advances` at the time."""
         self._late: frozenset[int] = frozenset()
+        self._has_timer = False
         self._ends_changed: Final = Condition(runtime)
 
     @property
@@ -80,9 +93,24 @@ class BlobDistributor:
 
     def spread(self, ids: BlobIds, replicated: Callable[[], None]) -> None:
         """Ask the leader to bring blobs of this server to a majority. The request may be lost."""
+        is_new = ids not in self._uploads
         self._uploads[ids] = replicated
-        if self._node.raft.leader_id is not None:
-            self._send(self._node.raft.leader_id, Step.SPREAD, ids)
+        leader = self._node.raft.leader_id
+        if leader is None:
+            return
+        self.spread_promised()
+        if (leader, ids) in self._early_answers:
+            self._early_answers.remove((leader, ids))
+            self._replicated(leader, ids)
+        elif not self._pusher.is_pushing(leader, ids):
+            if is_new:
+                self._pusher.expect_pull(leader, ids)
+            self._send(leader, Step.SPREAD, ids)
+
+    def spread_promised(self) -> None:
+        """Continue with the blobs that were sent ahead, and whose promises have been applied since."""
+        for origin, blob_id in self._pusher.match_promises():
+            self._spread(origin, (blob_id,), counts_origin=True)
 
     def has_advanced(self, ids: BlobIds) -> bool:
         """Return whether the leader has reported progress since the last call."""
@@ -103,6 +131,7 @@ class BlobDistributor:
             case Step.OFFER:
                 self._store(sender, message.ids)
             case Step.STORED:
+                self._pusher.acknowledge(sender, message.ids)
                 self._stored(sender, message.ids)
             case Step.RECEIVING:
                 self._receiving(sender, message.ids)
@@ -110,8 +139,14 @@ class BlobDistributor:
                 if message.ids in self._uploads:
                     self._advanced.add(message.ids)
             case Step.REPLICATED:
-                if replicated := self._uploads.pop(message.ids, None):
-                    replicated()
+                self._replicated(sender, message.ids)
+
+    def _replicated(self, leader: int, ids: BlobIds) -> None:
+        self._pusher.acknowledge(leader, ids)
+        if replicated := self._uploads.pop(ids, None):
+            replicated()
+        elif self._pusher.unnamed:
+            self._early_answers.append((leader, ids))
 
     async def run(self) -> None:
         """End each spread when its time has come, until cancelled."""
@@ -120,6 +155,7 @@ class BlobDistributor:
             for ids in [ids for ids, spread in self._spreads.items() if spread.ends_us <= now_us]:
                 self._end(ids)
             ends_us = [spread.ends_us for spread in self._spreads.values()]
+            self._has_timer = bool(ends_us)
             await self._ends_changed.wait(min(ends_us) - now_us if ends_us else None)
 
     def _send(self, to: int, step: Step, ids: BlobIds) -> None:
@@ -150,15 +186,17 @@ class BlobDistributor:
 
     # The leader
 
-    def _spread(self, origin: int, ids: BlobIds) -> None:
+    def _spread(self, origin: int, ids: BlobIds, *, counts_origin: bool = False) -> None:
         if not self._node.raft.is_leader:
             return
         now_us = self._now_us()
         spread = self._spreads.get(ids)
         if spread is None:
-            if not self._spreads:
+            if not self._has_timer:  # Any timer is due before this spread is forgotten.
                 self._ends_changed.notify_all()
             spread = self._spreads[ids] = _Spread(origin, now_us, now_us + FORGOTTEN_US, self._exchange.advances)
+            if counts_origin:  # It waits for its own flush before it proposes, so asking it would waste a round trip.
+                spread.holders.add(origin)
             self._receiver.obtain(ids, FirstPeer(origin), partial(self._obtained, ids), partial(self._offer, ids))
         elif not spread.has_majority:
             spread.ends_us = now_us + FORGOTTEN_US
@@ -186,9 +224,13 @@ class BlobDistributor:
     def _offer(self, ids: BlobIds) -> None:
         raft = self._node.raft
         if spread := self._spreads.get(ids):
+            is_first = not spread.has_arrived
             spread.has_arrived = True
             for member in sorted(raft.configuration.members - spread.holders - {raft.server_id}):
-                self._send(member, Step.OFFER, ids)
+                if is_first and member != spread.origin:
+                    self._pusher.push(member, ids)
+                if not self._pusher.is_pushing(member, ids):
+                    self._send(member, Step.OFFER, ids)
 
     def _stored(self, member: int, ids: BlobIds) -> None:
         raft = self._node.raft
@@ -199,15 +241,19 @@ class BlobDistributor:
         if raft.server_id not in spread.holders or not raft.configuration.is_quorum(spread.holders):
             return
         was_in_grace, spread.has_majority = spread.has_majority, True
-        if {*raft.answering} <= spread.holders | self._late:
+        if {*raft.answering} <= self._keeping_up(ids, spread) | self._late:
             self._end(ids)
         elif not was_in_grace:
             now_us = self._now_us()
             spread.ends_us = now_us + min(now_us - spread.begun_us, GRACE_US_MAX)
             self._ends_changed.notify_all()
 
+    def _keeping_up(self, ids: BlobIds, spread: _Spread) -> set[int]:
+        others = self._node.raft.configuration.members - spread.holders
+        return spread.holders | {member for member in others if self._pusher.is_pushing(member, ids)}
+
     def _end(self, ids: BlobIds) -> None:
         spread = self._spreads.pop(ids, None)
         if spread is not None and spread.has_majority:
-            self._late = self._node.raft.configuration.members - spread.holders
+            self._late = self._node.raft.configuration.members - self._keeping_up(ids, spread)
             self._send(spread.origin, Step.REPLICATED, ids)

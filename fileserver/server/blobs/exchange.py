@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from itertools import chain
 from typing import Final
@@ -38,6 +38,7 @@ _LOOK_US: Final = 100_000
 class _Request:
     """Questions about one blob to one server, which are all in flight at once."""
 
+    kind: Kind
     unanswered: set[int]
     """The first blocks of the messages that are still expected."""
     parts: dict[int, tuple[bytes, ...]]
@@ -108,6 +109,10 @@ class BlobExchange:
             self._timeouts_us[sender] = min(max((now_us - since_us) * _TIMEOUT_FACTOR, TIMEOUT_US_MIN), TIMEOUT_US_MAX)
         if request is None or message.first not in request.unanswered:
             return
+        if message.kind is Kind.PUSHED:
+            request.progress_us = now_us
+            self._send(sender, message._replace(kind=request.kind))
+            return
         request.unanswered.remove(message.first)
         if message.blocks:
             request.parts[message.first] = message.blocks
@@ -122,6 +127,17 @@ class BlobExchange:
                 later.progress_us = now_us
             if later is request:
                 break
+
+    def note_pushed(self, sender: int, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
+        """Count a pushed blob, and let it answer the open request to its sender, if there is one."""
+        self.advances += 1
+        self.fetched_bytes += blob_id.size
+        request = self._requests.get((sender, blob_id))
+        if request is not None:
+            for first in request.unanswered:
+                request.parts[first] = tuple(blocks[first : first + BLOCKS_PER_MESSAGE])
+            request.unanswered.clear()
+            request.answered.set()
 
     # Answering
 
@@ -257,7 +273,7 @@ class BlobExchange:
             return False
         sent = {first for first in firsts if self._send(server, BlobMessage(kind, blob_id, first))}
         inflow = InflowWatch(self._node.inbox.inflows[server])
-        self._requests[key] = _Request(sent, parts, runtime.signal(), runtime.now_us(), inflow)
+        self._requests[key] = _Request(kind, sent, parts, runtime.signal(), runtime.now_us(), inflow)
         return True
 
     async def _await_answers(self, server: int, blob_id: BlobId, search: _Search | None = None) -> Kind | None:

@@ -2,7 +2,7 @@
 
 The first string of an `ApplicationMessage` has a blob's number, size and checksum and the number of a block, in
 little-endian. In an answer of the kind `BLOCKS`, that block and the next ones follow. A `BlobList` has only one
-string, with ids.
+string, with ids. A `BlobAhead` has a session and a staging number, and then all blocks.
 """
 
 from __future__ import annotations
@@ -15,6 +15,9 @@ from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId, BlobIds, pack_ids, un
 from raftnode.attachments import ApplicationMessage
 
 _HEAD: Final = struct.Struct("<QIII")
+_STAGING: Final = struct.Struct("<QQ")
+AHEAD: Final = 42
+"""The kind of a `BlobAhead`."""
 
 
 class Kind(enum.IntEnum):
@@ -34,6 +37,10 @@ class Kind(enum.IntEnum):
     """It isn't."""
     CLAIM = 8
     """A `REQUEST` to a server that has vouched for the blob. If it lacks the blob, its answer is `DAMAGED`."""
+    PUSH = 9
+    """An `OFFER` that comes with all blocks of its blob."""
+    PUSHED = 10
+    """The requested blocks were pushed before this answer. If they haven't arrived, ask again."""
 
 
 REQUESTS: Final = (Kind.REQUEST, Kind.PROBE, Kind.CLAIM)
@@ -75,8 +82,31 @@ class BlobMessage(NamedTuple):
         return ApplicationMessage(self.kind, (_HEAD.pack(*self.blob_id, self.first), *self.blocks))
 
 
-def decode(message: ApplicationMessage) -> BlobMessage | BlobList:
+class StagingKey(NamedTuple):
+    """Identifies a staging in the whole cluster."""
+
+    session: int
+    number: int
+
+
+class BlobAhead(NamedTuple):
+    """A `SPREAD` that comes with the first blob of a staging, which has no id yet."""
+
+    staging: StagingKey
+    blocks: tuple[bytes, ...]
+
+    def encode(self) -> ApplicationMessage:
+        """Return the message for the node."""
+        return ApplicationMessage(AHEAD, (_STAGING.pack(*self.staging), *self.blocks))
+
+
+def decode(message: ApplicationMessage) -> BlobMessage | BlobList | BlobAhead:
     """Return what was encoded. Raises ValueError."""
+    if message.kind == AHEAD:
+        blocks = message.strings[1:]
+        if not blocks or len(message.strings[0]) != _STAGING.size:
+            raise ValueError("a blob that was sent ahead has no valid head, or no blocks")
+        return BlobAhead(StagingKey(*_STAGING.unpack(message.strings[0])), blocks)
     if message.kind >= Step.SPREAD:
         return BlobList(Step(message.kind), unpack_ids(message.strings[0] if len(message.strings) == 1 else b""))
     if not message.strings or len(message.strings[0]) != _HEAD.size:
@@ -85,6 +115,6 @@ def decode(message: ApplicationMessage) -> BlobMessage | BlobList:
     decoded = BlobMessage(Kind(message.kind), BlobId(number, size, checksum), first, message.strings[1:])
     if size > BLOB_BYTES_MAX or first not in decoded.blob_id.block_numbers:
         raise ValueError(f"a blob of {size} bytes has no block {first}")
-    if bool(decoded.blocks) != (decoded.kind is Kind.BLOCKS):
+    if bool(decoded.blocks) != (decoded.kind in (Kind.BLOCKS, Kind.PUSH)):
         raise ValueError(f"a message of the kind {decoded.kind.name} has {len(decoded.blocks)} blocks")
     return decoded

@@ -42,6 +42,9 @@ class Backend(Protocol):
     def submit_bulk(self, batch: ChangeBatch) -> None:
         """Execute a step of a staging, after all earlier steps. Other batches may overtake it."""
 
+    def send_ahead(self, staging: int, blocks: Sequence[bytes]) -> None:
+        """Begin to replicate the blob that a staging's first step is about to promise, if that saves time."""
+
     def keep(self, blob_id: BlobId, blocks: Sequence[bytes], *, caches: bool = True) -> None:
         """Take the bytes of a blob that a step has just promised. If it ``caches``, they stay in memory once saved."""
 

@@ -99,6 +99,11 @@ class StagingTable:
         self.reservations.setdefault(key, {})[name] = size
         return ids
 
+    def first_blob(self, session: int, staging: int) -> BlobId | None:
+        """Return the blob that a staging begins with, if any."""
+        pieces = self._pieces.get((session, staging))
+        return pieces[0].blob.id if pieces and isinstance(pieces[0], Extent) else None
+
     def seal(self, session: int, staging: int, size: int, sealer: Sealer) -> None:
         """Turn the last ``size`` bytes of a staging into blobs, if it ends with that many loose bytes."""
         pieces = self._pieces.get((session, staging), [])

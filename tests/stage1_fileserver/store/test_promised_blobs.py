@@ -61,6 +61,11 @@ def uploading() -> Store:
 
 
 class TestPromises:
+    def test_a_staging_names_the_blob_that_it_begins_with(self) -> None:
+        store = uploading()
+        run(store, part(2, b"loose"), promise(FIRST, staging=2))
+        assert [store.stagings.first_blob(1, staging) for staging in (1, 2, 3)] == [FIRST, None, None]
+
     def test_a_proposal_turns_them_into_a_file(self) -> None:
         store = uploading()
         assert (store.stagings.promised, [*store.stagings.reservations.values()]) == (

@@ -13,7 +13,7 @@ from fileserver.host.blob_format import BlobDamaged, encode_footer
 from fileserver.model.blobs import BlobId
 from fileserver.server.blobs import directory, messages
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.blobs.messages import BlobList, BlobMessage, Kind, Step, decode
+from fileserver.server.blobs.messages import BlobAhead, BlobList, BlobMessage, Kind, StagingKey, Step, decode
 from raftnode.attachments import ApplicationMessage
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.filesystem import OpenMode, write_all
@@ -43,8 +43,11 @@ def run_message(data: bytes) -> Hashable:
 
 
 def message_examples() -> list[bytes]:
-    encoded = [BlobMessage(kind, ID, 0, (CONTENT,) if kind is Kind.BLOCKS else ()).encode() for kind in Kind]
+    encoded = [
+        BlobMessage(kind, ID, 0, (CONTENT,) if kind in (Kind.BLOCKS, Kind.PUSH) else ()).encode() for kind in Kind
+    ]
     encoded += [BlobList(step, (ID, ID)).encode() for step in Step]
+    encoded.append(BlobAhead(StagingKey(1, 2), (CONTENT,)).encode())
     return [bytes([each.kind]) + b"|".join(each.strings) for each in encoded]
 
 

@@ -25,6 +25,8 @@ class BlobBytes(dict[BlobId, bytes]):
         """Begin without blobs."""
         self.promised: dict[tuple[int, int], bytes] = {}
         """The blobs that have travelled beside the log, by size and checksum."""
+        self.sent_ahead: dict[tuple[int, int], bytes] = {}
+        """Likewise, those that the leader may save before their own server knows their ids."""
 
     def uploaded(self, blob_id: BlobId, data: bytes) -> None:
         """Learn the bytes of a promised blob."""

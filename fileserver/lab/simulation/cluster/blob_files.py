@@ -15,11 +15,12 @@ from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
 from fileserver.lab.simulation.environment import Cluster, Environment
 from fileserver.lab.simulation.options import RunOptions
+from fileserver.model.blob_checksums import checksum_of
 from fileserver.model.blobs import Blob, BlobId, Extent
 from fileserver.model.contents import cut
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import DIRECTORY_NAME, BlobDirectory
-from fileserver.server.blobs.messages import BlobList, BlobMessage, Kind, Step
+from fileserver.server.blobs.messages import BlobAhead, BlobList, BlobMessage, Kind, Step
 from fileserver.server.blobs.reader import ReadCallback
 from fileserver.store.formats.batches import blobs_in
 from fileserver.store.formats.survey import SnapshotSurvey
@@ -196,9 +197,13 @@ class BlobFiles:
         if server.environment.consistency.past.limits_vary:
             self.note_harm(blob_id)  # Replayed with a higher limit, the history refers to it again.
 
-    def check_sent(self, message: BlobMessage | BlobList, receiver: BlobFiles) -> None:
+    def check_sent(self, message: BlobMessage | BlobList | BlobAhead, receiver: BlobFiles) -> None:
         """Check a message to another server."""
         who = f"server {self._server.server_id}"
+        if isinstance(message, BlobAhead):
+            data = b"".join(message.blocks)
+            self._known.sent_ahead[len(data), checksum_of(message.blocks)] = data
+            return
         if isinstance(message, BlobList):
             if message.step in (Step.STORED, Step.REPLICATED) and (lacking := [*filter(self._lacks, message.ids)]):
                 raise Violation(f"{who} says that it has stored {lacking}")
@@ -271,6 +276,9 @@ class WatchedBlobs(BlobStore):
 
     def _promised(self, blob: Blob) -> None:
         self._server.cluster.blobs.promised(blob.id)
+        known = self._server.environment.consistency.blob_bytes
+        if data := known.sent_ahead.get((blob.id.size, blob.id.checksum)):
+            known.setdefault(blob.id, data)
         super()._promised(blob)
 
     def keep(self, blob_id: BlobId, blocks: Sequence[bytes], *, caches: bool = True) -> None:

@@ -296,6 +296,8 @@ class Staging:
             stagings.waiting.pop(self, None)
             stagings.travelling_bytes += pieces.unsealed_bytes
             stagings.pieces_in_flight += 1
+            if not pieces.are_in_store:
+                stagings.backend.send_ahead(pieces.number, [piece.data for piece in pieces.unsealed])
             # An upload that is going to be refused anyway mustn't use up somebody's quota meanwhile.
             self._submit([pieces.promise(reserves=not self._is_hopeless(pieces.unsealed[-1]))])
             return BUDGET_MIN

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.blobs import BLOB_BYTES_MAX, BLOCK_BYTES, BlobId
-from fileserver.server.blobs.messages import BlobList, BlobMessage, Kind, Step, decode
+from fileserver.server.blobs.messages import AHEAD, BlobAhead, BlobList, BlobMessage, Kind, StagingKey, Step, decode
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 
@@ -14,7 +14,7 @@ ID = BlobId(2**63, BLOCK_BYTES + 1, 2**32 - 1)
 
 @pytest.mark.parametrize("kind", Kind)
 def test_a_message_arrives_as_it_was_sent(kind: Kind) -> None:
-    message = BlobMessage(kind, ID, 1, (b"x",) if kind is Kind.BLOCKS else ())
+    message = BlobMessage(kind, ID, 1, (b"x",) if kind in (Kind.BLOCKS, Kind.PUSH) else ())
     assert decode(codec.decode(codec.encode(message.encode(), 0, 0)).message) == message
 
 
@@ -24,12 +24,21 @@ def test_a_list_arrives_as_it_was_sent(step: Step) -> None:
     assert decode(codec.decode(codec.encode(message.encode(), 0, 0)).message) == message
 
 
+def test_a_blob_without_an_id_arrives_as_it_was_sent() -> None:
+    message = BlobAhead(StagingKey(2**63, 1), (b"x", b"y"))
+    assert decode(codec.decode(codec.encode(message.encode(), 0, 0)).message) == message
+
+
 @pytest.mark.parametrize(
     ("message", "why"),
     [
         (ApplicationMessage(Step.OFFER, ()), "empty or invalid"),
         (ApplicationMessage(Step.OFFER, (b"short",)), "empty or invalid"),
         (BlobList(Step.OFFER, (ID._replace(size=BLOB_BYTES_MAX + 1),)).encode(), "empty or invalid"),
+        (ApplicationMessage(AHEAD, ()), "head"),
+        (ApplicationMessage(AHEAD, (b"short", b"x")), "head"),
+        (BlobAhead(StagingKey(1, 1), ()).encode(), "no blocks"),
+        (BlobMessage(Kind.PUSH, ID, 0).encode(), "0 blocks"),
         (ApplicationMessage(1, ()), "head"),
         (ApplicationMessage(1, (b"short",)), "head"),
         (BlobMessage(99, ID, 0).encode(), "99"),

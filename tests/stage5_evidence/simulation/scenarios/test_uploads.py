@@ -8,7 +8,7 @@ import pytest
 from fileserver.host.blob_format import file_name
 from fileserver.server.blobs.directory import DIRECTORY_NAME
 from fileserver.server.blobs.fetch_queue import FETCHERS
-from fileserver.server.blobs.messages import Kind, Step, decode
+from fileserver.server.blobs.messages import AHEAD, Kind, Step, decode
 from raftnode.attachments import NEEDS_ATTACHMENTS, ApplicationMessage
 from raftnode.network.proposals import Proposals
 from raftnode.sessions.entries import needs_attachments
@@ -42,7 +42,7 @@ def upload(cluster: Cluster, name: bytes = b"large"):
 
 
 def is_content(message) -> bool:
-    return isinstance(message, ApplicationMessage) and message.kind == Kind.BLOCKS
+    return isinstance(message, ApplicationMessage) and message.kind in (Kind.BLOCKS, Kind.PUSH, Kind.PUSHED, AHEAD)
 
 
 def without_content_for(*servers: int) -> LetsPass:
