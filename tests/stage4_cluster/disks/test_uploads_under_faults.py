@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from functools import partial
 from itertools import count
 from pathlib import Path
 
@@ -94,3 +95,49 @@ async def test_an_upload_outlasts_the_upgrade_of_other_servers(
     for server in cluster.ids:
         async with connected(cluster.port(server)) as client:
             assert [(await client.read(name)).content for name in ("across", "after")] == [content, content[::-1]]
+
+
+@pytest.mark.slow
+@pytest.mark.in_every_sample
+async def test_uploads_continue_through_a_rolling_upgrade(make_cluster: MakeCluster, main_after_0_9: Path) -> None:
+    """Old servers only pull blobs, and would log a warning if a new one pushed any."""
+    sizes = (100_000, 200_000, 200_000, 600_000, 4 * MIB + 1)
+    cluster = make_cluster(3)
+    cluster.checkout = main_after_0_9
+    cluster.variables = {"QUINTET_UNRELEASED": "0"}
+    await cluster.start()
+    cluster.checkout = ROOT
+    written: list[tuple[int, int]] = []
+    numbers = count()
+
+    async def upload_each_size(*servers: int) -> None:
+        async with AsyncClient([f"127.0.0.1:{cluster.port(each)}" for each in servers], timeout_seconds=120) as client:
+            for size in sizes:
+                number = next(numbers)
+                await client.write(f"f/{number}", noise(number, size))
+                written.append((number, size))
+
+    async def upload_until(is_done: trio.Event) -> None:
+        while not is_done.is_set():
+            await upload_each_size(*cluster.ids)
+
+    async def has_written(files: int) -> bool:
+        return len(written) >= files
+
+    for server in cluster.ids:
+        is_upgraded = trio.Event()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(upload_until, is_upgraded)
+            await eventually("uploads are running", partial(has_written, len(written) + 2))
+            await cluster.stop(server)
+            assert "unreadable message" not in cluster.log(server)
+            await cluster.start(server)
+            is_upgraded.set()
+            for origin in cluster.ids:
+                nursery.start_soon(upload_each_size, origin)
+    await cluster.same_everywhere()
+    for server in cluster.ids:
+        async with connected(cluster.port(server)) as client:
+            for number, size in written:
+                assert (await client.read(f"f/{number}")).content == noise(number, size)
+        assert "content is damaged" not in cluster.log(server)
