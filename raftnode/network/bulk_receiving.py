@@ -22,7 +22,7 @@ from raftnode.network.links import BULK_BYTES_MIN, ThreadableLink
 _REPORT_SECONDS: Final = 0.02
 """The loop learns of a partial message after this long. Otherwise a slow link would look like a dead one."""
 SMALL_BATCHES_MAX: Final = 4
-"""The loop takes the lane back after this many small batches in a row. A single one may just be the end of a file."""
+"""The loop takes the lane back after this many batches without a large message. One may just be the end of a file."""
 
 
 class Batch(NamedTuple):
@@ -46,7 +46,7 @@ class BulkReceiver:
 
     def takes_next(self, delivered: list[Chunk]) -> bool:
         """Note the latest messages, and return whether the worker should receive the next ones."""
-        if sum(map(len, delivered)) >= BULK_BYTES_MIN:
+        if max(map(len, delivered), default=0) >= BULK_BYTES_MIN:
             self._small_batches = 0
         elif delivered:
             self._small_batches += 1

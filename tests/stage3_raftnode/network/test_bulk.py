@@ -102,6 +102,8 @@ async def test_only_large_messages_cause_thread_switches(connected, traffic):
     async with connected() as pair:
         await transfer(*pair, MEDIUM)
         assert traffic.senders == traffic.receivers == loop
+        await transfer(*pair, *[MEDIUM] * 30)
+        assert traffic.receivers == loop
         await transfer(*pair, LARGE)
         traffic.senders.clear()
         traffic.receivers.clear()
