@@ -24,15 +24,16 @@ from typing import IO, NamedTuple
 from xml.etree import ElementTree
 
 from fileserver import __version__
-from tests import stages, tiers
+from tests import prerequisites, skips, stages, tiers
 from tests.support import effort
 from tests.support.processes import run_with_limit
 
 ROOT = Path(__file__).resolve().parent.parent
 STEPS = {
-    "core": "what the assignment asks for: read, write, cas, delete and expiry, Raft, the node, and five servers",
+    "core": "the core: read, write, cas, delete and expiry, Raft, the node, and five servers",
     "full": "lint, types and tests",
-    "all": "lint, types, thorough, evidence and platforms",
+    "all": "programs, lint, types, thorough, evidence and platforms",
+    "programs": "first download what rarely run tests need, such as OpenTofu, Ansible and machines with systemd",
     "quick": "lint and the default tests",
     "lint": "ruff",
     "types": "mypy --strict",
@@ -76,10 +77,23 @@ class Step(NamedTuple):
     """Whether it waits for the steps in the background, because it measures time."""
 
 
+class Outcome(NamedTuple):
+    """The result of a step."""
+
+    title: str
+    status: int | None
+    """None if the step was killed."""
+    seconds: float
+    report: bytes
+    """Pytest's results in JUnit's format, or empty."""
+
+
 def main(arguments: list[str] | None = None) -> int:
     """Run what the command line asks for, and return the exit status."""
     options, pytest_options = parse(sys.argv[1:] if arguments is None else arguments)
     os.chdir(ROOT)
+    if {"all", "programs"} & {*options.what}:
+        os.environ.update(prerequisites.provide(os.environ))
     steps = steps_for(options, pytest_options)
     limit = tiers.FULL if options.what == ["full"] else tiers.EVIDENCE
     try:
@@ -218,7 +232,7 @@ def run_all(steps: list[Step], seconds_max: float, last_lines: Sequence[str] = (
     # A step in the background may get hardly any processor time before this, so its limit only begins here.
     foreground_has_ended = Event()
 
-    def run(step: Step, output: IO[str] | None = None) -> tuple[str, int | None, float, list[str]]:
+    def run(step: Step, output: IO[str] | None = None) -> Outcome:
         environment = {**step.variables, **os.environ}
         started_at = time.monotonic()
         with NamedTemporaryFile() as report:
@@ -227,7 +241,7 @@ def run_all(steps: list[Step], seconds_max: float, last_lines: Sequence[str] = (
             command = [*LOW_PRIORITY * yields, sys.executable, "-m", *step.command, *reporting]
             after = foreground_has_ended if step.is_in_background else None
             status = run_with_limit(command, seconds_max, after=after, env=environment, stdout=output, stderr=output)
-            return step.title, status, time.monotonic() - started_at, failures_in(report.read())
+            return Outcome(step.title, status, time.monotonic() - started_at, report.read())
 
     if len(steps) == 1 and steps[0].command[0] == "pytest":  # Pytest's own summary says it all.
         _, status, seconds, _ = run(steps[0])
@@ -255,9 +269,12 @@ def run_all(steps: list[Step], seconds_max: float, last_lines: Sequence[str] = (
             output.seek(0)
             print(output.read(), end="")
     print("\n=== summary")
-    for title, status, seconds, failures in outcomes:
+    for title, status, seconds, report in outcomes:
         why = f"killed after {seconds:.0f} s" if status is None else f"{seconds:.0f} s"
-        print(f"{'passed' if status == 0 else 'FAILED'}  {title} ({why})", *failures, sep="\n          ")
+        print(f"{'passed' if status == 0 else 'FAILED'}  {title} ({why})", *failures_in(report), sep="\n          ")
+    reasons = [reason for each in outcomes for reason in skip_reasons_in(each.report)]
+    if reasons:
+        print("\n=== skipped tests", *skips.summarize(reasons), sep="\n")
     if last_lines:
         print("", *last_lines, sep="\n")
     return 1 if any(status != 0 for _, status, _, _ in outcomes) else 0
@@ -271,6 +288,12 @@ def failures_in(report: bytes) -> list[str]:
         for problem in case
         if problem.tag in ("failure", "error")
     ]
+
+
+def skip_reasons_in(report: bytes) -> list[str]:
+    """Return the reason for each skipped test in a JUnit report, which lists expected failures as skipped too."""
+    skipped = ElementTree.fromstring(report).iter("skipped") if report else ()
+    return [each.get("message", "") for each in skipped if each.get("type") != "pytest.xfail"]
 
 
 if __name__ == "__main__":

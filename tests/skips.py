@@ -8,6 +8,7 @@ program should give the reason "PROGRAM isn't installed". One that can't run on 
 import re
 import sys
 from collections import Counter
+from collections.abc import Iterable
 
 import pytest
 
@@ -63,6 +64,14 @@ def _explain(reason: str) -> list[str]:
     return lines or [reason]
 
 
+def summarize(reasons: Iterable[str]) -> list[str]:
+    """Return a line for each distinct reason, the most frequent first."""
+    counts: Counter[str] = Counter()
+    for reason in reasons:
+        counts.update(_explain(reason.removeprefix("Skipped: ")))
+    return [f"{count:>4} skipped: {line}" for line, count in counts.most_common()]
+
+
 def pytest_itemcollected(item: pytest.Item) -> None:
     needs_linux = item.get_closest_marker("linux")
     if needs_linux:
@@ -71,11 +80,9 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    counts: Counter[str] = Counter()
-    for report in terminalreporter.stats.get("skipped", ()):
-        _path, _line, reason = report.longrepr
-        counts.update(_explain(reason.removeprefix("Skipped: ")))
-    if counts:
+    skipped = [report.longrepr for report in terminalreporter.stats.get("skipped", ())]
+    lines = summarize(reason for _path, _line, reason in skipped)
+    if lines:
         terminalreporter.section("skipped tests")
-    for line, count in counts.most_common():
-        terminalreporter.line(f"{count:>4} skipped: {line}")
+    for line in lines:
+        terminalreporter.line(line)

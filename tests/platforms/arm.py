@@ -10,7 +10,7 @@ import sysconfig
 from pathlib import Path
 from typing import Final
 
-from tests.platforms.downloads import ROOT, cached, check, locked, packages, require
+from tests.support.downloads import ROOT, cached, check, locked, packages, require
 
 _WHEELS: Final = ("manylinux2014_aarch64", "manylinux_2_28_aarch64")
 

@@ -11,8 +11,8 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.platforms.downloads import ROOT, cached, check
 from tests.platforms.wine import windows_path
+from tests.support.downloads import ROOT, cached, check
 
 BINARY = b"\r\n\n\x1a\0" + random.Random(1).randbytes(2 << 20) + b"\x1a"
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import attrs
 
-from tests.platforms.downloads import ROOT, cached, check, locked, packages, require
+from tests.support.downloads import ROOT, cached, check, locked, packages, require
 from tests.support.processes import Process
 
 PYTHON_VERSION: Final = "3.12"

@@ -74,3 +74,10 @@ def test_a_test_that_fails_only_the_first_time_fails_the_run(
     assert run_all([Step("flaky", pytest_command(2)), Step("other", ["platform"])], seconds_max=100) == 1
     assert (tmp_path / "ran").exists()
     assert "test_flaky::test_flaky: assert False" in capfd.readouterr().out.partition("=== summary")[2]
+
+
+def test_a_run_ends_with_what_all_its_steps_have_skipped(tmp_path, monkeypatch, capfd):
+    (tmp_path / "test_tofu.py").write_text("""import pytest\ndef test_plan(): pytest.skip("tofu isn't installed")""")
+    monkeypatch.chdir(tmp_path)
+    assert run_all([Step("first", pytest_command(1)), Step("second", pytest_command(1))], seconds_max=100) == 0
+    assert capfd.readouterr().out.splitlines()[-1] == "   2 skipped: tofu isn't installed; install OpenTofu"

@@ -1,4 +1,4 @@
-"""Download interpreters and packages for other platforms once, into a cache that all checkouts share."""
+"""Download programs, interpreters and packages once, into a cache that all checkouts share."""
 
 import fcntl
 import hashlib
