@@ -181,3 +181,22 @@ def test_the_search_gets_past_its_first_stage_if_a_command_has_no_fields() -> No
     turns = count()
     assert not [each for each in search.run(lambda: next(turns) > 30) if each.kind == "stall"]
     assert search.states_count
+
+
+@pytest.mark.parametrize(
+    ("kind", "recipe", "status"),
+    [
+        ("growth", "N=9; N* write d/{n} <1>; set-quota 1 1 d/", 0),
+        ("stall", "N=9; N* write d/{n} <1>; set-quota 1 1 d/", 1),
+        ("growth", "N=9; N* patch d/0 {n} <1>; copy d/0 e/0", 0),
+        ("growth", "N=9; N* write d/{n} <1>; copy d/0 e/0", 1),
+        ("stall", "N=9; N* lifecycle d/{n} <rules>; s3 GET /", 0),
+        ("stall", "N=9; N* lifecycle d/{n} <rules>; s3 GET /d/0", 1),
+    ],
+)
+def test_the_search_fails_only_on_new_costs(monkeypatch, kind, recipe, status):
+    finding = checks.Finding(kind, "many lines", Recipe.parse(recipe))
+    monkeypatch.setattr(Search, "run", lambda *_: [finding])
+    result = CliRunner().invoke(main, ["costs", "--inputs", "1"])
+    assert result.exit_code == status
+    assert recipe in result.output

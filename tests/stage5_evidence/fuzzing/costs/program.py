@@ -11,6 +11,7 @@ import click
 
 from tests.stage5_evidence.fuzzing.costs import real_server
 from tests.stage5_evidence.fuzzing.costs.checks import Finding, check_all, longest_turn_ms
+from tests.stage5_evidence.fuzzing.costs.known import reason_for
 from tests.stage5_evidence.fuzzing.costs.meter import TooCostly
 from tests.stage5_evidence.fuzzing.costs.recipes import Recipe
 from tests.stage5_evidence.fuzzing.costs.search import Search
@@ -25,24 +26,31 @@ def run(seed: int, states_count: int | None, minutes: float | None) -> int:
     end = started + 60 * (minutes or _MINUTES_DEFAULT)
     with suppress(KeyboardInterrupt):
         for finding in search.run(lambda: search.states_count == states_count or time.process_time() > end):
-            findings_count += 1
-            click.echo(finding)
+            findings_count += _show([finding])
         for experiment in real_server.EXPERIMENTS if states_count is minutes is None else ():
             findings_count += _show(real_server.check(experiment, click.echo))
     if longest := search.longest_turn():
-        click.echo(f"longest turn: {longest[0]:.0f} ms of processor time\n    bin/fuzz costs --recipe '{longest[1]}'")
+        click.echo(f"longest turn: {longest[0]:.0f} ms of CPU time\n    bin/fuzz costs --recipe '{longest[1]}'")
     for line in search.unfinished:
         click.echo(f"unfinished: {line}")
     click.echo(
-        f"{search.states_count} states in {time.process_time() - started:.0f} s of processor time:"
-        f" {findings_count or 'no'} findings, {len(search.unfinished)} unfinished"
+        f"{search.states_count} states in {time.process_time() - started:.0f} s of CPU time:"
+        f" {findings_count or 'no'} new findings, {len(search.unfinished)} unfinished"
     )
     return 1 if findings_count else 0
 
 
 def _show(findings: Iterable[Finding]) -> int:
-    """Print findings as they come, and return their number."""
-    return len([click.echo(each) for each in findings])
+    """Print findings as they come, and return how many of them are new."""
+    new_count = 0
+    for finding in findings:
+        reason = reason_for(finding)
+        if reason is None:
+            click.echo(finding)
+            new_count += 1
+        else:
+            click.echo(f"known {finding}\n    {reason}")
+    return new_count
 
 
 def replay(text: str) -> int:
@@ -56,7 +64,7 @@ def replay(text: str) -> int:
     except ValueError as error:
         raise click.UsageError(f"--recipe: {error}") from error
     try:
-        click.echo(f"the longest turn takes {longest_turn_ms(recipe):.0f} ms of processor time")
+        click.echo(f"the longest turn takes {longest_turn_ms(recipe):.0f} ms of CPU time")
         findings = check_all(recipe)
     except TooCostly as error:
         click.echo(f"unfinished: the recipe takes {error}; try a smaller N")
