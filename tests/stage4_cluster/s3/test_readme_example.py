@@ -8,18 +8,29 @@ import subprocess
 
 import pytest
 
+from fileserver.config import PORTS, local_cluster, with_s3
 from tests.support.clusters import ROOT, program_command
 from tests.support.ports import free_cluster
 from tests.support.processes import Process
 
 SECTION = (ROOT / "README.md").read_text().partition("## One server with S3")[2].partition("\n## ")[0]
+PORT = int(re.search(r"--port (\d+)", SECTION)[1])
 
 
 def adapted(block, port):
     """Replace the ports, the temporary directory and the paths of the programs."""
-    block = re.sub(r"\b7\d80\b", lambda number: str(int(number[0]) - 7080 + port), block)
+    block = re.sub(r"\b\d{4}\b", lambda number: str(int(number[0]) - PORT + port), block)
     block = block.replace("/tmp/", "./")
     return re.sub(r"bin/(\w+)", lambda program: shlex.join(program_command(program[1])), block)
+
+
+def ports_of(nodes, port):
+    servers = local_cluster(nodes=nodes, host="127.0.0.1", port=port).servers
+    return {getattr(with_s3(server), name).port for server in servers for name in PORTS}
+
+
+def test_the_server_can_run_beside_the_five():
+    assert not ports_of(1, PORT) & ports_of(5, 8080)
 
 
 @pytest.mark.slow
