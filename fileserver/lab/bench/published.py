@@ -20,7 +20,6 @@ from fileserver.lab.bench.measurements.mount import measure_rate
 from fileserver.lab.bench.measurements.recommended import measure_retained_writes
 from fileserver.lab.bench.measurements.rounds import MeasureOptions, fill, measure_cases
 from fileserver.lab.bench.scale_cases import Run
-from fileserver.lab.bench.scale_cases.objects import memory_per_object
 from fileserver.local_cluster.launcher import NotReady
 from fileserver.server.resources import quiet_snapshots
 from fileserver.store.tables.history.history import HISTORY_BYTES_DEFAULT
@@ -29,8 +28,6 @@ SERVERS: Final = 5
 _FEW_SERVERS: Final = 3
 _ROUNDS: Final = 3
 _ROUND_SECONDS: Final = 3
-_FIRST_OBJECTS: Final = 200_000
-_OBJECTS: Final = 600_000
 _QUIET_SECONDS: Final = 2.5 * quiet_snapshots.LOOK_US / 1e6
 """By then, an idle server has taken a snapshot, which leaves little log to replay."""
 _LARGE_FILE_MIB: Final = 768
@@ -98,23 +95,6 @@ def _failover(run: Run) -> Iterator[Figure]:
     yield Figure("pause of writes when the leader is killed", pause, _under_load(run.servers), is_headline=True)
 
 
-def _small_files(run: Run) -> Iterator[Figure]:
-    files = run.scaled(growth.MEMORY_FILES)
-    each_bytes = growth.memory_per_file(_options(run), files)
-    what = f"memory per file of {growth.MEMORY_FILE_BYTES // 1024} KiB, including its content"
-    yield Figure(what, f"{each_bytes / 1024:.2f} KiB", f"{files:,} files")
-
-
-def _packed_objects(run: Run) -> Iterator[Figure]:
-    first = run.scaled(_FIRST_OBJECTS)
-    total = run.scaled(_OBJECTS)
-    # The default history would still be filling up, although its memory doesn't depend on the number of objects.
-    with local_servers(1, run.directory / "data", history_bytes=MIB) as cluster:
-        each_bytes = memory_per_object(cluster, first, total, run.tell)
-    what = "memory per [packed](operations.md#packed-files) S3 object of 16 bytes"
-    yield Figure(what, f"{each_bytes:,.0f} bytes", f"during an upload, from {first:,} to {total:,} objects")
-
-
 def _startup(run: Run) -> Iterator[Figure]:
     load = attrs.evolve(WRITE_64.load, size_bytes=growth.MANY_FILES_BYTES, files=run.scaled(growth.MANY_FILES))
     with local_servers(_FEW_SERVERS, run.directory / "data") as cluster:
@@ -149,8 +129,6 @@ BENCHMARKS: Final[dict[str, Callable[[Run], Iterator[Figure]]]] = {
     "a secure cluster": _secure_cluster,
     "failover": _failover,
     "SQLite on a mount": _sqlite,
-    "memory of small files": _small_files,
-    "memory of packed objects": _packed_objects,
     "startup": _startup,
     "large files": _large_files,  # Last, because deleting gigabytes keeps the disk busy for a while.
 }

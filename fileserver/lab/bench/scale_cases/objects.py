@@ -68,7 +68,7 @@ def measure(run: Run) -> Iterator[Row]:
 
 
 def memory_per_object(
-    cluster: LocalCluster, first: int, total: int, tell: Callable[[str], None], *, size_bytes: int = _TINY_BYTES
+    cluster: LocalCluster, first: int, total: int, tell: Callable[[str], None], *, size_bytes: int
 ) -> float:
     """Return the bytes of memory that each object adds to the leader, once the first ones have filled its buffers."""
     leader = cluster.leader()
