@@ -34,10 +34,15 @@ class BulkSender:
     is_full: bool = attrs.field(default=False, init=False)
     """Whether data is refused until ``on_room``."""
 
+    @property
+    def queued_bytes(self) -> int:
+        """The size of the writes that the worker hasn't finished."""
+        return self._taken_bytes - self._sent_bytes
+
     def send_parts(self, parts: Sequence[Chunk]) -> int:
         """Send or queue some of the parts, which must never change, and return their size. Raises OSError."""
         size_bytes = sum(map(len, parts))
-        queued_bytes = self._taken_bytes - self._sent_bytes
+        queued_bytes = self.queued_bytes
         if queued_bytes >= QUEUED_BYTES_MAX and not self.is_full:
             self.is_full = True
             self._worker.submit(partial(self._worker.call_soon, self._report_room))

@@ -39,6 +39,12 @@ class LinkSender:
     _room: trio.lowlevel.ParkingLot = attrs.field(factory=trio.lowlevel.ParkingLot, init=False)
     """Wakes tasks that wait for room in the outbox."""
 
+    @property
+    def queued_bytes(self) -> int:
+        """How much waits for the network, in the outbox or in the worker's queue."""
+        worker_bytes = 0 if self._bulk is None else self._bulk.queued_bytes
+        return self.outbox.queued_bytes + worker_bytes
+
     def send(self, message: bytes, *, urgent: bool) -> bool:
         """Send a message now, or queue it. See :meth:`raftnode.network.transport.Transport.send`."""
         size_bytes = len(message)

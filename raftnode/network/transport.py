@@ -276,7 +276,7 @@ class Transport:
     def queued_bytes(self, to: int) -> int:
         """Return how many bytes of messages are queued for a peer, without those handed to the network."""
         peer = self._peers[to]
-        return sum(sender.outbox.queued_bytes for sender in (peer.main, *peer.lanes.values()))
+        return sum(sender.queued_bytes for sender in (peer.main, *peer.lanes.values()))
 
     async def wait_for_room(self, to: int, size_bytes: int) -> None:
         """Wait until a message of this size can be queued for a peer, or the peer isn't connected."""

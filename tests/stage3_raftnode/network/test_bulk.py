@@ -11,7 +11,7 @@ import trio
 from raftnode.eventloop.loop import EventLoop
 from raftnode.network import bulk_sending
 from raftnode.network.bulk_receiving import SMALL_BATCHES_MAX
-from raftnode.network.frames import BULK, FRAME_BYTES_MAX, frame_head
+from raftnode.network.frames import BULK, FRAME_BYTES_MAX, HEAD_BYTES, frame_head
 from raftnode.network.links import BULK_BYTES_MIN
 from raftnode.network.peer import TransportLimits
 from raftnode.network.sockets.os_network import OsNetwork, TcpLink
@@ -130,6 +130,17 @@ async def test_a_stalled_receiver_takes_bounded_memory_and_loses_nothing(connect
     monkeypatch.setattr(bulk_sending, "QUEUED_BYTES_MAX", 2 << 20)
     async with connected() as (sender, receiver):
         await expect(receiver, fill(sender))
+
+
+async def test_messages_that_wait_for_a_thread_count_as_queued(connected, monkeypatch):
+    async with connected() as (sender, receiver):
+        with monkeypatch.context() as patch:
+            patch.setattr(TcpLink, "send_parts", lambda *_: 0)
+            for _ in range(3):
+                sender.transport.send_in_background(2, LARGE)
+            assert sender.transport.queued_bytes(2) == 3 * (HEAD_BYTES + len(LARGE))
+        await expect(receiver, [LARGE] * 3)
+        await until(lambda: sender.transport.queued_bytes(2) == 0)
 
 
 @pytest.mark.parametrize("stopped", [0, 1], ids=["sender", "receiver"])
