@@ -2,6 +2,7 @@
 
 import asyncio
 
+from fileserver.client.core import retries
 from fileserver.gateway.s3.app import s3_upstreams
 from fileserver.gateway.upstreams import Principal
 from fileserver.model.commands import Delete, Write
@@ -11,7 +12,10 @@ UPLOADS = 16
 CONTENT = (b"." * 999 + b"\n") * 200
 
 
-def test_uploads_wait_neither_for_each_other_nor_delay_small_changes():
+def test_uploads_wait_neither_for_each_other_nor_delay_small_changes(monkeypatch):
+    # On a busy machine, the gateway would otherwise probe the silent script and drop connections to retry.
+    monkeypatch.setattr(retries, "PATIENCE_SECONDS", 60.0)
+
     async def main():
         servers = []
         arrivals = asyncio.Queue()
