@@ -15,6 +15,7 @@ from tests.stage5_evidence.simulation.scenarios.requests import delete, read
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 from tests.stage5_evidence.simulation.scenarios.test_uploads import (
     NEAR,
+    SIZE,
     Trickle,
     blobs_of,
     fill_disk,
@@ -114,6 +115,21 @@ def test_a_link_that_turns_slow_carries_nothing_twice_and_gets_no_more_pushes(cl
         assert ask.ok
         assert [message.kind for _, _, message in trickle.held] == expected
         assert not kinds_in(traffic)[Kind.REQUEST]
+
+
+@scenario(NEAR)
+def test_a_burst_of_pushes_on_links_that_turn_slow_reaches_each_server_once(cluster: Cluster) -> None:
+    leader, origin, _ = open_windows(cluster)
+    term = cluster.raft(leader).current_term
+    cluster.network.link_quality = LinkQuality(bytes_per_second=SIZE)
+    traffic = cluster.count()
+    asks = [cluster.ask(origin, upload(cluster, b"%d" % number)) for number in range(12)]
+    cluster.finish_asks(*asks, within_us=18 * SECOND_US)
+    cluster.wait_until_equal()
+    assert all(ask.ok for ask in asks)
+    assert kinds_in(traffic)[AHEAD] == len(asks)
+    assert max(traffic.bytes_to.values()) < (len(asks) + 1) * SIZE
+    assert cluster.raft(leader).current_term == term
 
 
 @scenario(NEAR)
