@@ -18,6 +18,7 @@ from fileserver.store.formats.survey import SnapshotSurvey
 from fileserver.store.queries.listings import readable_versions
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
+from fileserver.store.tables.history.history import History
 from fileserver.store.tables.kept.row import EDITED, KEPT
 from tests.stage1_fileserver.store.store_commands import (
     content_of_file,
@@ -238,3 +239,13 @@ def test_a_follower_needs_the_blobs_that_a_file_shares_with_an_open_staging() ->
         survey.feed(chunk)
     assert len([*survey.blobs]) == 20
     assert restored(store.snapshot()).lookup(NAME) == store.lookup(NAME)
+
+
+def test_the_history_stays_within_its_budget_while_a_growing_file_updates_its_header():
+    store, _ = store_with(MIB, history=History(MIB))
+    dice = random.Random(1)
+    for _ in range(100):
+        run(store, propose(commands.Append(NAME, dice.randbytes(1000), size_max=HUGE)))
+        run(store, patch(0, dice.randbytes(4)))
+    snapshot_bytes = sum(map(len, store.snapshot()))
+    assert snapshot_bytes < MIB // 2

@@ -187,6 +187,8 @@ class History(ChangeLog):
         if old and self.limit_bytes and self.replaced.records_details:
             attributes = shown_attributes(old.attributes, old.origin)
             self.replaced.add((old.version,), (None,), 0, (old.modified_us,), (attributes,))
+        if lineages.predecessors and new.size > start:
+            lineages.unshare_tail(name)
         if self._fits(new.size - start):
             number = lineages.of_file(name, new.content, start, self.next_version)
             charged_from = lineages.by_number[number].start

@@ -103,6 +103,17 @@ class LineageTable:
         if name is not None:
             self.current[name] = number
 
+    def unshare_tail(self, name: Name) -> None:
+        """Charge a file's last edited lineage for the loose piece at their common end, which an append will copy."""
+        current = self.current.get(name, 0)
+        number = self.predecessors.get(current)
+        if number is None:
+            return
+        edited = self.by_number[number]
+        tail = pieces_of(self.by_number[current].content)[-1]
+        if type(tail) is bytes and tail == pieces_of(edited.content)[-1]:
+            self.replace(number, edited._replace(own_bytes=edited.own_bytes + len(tail)))
+
     def remove(self, number: int) -> None:
         """Drop a lineage, and the edited lineages before it."""
         while number:
