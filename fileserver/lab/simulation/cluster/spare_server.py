@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import count
-from typing import Final
+from typing import Final, NamedTuple
 
 from fileserver.lab.simulation.cluster.server import AnyConnection
 from fileserver.lab.simulation.cluster.simulated_time import Action, Loop
+from fileserver.model.blobs import Blob
 from fileserver.server.alone import AloneBackend
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.service.service import Service
@@ -17,6 +18,14 @@ from fileserver.store.tables.history.history import History
 
 _TURN_US: Final = 100
 _FIRST_DATE_US: Final = 1_600_000_000_000_000
+
+
+class DiskImage(NamedTuple):
+    """An earlier state of a server."""
+
+    snapshot: Sequence[bytes]
+    blobs: Sequence[Blob]
+    """The snapshot only refers to these."""
 
 
 class SpareServer:
@@ -28,16 +37,18 @@ class SpareServer:
     server_id = 0
 
     def __init__(
-        self, loop: Loop, history_bytes: int, max_file_bytes: int, cluster_version: int, snapshot: Sequence[bytes] = ()
+        self, loop: Loop, history_bytes: int, max_file_bytes: int, cluster_version: int, image: DiskImage | None = None
     ) -> None:
-        """Begin with a snapshot, or without files."""
+        """Begin with an image, or without files."""
         self.store: Final = Store(History(history_bytes, 20))
-        if snapshot:
+        if image is not None:
             self.store.upgrade(cluster_version)
             restore = self.store.begin_restore()
-            for chunk in snapshot:
+            for chunk in image.snapshot:
                 restore.feed(chunk)
             restore.finish()
+            for blob in image.blobs:
+                self.store.sealer.table.open(blob.id).blocks = blob.blocks.copy()
         self._loop: Final = loop
         self._max_file_bytes: Final = max_file_bytes
         self._is_woken = False
@@ -77,11 +88,16 @@ class SpareServer:
             self.disconnect(connection)
             client(b"")
 
-    def rolled_back(self, snapshot: Sequence[bytes]) -> SpareServer:
-        """Disconnect all clients, and return a successor that starts from an earlier snapshot."""
+    def take_image(self) -> DiskImage:
+        """Return the current state, for `rolled_back`."""
+        table = self.store.sealer.table
+        return DiskImage([*self.store.snapshot()], [*map(table.open, table.ids())])
+
+    def rolled_back(self, image: DiskImage) -> SpareServer:
+        """Disconnect all clients, and return a successor that starts from an earlier image."""
         self.reset_connections()
         store = self.store
-        return SpareServer(self._loop, store.history.limit_bytes, self._max_file_bytes, store.cluster_version, snapshot)
+        return SpareServer(self._loop, store.history.limit_bytes, self._max_file_bytes, store.cluster_version, image)
 
     def receive_from_client(self, connection: AnyConnection, data: bytes) -> None:
         """Handle data from a client."""

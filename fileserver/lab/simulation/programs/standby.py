@@ -18,7 +18,7 @@ from fileserver.config import Address
 from fileserver.lab.simulation.checks.file_state import FileState
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.server import SimulatedServer
-from fileserver.lab.simulation.cluster.spare_server import SpareServer
+from fileserver.lab.simulation.cluster.spare_server import DiskImage, SpareServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
 from fileserver.lab.simulation.programs.standby_changes import (
@@ -91,7 +91,7 @@ class StandbyProgram(Program):
         self._use_target(SpareServer(environment.loop, history_bytes, options.max_file_bytes, version))
         self._samples.clear()
         self._work: dict[bytes, _Work] = {}
-        self._snapshot: list[bytes] = []
+        self._image: DiskImage | None = None
         self._disturbed_at = 0.0
         """Reports about earlier times can't know of the latest failover or rollback."""
 
@@ -167,12 +167,12 @@ class StandbyProgram(Program):
         events = self._environment.events
         if rng.random() < 0.3:
             self._target.reset_connections()
-        if self._snapshot and rng.random() < 0.5:
-            self._use_target(self._target.rolled_back(self._snapshot))
+        if self._image and rng.random() < 0.5:
+            self._use_target(self._target.rolled_back(self._image))
             self._disturbed_at = self._driver.lease_time()
             events["standby rollbacks"] += 1
         elif self._has_record and not self._target.store.is_halfway:
-            self._snapshot = [*self._target.store.snapshot()]
+            self._image = self._target.take_image()
         name = rng.choice(self._lasting_copies())
         if self._has_record and rng.random() < 0.4:
             await self._change(target, rng.choice(harmless_sequences(name, self._prefix + b"temporary")))
