@@ -182,3 +182,5 @@ REVOCATIONS_RECORDED_SINCE: Final = 9
 """The store remembers the hashes of revoked secrets (:mod:`fileserver.model.revocations`)."""
 EMPTY_PERMISSIONS_SINCE: Final = 9
 """A change of a user can remove all of its permissions."""
+COPIED_TAILS_CHARGED_SINCE: Final = 9
+"""The history charges a patched version for the last piece that it stops sharing at the next append."""

@@ -54,6 +54,7 @@ from fileserver.model.rule_set import RuleSet, skipped_between
 from fileserver.model.schema import fingerprint_of
 from fileserver.model.versions import (
     BLOBS_SINCE,
+    COPIED_TAILS_CHARGED_SINCE,
     DATE_TABLE_SINCE,
     HISTORY_DETAILS_SINCE,
     LIFECYCLES_EXTEND_UPLOADS_SINCE,
@@ -289,6 +290,7 @@ class Store(State):
             forget_removed_blobs(self.history)
         self.cluster_version = cluster_version
         self.history.replaced.records_details = cluster_version >= HISTORY_DETAILS_SINCE
+        self.history.charges_copied_tails = cluster_version >= COPIED_TAILS_CHARGED_SINCE
         self.kept.upgrade(cluster_version)
         self.users.cluster_version = cluster_version
         self.meter.is_enforced = cluster_version >= METERED_WORK_SINCE

@@ -93,7 +93,7 @@ class SnapshotSizes:
         table = store.table
         rough_bytes = store.version * _UNMEASURED_CHANGE_BYTES + store.history.slots_bytes + store.clients.size_bytes
         rough_bytes += table.content_bytes + table.changed_metadata_bytes + self._blobs.writer.sealed_bytes
-        rough_bytes += store.stagings.added_bytes + store.multipart.loose_bytes
+        rough_bytes += store.stagings.added_bytes + store.multipart.loose_bytes + store.history.uncharged_bytes
         return rough_bytes + store.unshared_bytes + store.history.lineages.edited_bytes
 
     def measure(self) -> StateMeasures:
@@ -115,7 +115,8 @@ class SnapshotSizes:
     def _repeated(self) -> tuple[int, ...]:
         """Return totals of what a snapshot saves in addition to the history's writes, which the log accounts for."""
         store = self._store
-        return 2 * store.table.changed_metadata_bytes, store.kept.resident_bytes, store.unshared_bytes
+        unshared_bytes = store.unshared_bytes + store.history.uncharged_bytes
+        return 2 * store.table.changed_metadata_bytes, store.kept.resident_bytes, unshared_bytes
 
     def _totals(self) -> tuple[int, ...]:
         """Return totals that grow with a snapshot: for the files, and for the history, which shares much content.

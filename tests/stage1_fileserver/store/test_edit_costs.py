@@ -241,11 +241,21 @@ def test_a_follower_needs_the_blobs_that_a_file_shares_with_an_open_staging() ->
     assert restored(store.snapshot()).lookup(NAME) == store.lookup(NAME)
 
 
-def test_the_history_stays_within_its_budget_while_a_growing_file_updates_its_header():
-    store, _ = store_with(MIB, history=History(MIB))
+def snapshot_bytes_after_growing_with_a_header(store):
     dice = random.Random(1)
+    run(store, write(NAME, as_content(dice.randbytes(MIB))))
     for _ in range(100):
-        run(store, propose(commands.Append(NAME, dice.randbytes(1000), size_max=HUGE)))
         run(store, patch(0, dice.randbytes(4)))
-    snapshot_bytes = sum(map(len, store.snapshot()))
-    assert snapshot_bytes < MIB // 2
+        for name in (NAME, NAME, b"unpatched"):
+            run(store, propose(commands.Append(name, dice.randbytes(500), size_max=HUGE)))
+    return sum(map(len, store.snapshot()))
+
+
+def test_the_history_stays_within_its_budget_while_a_growing_file_updates_its_header():
+    assert snapshot_bytes_after_growing_with_a_header(new_store(History(MIB))) < MIB // 2
+
+
+def test_at_version_8_the_reserve_learns_what_such_a_file_adds_to_the_history():
+    store = new_store(History(MIB), cluster_version=8)
+    snapshot_bytes = snapshot_bytes_after_growing_with_a_header(store)
+    assert snapshot_bytes - MIB // 2 < store.history.uncharged_bytes < snapshot_bytes

@@ -62,6 +62,9 @@ class History(ChangeLog):
     transactions: TransactionBounds = attrs.field(factory=TransactionBounds, init=False)
     purged: dict[int, int] = attrs.field(factory=dict, init=False)
     """Purged versions, which readers must not see. Each maps to the `next_version` at the time of its purge."""
+    charges_copied_tails: bool = attrs.field(default=False, init=False)
+    uncharged_bytes: int = attrs.field(default=0, init=False)
+    """Sums the copied tails that earlier cluster versions don't charge, for the reserve. Not part of snapshots."""
 
     @property
     def small_bytes(self) -> int:
@@ -188,7 +191,7 @@ class History(ChangeLog):
             attributes = shown_attributes(old.attributes, old.origin)
             self.replaced.add((old.version,), (None,), 0, (old.modified_us,), (attributes,))
         if lineages.predecessors and new.size > start:
-            lineages.unshare_tail(name)
+            self._charge_copied_tail(name)
         if self._fits(new.size - start):
             number = lineages.of_file(name, new.content, start, self.next_version)
             charged_from = lineages.by_number[number].start
@@ -197,6 +200,19 @@ class History(ChangeLog):
             uncharged = lineages.by_number[current]._replace(content=new.content, start=new.size, end=new.size)
             lineages.replace(current, uncharged)
         self._add(OneChange(name, _APPEND, clock_us, client, new.deadline_us, start, new.size, lineage=number))
+
+    def _charge_copied_tail(self, name: Name) -> None:
+        """Charge the version before a file's last patch for their common last piece, which an append has copied."""
+        lineages = self.lineages
+        number = lineages.predecessors.get(lineages.current.get(name, 0))
+        if number is None:
+            return
+        tail_bytes = lineages.shared_tail_bytes(number)
+        if not self.charges_copied_tails:
+            self.uncharged_bytes += tail_bytes
+        elif tail_bytes:
+            edited = lineages.by_number[number]
+            lineages.replace(number, edited._replace(own_bytes=edited.own_bytes + tail_bytes))
 
     def add_edit(self, name: Name, old: File, new: File, own_bytes: int, clock_us: int, client: bytes) -> None:
         """Add a change that has left some of a file's content. Only the old version holds ``own_bytes``."""

@@ -103,16 +103,12 @@ class LineageTable:
         if name is not None:
             self.current[name] = number
 
-    def unshare_tail(self, name: Name) -> None:
-        """Charge a file's last edited lineage for the loose piece at their common end, which an append will copy."""
-        current = self.current.get(name, 0)
-        number = self.predecessors.get(current)
-        if number is None:
-            return
+    def shared_tail_bytes(self, number: int) -> int:
+        """Return the size of the loose piece that an edited lineage and its successor both end in, or 0."""
         edited = self.by_number[number]
-        tail = pieces_of(self.by_number[current].content)[-1]
-        if type(tail) is bytes and tail == pieces_of(edited.content)[-1]:
-            self.replace(number, edited._replace(own_bytes=edited.own_bytes + len(tail)))
+        tail = pieces_of(edited.content)[-1]
+        later_tail = pieces_of(self.by_number[edited.successor].content)[-1]
+        return len(tail) if type(tail) is bytes and tail == later_tail else 0
 
     def remove(self, number: int) -> None:
         """Drop a lineage, and the edited lineages before it."""
