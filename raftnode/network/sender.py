@@ -89,7 +89,7 @@ class LinkSender:
             self.work.unpark_all()
 
     def _send_parts_now(self, link: Link, parts: Sequence[Chunk]) -> None:
-        """Do the same for a frame in several parts."""
+        """Send a frame in several parts directly, and put the unsent rest into the empty outbox."""
         try:
             sent_bytes = (self._bulk or link).send_parts(parts)
         except OSError:

@@ -195,7 +195,7 @@ class BlobDistributor:
             if not self._has_timer:  # Any timer is due before this spread is forgotten.
                 self._ends_changed.notify_all()
             spread = self._spreads[ids] = _Spread(origin, now_us, now_us + FORGOTTEN_US, self._exchange.advances)
-            if counts_origin:  # It waits for its own flush before it proposes, so asking it would waste a round trip.
+            if counts_origin:  # The origin flushes before it proposes, so asking it would waste a round trip.
                 spread.holders.add(origin)
             self._receiver.obtain(ids, FirstPeer(origin), partial(self._obtained, ids), partial(self._offer, ids))
         elif not spread.has_majority:
