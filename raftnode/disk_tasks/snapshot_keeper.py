@@ -95,7 +95,8 @@ WRITE_BYTES = 1 << 20
 """About how much is written at once."""
 UNMEASURED_LOG_BYTES_MAX = RESERVE_BYTES // 16
 """After this much log, the reserve is sized again. Until then, its margin for changes in flight covers the growth."""
-EMPTY_SNAPSHOT_BYTES = 1024
+LAYOUT_BYTES = 16 << 10
+"""For a snapshot's headers, and for growth in steps: one change can add a column to all the rows of its chunk."""
 
 
 class StateMeasures(NamedTuple):
@@ -198,7 +199,7 @@ class SnapshotKeeper:
         repeated_bytes: int = sum(max(growth, 0) for growth in map(sub, measures.repeated, covered.repeated))
         unlogged_bytes = max(grown_bytes - logged_bytes, repeated_bytes) + self.count_uncovered_changes() * CHANGE_BYTES
         margin_bytes = 2 * unlogged_bytes + measures.shared_bytes
-        estimated_bytes = EMPTY_SNAPSHOT_BYTES + self._snapshot_bytes + logged_bytes + margin_bytes
+        estimated_bytes = LAYOUT_BYTES + self._snapshot_bytes + logged_bytes + margin_bytes
         reserve = self._storage.reserve
         reserve.holds_second = not self._snapshot_bytes
         reserve.margin_bytes = margin_bytes

@@ -116,7 +116,7 @@ class SnapshotSizes:
         """Return totals of what a snapshot saves in addition to the history's writes, which the log accounts for."""
         store = self._store
         unshared_bytes = store.unshared_bytes + store.history.uncharged_bytes
-        return 2 * store.table.changed_metadata_bytes, store.kept.resident_bytes, unshared_bytes
+        return 2 * store.table.changed_metadata_bytes, store.kept.name_bytes, store.kept.resident_bytes, unshared_bytes
 
     def _totals(self) -> tuple[int, ...]:
         """Return totals that grow with a snapshot: for the files, and for the history, which shares much content.

@@ -281,6 +281,8 @@ class FileTable:
             total, new_bytes = total_and_size_of(new, skipped=old) if new else (0, 0)
         self.metadata_bytes += new_bytes - old_bytes
         self.changed_metadata_bytes += old_bytes + new_bytes
+        if not old:  # A snapshot may list the attributes under a second copy of the name.
+            self.changed_metadata_bytes += len(name)
         self.digest += fingerprint_of_details(name, total - old_total)
         if not has_many:
             return tuple(map(shared_attribute, new))
