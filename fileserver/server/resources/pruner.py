@@ -82,7 +82,8 @@ def pruner_for(service: Service, node: Node, runtime: Runtime, date: ClusterDate
     """Return the pruner of a server in a cluster."""
 
     def is_leader() -> bool:
-        return node.is_up_to_date_leader
+        # Until the others have reported their clocks, a batch would carry this server's date, which may be wrong.
+        return node.is_up_to_date_leader and date.is_known
 
     execute = partial(execute_batch, node, runtime)
     return Pruner(service.store, service.scheduler, execute, runtime.sleep, is_leader, service.clock_us, date)
