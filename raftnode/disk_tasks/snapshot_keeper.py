@@ -95,8 +95,10 @@ WRITE_BYTES = 1 << 20
 """About how much is written at once."""
 UNMEASURED_LOG_BYTES_MAX = RESERVE_BYTES // 16
 """After this much log, the reserve is sized again. Until then, its margin for changes in flight covers the growth."""
-LAYOUT_BYTES = 16 << 10
-"""For a snapshot's headers, and for growth in steps: one change can add a column to all the rows of its chunk."""
+EMPTY_SNAPSHOT_BYTES = 1024
+STEP_FRACTION = 16
+STEP_BYTES_MAX = 16 << 10
+"""A snapshot can grow in a step, because one change may alter the encoding of its whole chunk."""
 
 
 class StateMeasures(NamedTuple):
@@ -199,7 +201,8 @@ class SnapshotKeeper:
         repeated_bytes: int = sum(max(growth, 0) for growth in map(sub, measures.repeated, covered.repeated))
         unlogged_bytes = max(grown_bytes - logged_bytes, repeated_bytes) + self.count_uncovered_changes() * CHANGE_BYTES
         margin_bytes = 2 * unlogged_bytes + measures.shared_bytes
-        estimated_bytes = LAYOUT_BYTES + self._snapshot_bytes + logged_bytes + margin_bytes
+        step_bytes = min(self._snapshot_bytes // STEP_FRACTION, STEP_BYTES_MAX)
+        estimated_bytes = EMPTY_SNAPSHOT_BYTES + self._snapshot_bytes + step_bytes + logged_bytes + margin_bytes
         reserve = self._storage.reserve
         reserve.holds_second = not self._snapshot_bytes
         reserve.margin_bytes = margin_bytes
