@@ -596,8 +596,8 @@ async def test_a_snapshot_waits_until_an_entry_is_applied_completely(
     monkeypatch.setattr(Replica, "snapshot", snapshot_of_whole)
     async with open_cluster(3, snapshot_log_bytes=500) as cluster:
         server = cluster.running[0]
-        for first in range(1, 200, 10):
-            await server.append(*numbered(10, b"item", first))
+        for start in range(1, 200, 10):
+            await server.append(*numbered(10, b"item", start))
         await cluster.settle()
         assert set(steps.values()) == {6}
         await cluster.until(lambda: all(each.has_said("snapshot made") for each in cluster.running))
