@@ -31,6 +31,10 @@ from tests.support.clusters import Mount
 from tests.support.effort import examples
 from tests.support.running_clock import RunningClock
 
+# Failed assertions in the helpers for each subject show their values, as those in tests do.
+_SUBJECTS = {path.parent.name for path in Path(__file__).parent.glob("support/*/*.py")}
+pytest.register_assert_rewrite(*(f"tests.support.{subject}" for subject in _SUBJECTS))
+
 # The same examples in every run, so that a failure is a finding of the change under test and not of the dice. No
 # deadline: the suite shares its cores with five-server clusters.
 settings.register_profile(

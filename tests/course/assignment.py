@@ -32,6 +32,7 @@ COPIED = (
     "tests/stage2_statemachine/harness.py",
     "tests/stage2_statemachine/simulated.py",
     *(f"tests/stage5_evidence/simulation/scenarios/{name}.py" for name in _SCENARIOS),
+    "tests/support/simulation/log_size.py",
 )
 _IGNORED = "/.venv\n/.venv.lock\n/.venv-quintet\n/data/\n/*.html\n__pycache__/\n"
 _WIDTH = 120

@@ -130,7 +130,7 @@ def test_a_new_field_of_fates_appears_in_every_front_end(source: Path, tmp_path:
 
 NEW_FIELDS = """
 import json
-from tests.stage1_fileserver.store.store_commands import append, new_store, propose, rename, restored, run, write
+from tests.support.store.commands import append, new_store, propose, rename, restored, run, write
 from fileserver.model.commands import SetUser
 from fileserver.protocol.details import encode_entry
 

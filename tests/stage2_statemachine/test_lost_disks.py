@@ -26,9 +26,9 @@ from tests.stage2_statemachine.states import (
     server,
     step,
 )
-from tests.stage2_statemachine.test_random_faults import OPTIONS as SMALL_LIMITS
-from tests.stage2_statemachine.test_random_faults import disturb, recover, weather_of, work
 from tests.support.effort import first
+from tests.support.raft.random_faults import OPTIONS as SMALL_LIMITS
+from tests.support.raft.random_faults import disturb, recover, weather_of, work
 
 TWO = Configuration(voters=(1, 2))
 FOUR = Configuration(voters=(1, 2, 3, 4))

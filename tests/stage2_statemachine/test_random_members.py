@@ -9,8 +9,8 @@ import pytest
 
 from statemachine.interface.configuration import Configuration
 from tests.stage2_statemachine.harness import MS, Cluster
-from tests.stage2_statemachine.test_random_faults import OPTIONS, disturb, recover, weather_of, work
 from tests.support.effort import first
+from tests.support.raft.random_faults import OPTIONS, disturb, recover, weather_of, work
 
 pytestmark = pytest.mark.no_cover
 

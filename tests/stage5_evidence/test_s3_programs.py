@@ -14,6 +14,7 @@ import pytest
 from fileserver.client import Client
 from fileserver.testing import cluster
 from tests.support.clusters import ROOT
+from tests.support.markers import needs
 from tests.support.processes import Process
 from tests.support.programs import awaited
 from tests.support.s3_clients import s3_client
@@ -31,11 +32,6 @@ terraform {
   }
 }
 """
-
-
-def needs(*programs):
-    missing = [each for each in programs if not shutil.which(each, path=PATH)]
-    return pytest.mark.skipif(bool(missing), reason=", ".join(f"{each} isn't installed" for each in missing))
 
 
 @pytest.fixture
@@ -158,7 +154,7 @@ def postgres():
                 server.wait()
 
 
-@needs("barman-cloud-backup", "initdb")
+@needs("barman-cloud-backup", "initdb", path=PATH)
 def test_barman_backs_up_and_restores_with_aes256(run, s3, postgres, tmp_path):
     s3.create_bucket(Bucket="barman")
     place = "--endpoint-url $AWS_ENDPOINT_URL s3://barman main"

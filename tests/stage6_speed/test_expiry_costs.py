@@ -10,9 +10,9 @@ import pytest
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.store import EXPIRED_AT_ONCE, Store
 from fileserver.store.tables.history.history import History
-from tests.stage1_fileserver.store.store_commands import SECOND_US, new_store, quota, restored, run, write
-from tests.stage1_fileserver.store.test_kept_versions import keep
 from tests.stage6_speed.counting import lines_run
+from tests.support.store.commands import SECOND_US, new_store, quota, restored, run, write
+from tests.support.store.retention import keep
 
 FILES = 3000
 

@@ -13,9 +13,9 @@ from typing import Final
 
 import pytest
 
-from tests.project.deploy.test_deployment import DEPLOY, ROOT
-from tests.project.deploy.test_secure_containers import header_lines
+from tests.support.checkouts import ROOT
 from tests.support.container_machines import ContainerMachine
+from tests.support.deployment.manifests import DEPLOY, header_lines
 
 DIRECTORY: Final = os.environ.get("QUINTET_MACHINES")
 MARKS: Final = [

@@ -16,8 +16,8 @@ import pytest
 import yaml
 
 from fileserver.client import Client, DeniedError
-from tests.project.deploy.test_deployment import DEPLOY, local_command, objects
 from tests.support.clusters import program_environment
+from tests.support.deployment.manifests import DEPLOY, local_command, objects
 from tests.support.standalone import standalone_server
 
 pytestmark = pytest.mark.full

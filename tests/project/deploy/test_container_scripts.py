@@ -13,8 +13,8 @@ import pytest
 
 from fileserver.client import Client
 from fileserver.server.directory import pidfile
-from tests.project.deploy.test_deployment import DEPLOY
 from tests.support.clusters import END_SECONDS, program_command, program_environment
+from tests.support.deployment.manifests import DEPLOY
 from tests.support.mounts import is_mounted, require_mounts, until
 from tests.support.processes import Process
 from tests.support.standalone import standalone_server

@@ -4,61 +4,40 @@ from __future__ import annotations
 
 import configparser
 import json
-import os
 import re
 import shlex
 import subprocess
 import sys
-import tomllib
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-import attrs
 import pytest
 import yaml
 
 from fileserver.client import Client
 from fileserver.config import load_config, parse_config
-from tests.support.clusters import program_command, program_environment
+from tests.support.checkouts import ROOT
+from tests.support.clusters import program_environment
+from tests.support.deployment.manifests import (
+    DEPLOY,
+    PROBE,
+    Deployment,
+    Server,
+    instruction,
+    kubernetes,
+    local_command,
+    loopback,
+    objects,
+)
 from tests.support.processes import Process
 from tests.support.programs import awaited
 
 pytestmark = pytest.mark.full
 
-ROOT: Final = Path(__file__).resolve().parents[3]
-DEPLOY: Final = ROOT / "deploy"
 ALL_INTERFACES: Final = "*"
-PROBE: Final = "from urllib.request import urlopen; urlopen({!r}, timeout=4)"
-
-
-@attrs.frozen
-class Server:
-    """How one server runs."""
-
-    host: str
-    """What the others call it."""
-    command: list[str]
-    config_file: str
-    directory: str
-    healthy: list[str]
-    """A command that succeeds when the server is healthy. It uses 127.0.0.1."""
-
-
-@attrs.frozen
-class Deployment:
-    config: str
-    """The content of ``cluster.json``."""
-    servers: list[Server]
-
-
-def instruction(name: str) -> list[str]:
-    """Return the command in an instruction of the Containerfile."""
-    text = (DEPLOY / "container/Containerfile").read_text().replace("\\\n", "")
-    (command,) = re.findall(rf"^{name}\b[^\[\n]*(\[.*\])$", text, re.MULTILINE)
-    return json.loads(command)
 
 
 def systemd() -> Deployment:
@@ -91,51 +70,6 @@ def compose() -> Deployment:
         command = [*instruction("ENTRYPOINT"), *shlex.split(service["command"])]
         servers.append(Server(name, command, config["target"], volume.partition(":")[2], healthy))
     return Deployment((DEPLOY / "compose" / document["configs"][config["source"]]["file"]).read_text(), servers)
-
-
-def objects() -> dict[tuple[str, str], dict[str, Any]]:
-    """Return the objects for Kubernetes by kind and name."""
-    documents = yaml.safe_load_all((DEPLOY / "kubernetes/quintet.yml").read_text())
-    return {(each["kind"], each["metadata"]["name"]): each for each in documents}
-
-
-def kubernetes() -> Deployment:
-    stateful_set = objects()["StatefulSet", "quintet"]
-    spec = stateful_set["spec"]
-    pod = spec["template"]["spec"]
-    (container,) = pod["containers"]
-    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
-    (volume,), (claim,) = pod["volumes"], spec["volumeClaimTemplates"]
-    ((file, config),) = objects()["ConfigMap", volume["configMap"]["name"]]["data"].items()
-    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
-    ready = container["readinessProbe"]["httpGet"]
-    healthy = [sys.executable, "-c", PROBE.format(f"http://127.0.0.1:{ports[ready['port']]}{ready['path']}")]
-    servers = []
-    for ordinal in range(spec["ordinals"]["start"], spec["ordinals"]["start"] + spec["replicas"]):
-        fields = {"metadata.labels['apps.kubernetes.io/pod-index']": str(ordinal)}
-        command = [*instruction("ENTRYPOINT"), *container["args"]]
-        for variable in container["env"]:
-            value = fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
-            command = [argument.replace(f"$({variable['name']})", value) for argument in command]
-        host = f"{stateful_set['metadata']['name']}-{ordinal}.{spec['serviceName']}"
-        servers.append(
-            Server(host, command, f"{mounts[volume['name']]}/{file}", mounts[claim["metadata"]["name"]], healthy)
-        )
-    return Deployment(config, servers)
-
-
-def loopback(number: int) -> str:
-    """Return an address at which other runs of these tests can use the same ports."""
-    return f"127.{os.getpid() % 254 + 1}.{os.getpid() // 254 % 256}.{number}"
-
-
-def local_command(command: list[str], replacements: dict[str, str]) -> list[str]:
-    """Return the command line for this checkout."""
-    scripts = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"]
-    program, *arguments = command
-    return program_command(
-        scripts[program].partition(":")[2], *(replacements.get(argument, argument) for argument in arguments)
-    )
 
 
 def succeeds(command: list[str]) -> bool:

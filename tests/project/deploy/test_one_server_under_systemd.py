@@ -9,13 +9,22 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.project.deploy import test_under_systemd
-from tests.project.deploy.test_under_systemd import MakeMachines, blocks, copy_files, printed, refusal, show
+import pytest
+
+from tests.support.deployment.machines import (
+    MakeMachines,
+    copy_files,
+    needs_machines,
+    printed,
+    refusal,
+    show,
+)
+from tests.support.deployment.machines import make_machines as make_machines  # noqa: PLC0414 - a fixture
+from tests.support.deployment.manual import blocks
 from tests.support.public_clients import NAME, PublicCa, Visitor
 from tests.support.systemd_machines import ROOT, Machine
 
-pytestmark = test_under_systemd.pytestmark
-make_machines = test_under_systemd.make_machines
+pytestmark = [pytest.mark.evidence, needs_machines, pytest.mark.timeout(0)]
 CHECK = "quintet-fileserver --dir /var/lib/quintet --check-config"
 CONFIG = "/var/lib/quintet/cluster.json"
 LINEAGE = f"/etc/letsencrypt/live/{NAME}"

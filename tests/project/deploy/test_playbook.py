@@ -17,12 +17,14 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.project.deploy import test_under_systemd
-from tests.project.deploy.test_under_systemd import BACKUP, MOUNT, OPERATOR, copy_files, manual, printed, show, voters
+import pytest
+
+from tests.support.deployment.machines import DIRECTORY, copy_files, needs_machines, printed, show, voters
+from tests.support.deployment.machines import make_machines as make_machines  # noqa: PLC0414 - a fixture
+from tests.support.deployment.manual import BACKUP, MOUNT, OPERATOR, manual
 from tests.support.systemd_machines import ENVIRONMENT, ROOT, Machine, sh
 
-pytestmark = test_under_systemd.pytestmark
-make_machines = test_under_systemd.make_machines
+pytestmark = [pytest.mark.evidence, needs_machines, pytest.mark.timeout(0)]
 
 APPLICATION = """
 import sys, botocore.session
@@ -44,7 +46,7 @@ class Playbook:
         self.variables = {f"vault_{name}": secrets.token_hex(20) for name in ("admin_token", "shop_key", "reports_key")}
         self.output = ""
         self._directory = directory
-        environment = Path(test_under_systemd.DIRECTORY, "ansible").resolve()
+        environment = Path(DIRECTORY, "ansible").resolve()
         self._program = environment / "bin/ansible-playbook"
         if not self._program.exists():
             sh(sys.executable, "-m", "venv", "--without-pip", environment)

@@ -12,12 +12,11 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-import yaml
 
 from fileserver.client import Client, DeniedError, TlsFiles
 from fileserver.server.monitoring.health_check import urlopen
-from tests.project.deploy.test_deployment import DEPLOY, instruction, local_command, loopback
 from tests.support.clusters import program_command, program_environment
+from tests.support.deployment.manifests import DEPLOY, documents, header_lines, instruction, local_command, loopback
 from tests.support.processes import Process
 from tests.support.programs import awaited, invoke, one_line
 
@@ -36,19 +35,9 @@ inside() {
 """What is left of both programs if the containers are running processes."""
 
 
-def documents(path: str) -> list[dict[str, Any]]:
-    return [*yaml.safe_load_all((DEPLOY / path).read_text())]
-
-
 def container_of(objects: list[dict[str, Any]]) -> dict[str, Any]:
     (container,) = objects[-1]["spec"]["template"]["spec"]["containers"]
     return container
-
-
-def header_lines(path: Path) -> list[str]:
-    """Return the indented blocks of the comment with which a file begins."""
-    blocks = re.findall(r"(?m)(?:^#   .*\n)+", path.read_text().partition("\n\n")[0] + "\n")
-    return [re.sub(r"(?m)^#   ", "", block) for block in blocks]
 
 
 class Containers(ExitStack):

@@ -28,8 +28,8 @@ from tests.project.deploy.runtimes import (
     orders,
     until,
 )
-from tests.project.deploy.test_secure_containers import documents
 from tests.support.container_machines import ContainerMachine, container_machine
+from tests.support.deployment.manifests import documents
 
 pytestmark = [
     *MARKS,

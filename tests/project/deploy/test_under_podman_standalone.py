@@ -15,7 +15,7 @@ from typing import Final
 import boto3
 
 from tests.project.deploy.runtimes import DIRECTORY, MARKS, guide, instructions
-from tests.project.deploy.test_deployment import ROOT
+from tests.support.checkouts import ROOT
 from tests.support.container_machines import ContainerMachine, container_machine
 from tests.support.systemd_machines import ENVIRONMENT
 

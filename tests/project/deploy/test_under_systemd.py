@@ -7,34 +7,33 @@ Each test begins with new machines. Those of the last one keep their disks; see 
 
 from __future__ import annotations
 
-import fcntl
 import json
-import os
 import re
 import shlex
 import subprocess
-from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
 import pytest
 
-from tests.project.deploy.test_secure_containers import header_lines
+from tests.support.deployment.machines import (
+    MakeMachines,
+    copy_files,
+    needs_machines,
+    printed,
+    refusal,
+    show,
+    voters,
+)
+from tests.support.deployment.machines import make_machines as make_machines  # noqa: PLC0414 - a fixture
+from tests.support.deployment.manifests import header_lines
+from tests.support.deployment.manual import BACKUP, MOUNT, OPERATOR, blocks, manual
 from tests.support.processes import Process
-from tests.support.systemd_machines import ENVIRONMENT, ROOT, Machine, Site, sh, until
+from tests.support.systemd_machines import ENVIRONMENT, ROOT, Machine, sh, until
 
-DIRECTORY: Final = os.environ.get("QUINTET_MACHINES")
-pytestmark = [
-    pytest.mark.evidence,
-    pytest.mark.skipif(not DIRECTORY, reason="QUINTET_MACHINES isn't set"),
-    pytest.mark.timeout(0),
-]
-MakeMachines = Callable[..., list[Machine]]
-BACKUP: Final = "sudo quintet-fs backup --into /backups/quintet --keep 30 --service"
-MOUNT: Final = "sudo quintet-fs mount shop/ /mnt/shop --service"
+pytestmark = [pytest.mark.evidence, needs_machines, pytest.mark.timeout(0)]
 RESTORE: Final = "sudo quintet-fs restore /backups/quintet/latest --only shop/"
-OPERATOR: Final = "quintet-fs --user operator"
 HEALTHY: Final = "quintet.service is running and healthy"
 LOAD: Final = """
 import sys, threading
@@ -49,47 +48,6 @@ while stop.is_alive():
         assert client.read("shop/count").content == b"%d" % count
 """
 """A program that connects anew for each change, so that it sees every certificate and token."""
-
-
-@pytest.fixture
-def make_machines() -> Iterator[MakeMachines]:
-    site, made = Site(DIRECTORY), []
-
-    def make(count: int, *, installed: bool = True) -> list[Machine]:
-        made.extend(Machine(site, number) for number in range(1, count + 1))
-        for machine in made:
-            machine.start()
-        with ThreadPoolExecutor(2) as threads:
-            line = f"umask 077; cd quintet; {manual('sudo bin/install')}"
-            [*threads.map(lambda machine: machine.run(line), made if installed else ())]
-        return made
-
-    site.directory.mkdir(exist_ok=True)
-    with (site.directory / "lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # The tests share the machines' names.
-        site.remove()
-        site.prepare()
-        yield make
-        for machine in made:
-            machine.kill()
-
-
-def manual(line: str) -> str:
-    """Return a line, after checking that the manual has it."""
-    assert any(line in page.read_text() for page in ROOT.glob("docs/**/*.md")), f"the manual doesn't have: {line}"
-    return line
-
-
-def blocks(page: str, heading: str) -> list[str]:
-    """Return the shell examples in a section of the manual."""
-    section = (ROOT / "docs" / page).read_text().partition(f"## {heading}\n")[2].partition("\n## ")[0]
-    return re.findall(r"(?s)```sh\n(.*?)```", section)
-
-
-def copy_files(source: Machine, target: Machine, paths: str = "opt/quintet usr/local/bin") -> None:
-    """Copy files between machines, by default the installation, which is faster than installing again."""
-    archive = subprocess.run(source.command(f"tar -cC / {paths}"), env=ENVIRONMENT, capture_output=True, check=True)
-    subprocess.run(target.command("tar -xC /"), env=ENVIRONMENT, input=archive.stdout, check=True)
 
 
 def steps_of_0_5(unit: str, directory: Path) -> list[str]:
@@ -110,35 +68,12 @@ def permissions(machine: Machine) -> list[list[str]]:
     return [[name.rpartition("-")[0] or name, *rest] for name, *rest in rows if name != "admin" and rest[0] != "token"]
 
 
-def printed(name: str, output: str) -> str:
-    (found,) = re.findall(rf"(?m)^{name}: (.*)", output)
-    return found
-
-
-def show(machine: Machine, names: str, unit: str = "quintet") -> list[str]:
-    return [machine.run(f"systemctl show --value --property={name} {unit}") for name in names.split()]
-
-
-def refusal(machine: Machine, line: str, status: int = 2) -> str:
-    """Return the last line of a command that fails."""
-    done = machine.attempt(line)
-    assert (done.returncode, "Traceback" in done.stderr) == (status, False), done.stdout + done.stderr
-    return done.stderr.splitlines()[-1]
-
-
 def join(machine: Machine, token: str, options: str = "") -> None:
     assert HEALTHY in machine.run(
         f"{manual('quintet-fileserver join TOKEN --service')} {options}".replace("TOKEN", token)
     )
     status = json.loads(machine.run("cat /var/lib/quintet/cluster.json"))["servers"][0]
     assert status["id"] in voters(machine)
-
-
-def voters(machine: Machine) -> list[int]:
-    client = f"Client('{machine.address}:8080', tls=TlsFiles(ca='/var/lib/quintet/ca.pem'))"
-    program = f"from fileserver.client import *; import json; print(json.dumps({client}.status()))"
-    status = json.loads(machine.run(f'/opt/quintet/current/bin/python -c "{program}"'))
-    return [each["id"] for each in status["servers"] if each["voter"]]
 
 
 def test_the_life_of_a_cluster(make_machines: MakeMachines) -> None:

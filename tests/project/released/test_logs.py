@@ -18,7 +18,7 @@ from fileserver.model.files import File
 from fileserver.model.versions import FIRST_RELEASES, SUPPORTED_VERSION
 from fileserver.store.formats.results import encode_result, unpack_results
 from fileserver.store.invariants.check import check_invariants
-from tests.stage1_fileserver.store.store_commands import decoded, new_store, restored
+from tests.support.store.commands import decoded, new_store, restored
 
 pytestmark = pytest.mark.in_every_sample
 

@@ -12,7 +12,7 @@ from fileserver.backup.archive import BadBackup
 from fileserver.backup.restoring import check
 from fileserver.client import Client
 from fileserver.config import Address
-from tests.stage1_fileserver.backup.test_restoring import backup
+from tests.support.backups.round_trips import backup
 from tests.support.programs import invoke
 from tests.support.standalone import standalone_server
 

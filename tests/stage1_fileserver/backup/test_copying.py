@@ -12,7 +12,7 @@ from fileserver.backup.standby.rules import RuleCopier
 from fileserver.client import Client
 from fileserver.client.session import run
 from fileserver.model.files import File
-from tests.stage1_fileserver.backup.test_saving import Count
+from tests.support.backups.progress import Count
 from tests.support.programs import invoke
 from tests.support.standbys import files_of
 from tests.support.without_raft import server_without_raft

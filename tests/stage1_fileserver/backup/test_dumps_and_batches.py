@@ -26,7 +26,7 @@ from fileserver.model import queries
 from fileserver.model.answers import DumpHead, FilePage
 from fileserver.model.commands import Write
 from fileserver.model.files import MICROSECONDS, File
-from tests.stage1_fileserver.backup.test_saving import Count
+from tests.support.backups.progress import Count
 from tests.support.scripted_server import Script, in_thread, scripted
 
 CHANGES = [Write(name, b"x") for name in (b"a", b"b")]

@@ -40,8 +40,11 @@ from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 from fileserver.store.tables.kept.row import HAS_CONTENT, KEPT, Row
-from tests.stage1_fileserver.backup.test_saving import Count
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.backups.progress import Count
+from tests.support.filled_records import filled, variants_of
+from tests.support.programs import invoke
+from tests.support.standalone import standalone_server
+from tests.support.store.commands import (
     SECOND_US,
     append,
     begin_import,
@@ -55,9 +58,6 @@ from tests.stage1_fileserver.store.store_commands import (
     touch,
     write,
 )
-from tests.support.filled_records import filled, variants_of
-from tests.support.programs import invoke
-from tests.support.standalone import standalone_server
 
 pytestmark = [pytest.mark.full, pytest.mark.covered]
 

@@ -18,9 +18,9 @@ from fileserver.backup.restoring import check
 from fileserver.backup.sources import DirectorySource
 from fileserver.client import Client
 from fileserver.client.sync.file_systems import FileSystems
-from tests.stage1_fileserver.backup.test_series import back_up, everything, new_cluster, restored, rot
-from tests.stage1_fileserver.backup.test_series import client as client  # noqa: PLC0414 - a fixture
-from tests.stage1_fileserver.backup.test_series import shared as shared  # noqa: PLC0414 - a fixture
+from tests.support.backups.series import back_up, everything, new_cluster, restored, rot
+from tests.support.backups.series import client as client  # noqa: PLC0414 - a fixture
+from tests.support.backups.series import shared as shared  # noqa: PLC0414 - a fixture
 from tests.support.mounts import require_mounts
 from tests.support.programs import invoke, one_line
 from tests.support.standalone import standalone_server

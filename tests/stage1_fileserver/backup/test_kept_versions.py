@@ -13,23 +13,17 @@ from fileserver.backup.batches import status_of
 from fileserver.backup.restoring import check, restore
 from fileserver.backup.saving import save
 from fileserver.client import BadRequestError, Client
-from fileserver.client.session import rule_set_in, run, versions_in
+from fileserver.client.session import run
 from fileserver.model.commands import Proposal, SetRule
 from fileserver.model.keeping.kept import At
-from fileserver.model.queries import ListAllVersions, ListRules, Read
-from tests.stage1_fileserver.backup.test_restoring import backup
-from tests.stage1_fileserver.backup.test_saving import Count
+from fileserver.model.queries import Read
+from tests.support.backups.progress import Count
+from tests.support.backups.round_trips import backup, everything
 from tests.support.clusters import run_program
 from tests.support.gateway import MAX_FILE_BYTES, alone
 from tests.support.standalone import standalone_server
 
 pytestmark = pytest.mark.full
-
-
-def everything(client: Client) -> tuple:
-    versions = versions_in(run(client.session.call(ListAllVersions(100))))
-    contents = [client.read(it.name, version=it.file.version) for it in versions if not it.is_deletion]
-    return versions, contents, rule_set_in(run(client.session.call(ListRules())))
 
 
 def test_a_restored_cluster_has_the_same_versions():

@@ -17,14 +17,14 @@ from fileserver.client.session import run
 from fileserver.model.commands import ImportFile, ImportVersion
 from fileserver.model.keeping.kept import DAY_US
 from fileserver.model.keeping.lifecycle import LifecycleRule
-from tests.stage1_fileserver.backup.test_kept_versions import everything
-from tests.stage1_fileserver.backup.test_restoring import backup
-from tests.stage1_fileserver.backup.test_saving import Count
-from tests.stage1_fileserver.store import store_commands as commands
-from tests.stage1_fileserver.store.test_kept_versions import TODAY_US, lifecycle, new_store, prune
 from tests.support import fake_backend
+from tests.support.backups.progress import Count
+from tests.support.backups.round_trips import backup, everything
 from tests.support.clusters import run_program
 from tests.support.standalone import standalone_server
+from tests.support.store import commands
+from tests.support.store.commands import new_store
+from tests.support.store.retention import TODAY_US, lifecycle, prune
 
 pytestmark = pytest.mark.full
 

@@ -11,9 +11,9 @@ from fileserver.backup.saving import save
 from fileserver.client import Client
 from fileserver.client.session import run
 from fileserver.model.queries import FindFile
-from tests.stage1_fileserver.backup.test_kept_versions import everything
-from tests.stage1_fileserver.backup.test_saving import Count
 from tests.support import fake_backend
+from tests.support.backups.progress import Count
+from tests.support.backups.round_trips import everything
 from tests.support.standalone import standalone_server
 
 pytestmark = [pytest.mark.full, pytest.mark.covered]

@@ -2,25 +2,14 @@
 
 from __future__ import annotations
 
-from io import BytesIO
-
 import pytest
 
-from fileserver.backup.archive import ArchiveWriter
 from fileserver.backup.restoring import restore
 from fileserver.client import Client
 from fileserver.client.errors import DeniedError
-from tests.stage1_fileserver.backup.test_saving import Count
+from tests.support.backups.progress import Count
+from tests.support.backups.round_trips import backup
 from tests.support.scripted_server import Script, in_thread, scripted
-
-
-def backup(data: bytes, *, has_details: bool = False) -> BytesIO:
-    file = BytesIO()
-    archive = ArchiveWriter(file, 2 if has_details else 1)
-    archive.write(data)
-    archive.finish()
-    file.seek(0)
-    return file
 
 
 async def test_the_last_request_is_denied_if_it_is_sent_again() -> None:

@@ -16,25 +16,13 @@ from fileserver.backup.saving import ATTEMPTS, EVERYTHING, save, save_to_file
 from fileserver.client import BadRequestError, Client
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.replies import encode_lost_file
+from tests.support.backups.progress import Count
 from tests.support.scripted_server import Script, in_thread, scripted
 
 FILE = b"FILE 1 3 0 a\r\nabc\r\n"
 STOPPED = b"DUMP 3 9\r\n" + FILE + b"ERR_BUSY 0 closes\r\n"
 NEWEST_REQUEST = b"salvage-all %d\r\n" % (SUPPORTED_VERSION + 1)
 WHOLE = b"DUMP 2 1\r\n" + FILE + b"END\r\n"
-
-
-class Count:
-    """Counts files."""
-
-    files = size_bytes = 0
-
-    def start(self, files: int) -> None:
-        self.files = self.size_bytes = 0
-
-    def add(self, size_bytes: int) -> None:
-        self.files += 1
-        self.size_bytes += size_bytes
 
 
 async def test_a_backup_starts_again_with_the_next_server() -> None:

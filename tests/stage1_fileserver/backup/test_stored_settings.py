@@ -44,10 +44,10 @@ from fileserver.model.versions import FIRST_RELEASES, RELEASED_VERSION, SUPPORTE
 from fileserver.store.formats.named_columns import columns_of, decode_columns, encode_columns
 from fileserver.store.formats.snapshot_chunks import FILE_COLUMNS, HEADER, RECORDS, ROW_COLUMNS, BadSnapshot
 from raftnode.versions import ReleaseTooOld
-from tests.stage1_fileserver.store.store_commands import by, new_store, propose, rename, restored, run, write
 from tests.support.filled_records import filled, variants_of
 from tests.support.programs import invoke
 from tests.support.standalone import standalone_server
+from tests.support.store.commands import by, new_store, propose, rename, restored, run, write
 
 pytestmark = [pytest.mark.full, pytest.mark.covered]
 

@@ -8,48 +8,21 @@ import socket
 import pytest
 
 from fileserver.cli import fs as program
-from fileserver.client import Client, name_of
+from fileserver.client import name_of
 from fileserver.client.core.connection import Connection
 from fileserver.client.session import run
 from fileserver.client.sync.revert import Difference, revert_files
 from fileserver.model.commands import BY_PREFIX_FILES_MAX
 from fileserver.model.files import File
+from tests.support.cli.folders import TREE, fill, lines, objects
+from tests.support.cli.folders import client as client  # noqa: PLC0414 - a fixture
 from tests.support.programs import one_line
 
 pytestmark = pytest.mark.full
 
-TREE = ("a/b/b/x", "a/b/x", "a/e/", "a/x", "a2/x", "d/y", "f", "g h", "g%20h")
-
-
-@pytest.fixture
-def client(alone):
-    """A client of a server that has just the `TREE`. The content of each file is its path."""
-    with Client([alone]) as ours:
-        for entry in ours.dir():
-            ours.delete_all(entry.name) if entry.is_folder else ours.delete(entry.name)
-        for path in TREE:
-            ours.write(name_of(path), "" if path.endswith("/") else path)
-        yield ours
-
 
 def files(client):
     return {each.path: client.read(each.name).content.decode() for each in client.list()}
-
-
-def lines(done):
-    assert (done.returncode, done.stderr) == (0, b"")
-    return done.stdout.decode().splitlines()
-
-
-def objects(done):
-    return [*map(json.loads, lines(done))]
-
-
-def fill(client, folder, count):
-    for start in range(0, count, 1000):
-        with client.transaction() as changes:
-            for number in range(start, min(start + 1000, count)):
-                changes.write(f"{folder}{number}", "")
 
 
 def test_the_help_has_a_section_for_every_command(fs):

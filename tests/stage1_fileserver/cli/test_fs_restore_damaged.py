@@ -13,8 +13,8 @@ from fileserver.backup.archive import ArchiveWriter
 from fileserver.client import Client, GoneError, NoSuchFileError
 from fileserver.model.files import ETAG_ATTRIBUTE
 from fileserver.model.names import path_of
-from tests.stage1_fileserver.backup.test_salvaging import LARGE, backup_of, flipped
-from tests.stage1_fileserver.backup.test_series import rot
+from tests.support.backups.damage import LARGE, backup_of, flipped
+from tests.support.backups.series import rot
 from tests.support.programs import invoke
 from tests.support.standalone import standalone_server
 from tests.support.without_raft import server_without_raft

@@ -8,14 +8,14 @@ import pytest
 
 from fileserver.cli.common import AddressList
 from fileserver.client import Address, name_of
-from tests.stage1_fileserver.cli.test_fs_folders import client, fill, lines, objects  # noqa: F401 - `client` is a fixture
+from tests.support.cli.folders import client as client  # noqa: PLC0414 - a fixture
+from tests.support.cli.folders import fill, lines, objects
 from tests.support.programs import on_terminal, one_line
 from tests.support.programs import typed as at_keyboard
 
 pytestmark = pytest.mark.full
 
 # The tests use the imported fixture.
-# ruff: noqa: F811
 
 
 @pytest.fixture

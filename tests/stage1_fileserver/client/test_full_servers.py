@@ -10,7 +10,7 @@ from fileserver.backup.batches import Sender
 from fileserver.client import Client, NotAppliedError
 from fileserver.model.commands import Write
 from fileserver.model.errors import Reason
-from tests.stage1_fileserver.backup.test_saving import Count
+from tests.support.backups.progress import Count
 from tests.support.scripted_server import HEALTHY, Script, in_thread, scripted
 
 MIB = 1 << 20

@@ -20,13 +20,9 @@ from fileserver.protocol.details import (
     parse_version,
 )
 from fileserver.protocol.parser import RequestParser
-from tests.stage1_fileserver.protocol.test_parser import parse, whys
+from tests.support.protocol.requests import attributes, parse, whys
 
 WRITE = b"write a 1\r\nx\r\n"
-
-
-def attributes(encoded: bytes, date: bytes = b"") -> bytes:
-    return b"attributes %d %b\r\n%b\r\n" % (len(encoded), date, encoded)
 
 
 def test_attributes_belong_to_the_next_change_only() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
 from itertools import pairwise
 
 import pytest
@@ -37,26 +36,7 @@ from fileserver.model.files import VERSION_MAX, with_flags
 from fileserver.model.queries import Dump, GetStatus, ListFiles, Log, Read, ReadRange, SignIn, Stat, Watch
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.requests import BadRequest, Commit, Help, Introduce, Quit, Request
-
-MAX_FILE_BYTES = 1000
-"""The limit of most tests' parsers."""
-
-
-def parse(*chunks: bytes, max_file_bytes: int = MAX_FILE_BYTES) -> list[Request]:
-    """Feed the chunks one by one and take all requests after each."""
-    parser = RequestParser(max_file_bytes)
-    requests = []
-    for chunk in chunks:
-        parser.feed(chunk)
-        requests += parser.next_requests(1000)
-    return requests
-
-
-def whys(requests: Sequence[Request]) -> list[tuple[str, bool]]:
-    """Take what went wrong, where only that is expected."""
-    faults = [request for request in requests if isinstance(request, BadRequest)]
-    assert len(faults) == len(requests), requests
-    return [(fault.why, fault.close) for fault in faults]
+from tests.support.protocol.requests import MAX_FILE_BYTES, parse, whys
 
 
 def change(command: Command, *once: bytes | int) -> Proposal:

@@ -49,6 +49,7 @@ from fileserver.protocol.replies import (
 )
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError
 from fileserver.protocol.reply_parser import HIDDEN_TOKEN, End, HelpText, Item, Queued, ReplyParser, Streamed
+from tests.support.protocol.replies import parse
 
 NAMES = st.text("aZ09/%.é日", min_size=1, max_size=8).map(str.encode)
 OPTIONAL_NAMES = NAMES | st.just(b"")
@@ -99,16 +100,6 @@ ANSWERS = st.one_of(
     st.builds(answers.Watching, NUMBERS),
     st.builds(answers.WatchProgress, NUMBERS),
 )
-
-
-def parse(chunks: Iterable[bytes], *, is_complete: bool = True) -> list[Item]:
-    parser = ReplyParser()
-    items: list[Item] = []
-    for chunk in chunks:
-        parser.feed(chunk)
-        items += iter(parser.next_item, None)
-    assert parser.is_idle or not is_complete
-    return items
 
 
 def split(encoded: bytes | Sequence[bytes], cuts: Iterable[int]) -> list[bytes]:

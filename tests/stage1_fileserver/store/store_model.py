@@ -36,7 +36,7 @@ from fileserver.model.errors import (
     WrongVersion,
 )
 from fileserver.model.events import EventKind
-from tests.stage1_fileserver.store.store_commands import SECOND_US
+from tests.support.store.commands import SECOND_US
 
 HOUR_US = 3600 * SECOND_US
 

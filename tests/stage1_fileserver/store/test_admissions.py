@@ -2,7 +2,7 @@
 
 from fileserver.model.admissions import Admissions
 from fileserver.model.commands import Proposal, ReserveServerId, RevokeInvitations
-from tests.stage1_fileserver.store.store_commands import new_store, restored, run
+from tests.support.store.commands import new_store, restored, run
 
 
 def test_no_id_is_used_twice_and_snapshots_keep_the_numbers():

@@ -17,7 +17,7 @@ from fileserver.model.revocations import RevokedSecrets, working_hashes
 from fileserver.model.schema import to_json
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import ADMIN, BY_SERVER, OPERATOR, Author, User
-from tests.stage1_fileserver.store.store_commands import by, new_store, propose, restored, run
+from tests.support.store.commands import by, new_store, propose, restored, run
 
 DATE_US = 1_800_000_000 * 10**6
 KEY = b"k" * 20

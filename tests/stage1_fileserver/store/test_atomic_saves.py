@@ -8,7 +8,7 @@ from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.due import Due
 from fileserver.store.queries.past import Past
 from fileserver.store.tables.kept import former_names, rule_table
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     append,
     delete,

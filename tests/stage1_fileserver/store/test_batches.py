@@ -33,7 +33,7 @@ from fileserver.model.s3.puts import put_of
 from fileserver.model.users import Author
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.formats.batches import BadBatch, Writes, decode_batch
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     by,
     cas,
     check,

@@ -21,7 +21,7 @@ from fileserver.store.formats.snapshot_chunks import IN_LINEAGES, BadSnapshot
 from fileserver.store.store import Store
 from fileserver.store.tables.history import erasing, search
 from fileserver.store.tables.history.history import GRACE_US, History
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     MAX_FILE_BYTES,
     append,
     content_of_file,

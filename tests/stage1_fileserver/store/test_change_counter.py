@@ -1,7 +1,7 @@
 """The counters by which servers size their reserve of disk space."""
 
 from fileserver.store.tables.clients import REMEMBERED_US
-from tests.stage1_fileserver.store.store_commands import begin_import, end_import, new_store, restored, run, write
+from tests.support.store.commands import begin_import, end_import, new_store, restored, run, write
 
 
 def test_neither_a_restore_nor_a_recovery_counts_as_changes():

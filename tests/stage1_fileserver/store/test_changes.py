@@ -8,7 +8,7 @@ from fileserver.model.errors import DENIED
 from fileserver.model.users import Rights
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.refused import Refused
-from tests.stage1_fileserver.store.store_commands import new_store, run, write
+from tests.support.store.commands import new_store, run, write
 
 RIGHTS = Rights.of([(b"write", b"a/"), (b"read", b"b/")])
 

@@ -3,7 +3,7 @@
 import pytest
 
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, Aborted, CheckUnchanged, Delete, RenameAll
-from tests.stage1_fileserver.store.store_commands import new_store, propose, run, together, write
+from tests.support.store.commands import new_store, propose, run, together, write
 
 
 @pytest.mark.parametrize("change", [write(b"d/a"), write(b"d/new"), propose(Delete(b"d/a"))])

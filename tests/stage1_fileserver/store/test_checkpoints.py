@@ -11,7 +11,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.files import File
 from fileserver.model.versions import NAMED_FIELDS_SINCE, REAL_FILES_SINCE
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     delete,
     new_store,
     propose,

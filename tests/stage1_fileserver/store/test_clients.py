@@ -14,7 +14,8 @@ from fileserver.model.errors import (
 )
 from fileserver.store.formats.snapshot_chunks import CLIENTS
 from fileserver.store.tables.clients import CLIENT_BYTES
-from tests.stage1_fileserver.store.store_commands import (
+from tests.stage6_speed.counting import peak_bytes
+from tests.support.store.commands import (
     SECOND_US,
     append,
     cas,
@@ -28,7 +29,6 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
-from tests.stage6_speed.counting import peak_bytes
 
 HOUR_US = 3600 * SECOND_US
 

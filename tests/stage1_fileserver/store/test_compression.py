@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from fileserver.model.commands import content_in
 from fileserver.store.formats.batches import BadBatch
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
-from tests.stage1_fileserver.store.store_commands import cas, decoded, write
 from tests.support.old_batches import encode_batch
+from tests.support.store.commands import cas, decoded, write
 
 VERSIONS = pytest.mark.parametrize("version", [1, 2])
 TEXT = b"".join(b"line %d of a text that tells something\n" % number for number in range(2000))

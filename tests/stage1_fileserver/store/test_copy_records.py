@@ -27,7 +27,7 @@ from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.users import ANONYMOUS, BY_SERVER, OPERATOR, Author
 from fileserver.store.commands import copy_handlers
 from fileserver.store.tables import copy_table
-from tests.stage1_fileserver.store.store_commands import new_store, restored, run
+from tests.support.store.commands import new_store, restored, run
 
 ROOT = Author(OPERATOR, BY_SERVER)
 PROGRESS = CopyProgress(7, 0, b"d/a", 7, 1)

@@ -5,8 +5,8 @@ import pytest
 from fileserver.model import commands as c
 from fileserver.model.blobs import BLOB_BYTES_MAX
 from fileserver.model.keeping.kept import RuleState
-from tests.stage1_fileserver.store.store_commands import copy, new_store, propose, run, together, write
-from tests.stage1_fileserver.store.test_meter import NAMES, TOO_MUCH, sliced
+from tests.support.store.commands import copy, new_store, propose, run, together, write
+from tests.support.store.slices import NAMES, TOO_MUCH, sliced
 
 
 @pytest.mark.parametrize(("has_rule", "pieces"), [(True, 600), (False, 4000)])

@@ -16,7 +16,7 @@ from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import END, REPLACED, BadSnapshot
 from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import History
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     append,
     begin_import,
     cas,

@@ -12,7 +12,7 @@ from fileserver.model.formats.settings import parse_settings, settings_lines
 from fileserver.model.schema import to_json
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import ADMIN, Author, User
-from tests.stage1_fileserver.store.store_commands import by, new_store, propose, restored, run
+from tests.support.store.commands import by, new_store, propose, restored, run
 
 pytestmark = pytest.mark.covered
 DOMAIN = Domain("a.test", ("a.test",), 1, "sha256:1", "the chain", "the secret")

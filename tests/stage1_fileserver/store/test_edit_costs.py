@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import sys
 import tracemalloc
 
 import cbor2
@@ -20,7 +19,7 @@ from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.kept.row import EDITED, KEPT
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     content_of_file,
     copy,
     joined,
@@ -31,34 +30,12 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
-from tests.stage1_fileserver.store.test_edits import (
-    MIB,
-    NAME,
-    patch,
-    random_edit,
-    store_with,
-    truncate,
-)
-from tests.stage1_fileserver.store.test_kept_versions import keep
+from tests.support.store.costs import lines_of
+from tests.support.store.edits import MIB, NAME, patch, random_edit, store_with, truncate
+from tests.support.store.retention import keep
 
 HUGE = 1 << 40
 TOO_MUCH_WORK = Invalid(Reason.TOO_MUCH_WORK)
-
-
-def lines_of(action) -> int:
-    lines, previous = 0, sys.gettrace()
-
-    def trace(*_):
-        nonlocal lines
-        lines += 1
-        return trace
-
-    sys.settrace(trace)
-    try:
-        action()
-    finally:
-        sys.settrace(previous)
-    return lines
 
 
 def with_memory(action):

@@ -13,11 +13,9 @@ from fileserver.model.commands import (
     Compact,
     DeleteVersion,
     ImportVersion,
-    Patch,
     Proposal,
     Purge,
     Revert,
-    Truncate,
     Write,
 )
 from fileserver.model.contents import PIECE_BYTES, as_content, extents_of, pieces_of, unused_bytes
@@ -31,8 +29,8 @@ from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import EDITED_SHARE, History
 from fileserver.store.tables.kept.row import EDITED, KEPT
-from tests.stage1_fileserver.store.store_commands import (
-    MAX_FILE_BYTES,
+from tests.support.effort import full
+from tests.support.store.commands import (
     SECOND_US,
     append,
     begin_import,
@@ -51,26 +49,11 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
-from tests.stage1_fileserver.store.test_kept_versions import from_backup, imports_of, keep
-from tests.support.effort import full
+from tests.support.store.edits import MIB, NAME, patch, random_edit, store_with, truncate
+from tests.support.store.imports import from_backup, imports_of
+from tests.support.store.retention import keep
 
-MIB = 1 << 20
 PAGE = 4096
-NAME = b"s/db"
-
-
-def patch(offset: int, content: bytes, name: bytes = NAME, size_max: int = MAX_FILE_BYTES) -> Proposal:
-    return propose(Patch(name, offset, as_content(content), size_max))
-
-
-def truncate(size: int, name: bytes = NAME, size_max: int = MAX_FILE_BYTES) -> Proposal:
-    return propose(Truncate(name, size, size_max))
-
-
-def store_with(size: int, *first: Proposal, history: History | None = None) -> tuple[Store, bytes]:
-    store, content = new_store(history), random.Random(size).randbytes(size)
-    run(store, *first, write(NAME, as_content(content)))
-    return store, content
 
 
 def compaction(store: Store) -> list[Proposal]:
@@ -301,18 +284,6 @@ def test_an_import_checks_undo_records(record):
 
 
 # Against plain bytes
-
-
-def random_edit(chance: random.Random, content: bytes, scale: int) -> tuple[Proposal, bytes]:
-    offset = chance.choice((len(content), *(chance.randrange(len(content) + scale // 9) for _ in range(5))))
-    data = chance.randbytes(chance.randrange(chance.choice((3, scale // 50, scale // 50, scale // 2))))
-    kind = chance.random()
-    if kind < 0.1:
-        size = chance.randrange(2 * scale)
-        return truncate(size), content[:size].ljust(size, b"\0")
-    if kind < 0.2:
-        return append(NAME, as_content(data)), content + data
-    return patch(offset, data), content[:offset].ljust(offset, b"\0") + data + content[offset + len(data) :]
 
 
 @pytest.mark.parametrize(("seed", "scale"), [(0, 200), (1, 200), (2, 400_000), *full((3, 400_000), (4, 400_000))])

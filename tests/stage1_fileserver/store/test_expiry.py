@@ -14,7 +14,7 @@ from fileserver.store.invariants.check import check_invariants
 from fileserver.store.store import Store
 from fileserver.store.tables.files.file_table import DUE_FILES_SEARCHED
 from fileserver.store.tables.history.history import History
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     append,
     cas,

@@ -13,7 +13,7 @@ from fileserver.model.versions import PROTECTION_SINCE, SUPPORTED_VERSION
 from fileserver.store.queries.fates import Fates
 from fileserver.store.queries.listings import readable_versions
 from fileserver.store.tables.date_table import PROBATION_US
-from tests.stage1_fileserver.store.test_protection import (
+from tests.support.store.protection import (
     COMPLIANCE,
     KEEP,
     KEEPING,

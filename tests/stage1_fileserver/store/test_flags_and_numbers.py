@@ -20,7 +20,7 @@ from fileserver.model.commands import (
 from fileserver.model.errors import NOT_FOUND, STAGING_LOST, TOO_LARGE, Invalid, Reason, WrongVersion
 from fileserver.model.files import File, flags_of, with_flags
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     append,
     cas,

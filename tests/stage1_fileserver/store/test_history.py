@@ -13,10 +13,10 @@ from fileserver.model.files import File
 from fileserver.store.tables.history import trimming
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.slots import CHANGE_BYTES
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.effort import examples
+from tests.support.store.commands import (
     joined,
 )
-from tests.support.effort import examples
 
 NAMES = st.sampled_from([b"a", b"b", b"c"])
 CONTENTS = st.binary(max_size=9) | st.sampled_from([PIECE_BYTES - 1, 3 * PIECE_BYTES]).map(lambda size: b"x" * size)

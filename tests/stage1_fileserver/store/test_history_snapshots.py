@@ -28,7 +28,7 @@ from fileserver.store.formats.snapshot_chunks import (
 from fileserver.store.store import Store
 from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import GRACE_US, History
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     append,
     by,
     delete,

@@ -31,7 +31,7 @@ from fileserver.model.files import ATTRIBUTES_BYTES_MAX, Attributes, with_flags
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     append,
     cas,

@@ -24,7 +24,7 @@ from fileserver.model.users import BY_SERVER, Author, hash_token
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.store import Store
 from fileserver.store.tables.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     append,
     begin_import,

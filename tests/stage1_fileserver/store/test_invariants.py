@@ -32,7 +32,7 @@ from fileserver.store.tables.multipart_table import MultipartTable
 from fileserver.store.tables.quota_table import QuotaTable
 from fileserver.store.tables.staging_table import StagingTable
 from fileserver.store.tables.users import UserTable
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     MAX_FILE_BYTES,
     SECOND_US,
     append,

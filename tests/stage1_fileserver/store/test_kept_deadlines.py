@@ -21,7 +21,7 @@ from fileserver.model.keeping.ttls import Chosen, lost_deadline_after
 from fileserver.model.metadata_table import Origin
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.tables.kept.former_names import RENAMES_MAX
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     append,
     delete,

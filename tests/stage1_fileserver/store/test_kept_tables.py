@@ -5,8 +5,8 @@ from __future__ import annotations
 from fileserver.model.keeping.kept import Gap, Instant, RuleState
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.tables.kept.row import CURRENT, HAS_CONTENT, KEPT
-from tests.stage1_fileserver.store.store_commands import new_store, quota, run, write
-from tests.stage1_fileserver.store.test_kept_versions import keep, kept
+from tests.support.store.commands import new_store, quota, run, write
+from tests.support.store.retention import keep, kept
 
 
 def test_rules_of_many_lengths_leave_other_files_alone() -> None:

@@ -34,18 +34,16 @@ from fileserver.model.commands import (
     SetUser,
     Write,
 )
-from fileserver.model.contents import PIECE_BYTES, as_content
-from fileserver.model.dump_formats import WITH_ORIGINS, WITHOUT_ORIGINS
+from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.dump_formats import WITH_ORIGINS
 from fileserver.model.errors import DENIED, NOT_FOUND, OVER_QUOTA, OVER_QUOTA_KEPT, Gone, Invalid, Reason, WrongVersion
 from fileserver.model.files import FOLDER, VERSION_MAX, File
 from fileserver.model.formats.released import LAST_CLUSTER_VERSION
-from fileserver.model.formats.settings import settings_lines
 from fileserver.model.keeping.kept import DAY_US, LATEST_ID, NULL_ID, PURGED_AT_ONCE, RuleState, VersionKind
-from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
+from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.names import path_of
 from fileserver.model.queries import ListAllVersions
-from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import BY_SERVER, Author
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.formats.dumped_rows import details_for, dumped_row, gap_without, has_undo_record, row_from
@@ -56,10 +54,11 @@ from fileserver.store.queries.listings import all_versions, find_version, readab
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
-from fileserver.store.tables.kept.dump_view import SEPARATOR, DumpView, is_charged_elsewhere
+from fileserver.store.tables.kept.dump_view import SEPARATOR, is_charged_elsewhere
 from fileserver.store.tables.kept.former_names import FormerNames
 from fileserver.store.tables.kept.row import EDITED, KEPT
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.effort import examples, full
+from tests.support.store.commands import (
     SECOND_US,
     append,
     begin_import,
@@ -68,7 +67,6 @@ from tests.stage1_fileserver.store.store_commands import (
     copy,
     delete,
     delete_all,
-    end_import,
     import_file,
     joined,
     new_store,
@@ -82,37 +80,12 @@ from tests.stage1_fileserver.store.store_commands import (
     touch,
     write,
 )
-from tests.support.effort import examples, full
-
-ENDED, KEEPING, SUSPENDED = RuleState
-TODAY_US = 20_000 * DAY_US
-
-
-def keep(prefix=b"s/", *, seconds=0, versions=0, state=KEEPING) -> Proposal:
-    return propose(SetRule(prefix, int(state), seconds * SECOND_US, versions))
+from tests.support.store.imports import from_backup, imports_of
+from tests.support.store.retention import ENDED, KEEPING, SUSPENDED, TODAY_US, keep, kept, large, lifecycle, prune
 
 
 def off(prefix=b"s/") -> Proposal:
     return propose(SetRule(prefix, int(ENDED)))
-
-
-def lifecycle(*rules: LifecycleRule, bucket=b"s/") -> Proposal:
-    return propose(SetLifecycle(bucket, encode_lifecycle(rules)))
-
-
-def large(letter: bytes, pieces: int = 2):
-    return as_content(letter * (pieces * PIECE_BYTES + 1))
-
-
-def kept(store: Store, name: bytes) -> list[tuple[int, bytes | None]]:
-    """Return the kept versions and markers of a file with their content, oldest first."""
-    listed = [each for each in readable_versions(store, name, VERSION_MAX) if each]
-    past = Past(store)
-    return [
-        (it.file.version, None if it.is_deletion else joined(past.version(name, it.file.version).content))
-        for it in reversed(listed)
-        if it.kind in (VersionKind.KEPT, VersionKind.TOMBSTONE)
-    ]
 
 
 def state_at(store: Store, prefix: bytes, at: int):
@@ -125,15 +98,6 @@ def state_at(store: Store, prefix: bytes, at: int):
     return files
 
 
-def prune(store: Store, clock_us: int = 0, date_us: int = 0) -> Due:
-    store.advance(clock_us)
-    due = Due(store, clock_us, date_us)
-    for commands in due.entries([*filter(None, due.commands())]):
-        proposals = (by(Author(b"lifecycle", BY_SERVER), propose(command)) for command in commands)
-        run(store, *proposals, clock_us=clock_us, date_us=date_us)
-    return due
-
-
 def search_again(due: Due, clock_us: int, date_us: int = TODAY_US) -> list:
     """Return the units of the next search: none while it rests."""
     due.clock_us, due.date_us = clock_us, date_us
@@ -142,30 +106,6 @@ def search_again(due: Due, clock_us: int, date_us: int = TODAY_US) -> list:
 
 def rows_of(store: Store) -> list:
     return [row._replace(content=joined(row.content)) for row in store.kept.index.all_rows()]
-
-
-def imports_of(store: Store, *, dump_format: int = WITHOUT_ORIGINS) -> list[Proposal]:
-    view, proposals = DumpView(store.kept.index, lambda row: dumped_row(row, store.clock_us, dump_format)), []
-    while files := view.next_slice(7, PIECE_BYTES):
-        for dumped, file in files:
-            name, details = dumped.split(SEPARATOR)
-            content = as_content(joined(file.content))
-            proposals.append(propose(ImportVersion(name, content, file.version, details, *file[4:6])))
-    return proposals
-
-
-def from_backup(store: Store, imports: list[Proposal] | None = None, *, with_files: bool = True) -> Store:
-    new = new_store(History(0))
-    files = store.view().next_slice(1000) if with_files else []
-    run(new, begin_import(b"b", store.version))
-    run(new, *(import_file(name, file.version, as_content(joined(file.content))) for name, file in files))
-    imports = imports_of(store) if imports is None else imports
-    for proposal in imports[:2] + imports:  # An interrupted restore begins again.
-        run(new, proposal)
-    new = restored(new.snapshot())
-    lines = settings_lines(ClusterSettings(rule_set=store.kept.rules.rule_set()), SUPPORTED_VERSION)
-    assert run(new, end_import(b"b", b"".join(lines))) == [0]
-    return new
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from fileserver.model.commands import AddToCounter, KeepReceipt, KeyedId, Propos
 from fileserver.model.files import COUNTER_MIN, File
 from fileserver.model.users import Author
 from fileserver.store.tables.clients import REMEMBERED_US
-from tests.stage1_fileserver.store import store_commands as commands
-from tests.stage1_fileserver.store.store_commands import new_store, restored, run
+from tests.support.store import commands
+from tests.support.store.commands import new_store, restored, run
 
 NAMES = (b"a", b"b", b"c")
 AUTHORS = (Author(b"anna", 1), Author(b"anna", 2), Author(b"ben", 3), Author(b"anna"), Author(b"::1"))

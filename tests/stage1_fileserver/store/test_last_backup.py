@@ -11,7 +11,7 @@ from fileserver.model.errors import IMPORTING, Invalid, Reason
 from fileserver.model.users import BY_SERVER, OPERATOR, Author
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import restored
+from tests.support.store.commands import restored
 
 DATE_US = 1_800_000_000_000_000
 ROOT = b"user root admin \nuser root token a b\n"

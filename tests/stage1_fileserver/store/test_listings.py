@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from fileserver.model.files import FOLDER
 from fileserver.model.names import path_of
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import delete, delete_all, new_store, rename_all, run, write
 from tests.support.effort import examples
+from tests.support.store.commands import delete, delete_all, new_store, rename_all, run, write
 
 names = st.lists(st.sampled_from([b"a", b"/", b"/", b"!", b"%20", b"%", b"0"]), min_size=1, max_size=4).map(b"".join)
 changes = st.builds(write, names) | st.builds(delete, names) | st.builds(delete_all, names)

@@ -39,7 +39,7 @@ from fileserver.protocol.details import encode_entry
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.past import Past
 from fileserver.store.tables.files.packed import entries
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     delete,
     new_store,

@@ -5,15 +5,14 @@ from __future__ import annotations
 import cbor2
 import pytest
 
-from fileserver.model.commands import Aborted, CheckIdentity, CheckLease, Proposal, ResumeLease, SetLease, SetLocks
+from fileserver.model.commands import Aborted, CheckIdentity, CheckLease, Proposal, ResumeLease, SetLease
 from fileserver.model.errors import DENIED, IMPORTING, LEASE_LOST, LOCKED, Invalid, Reason
-from fileserver.model.file_locks import LEASE_SECONDS_MAX, SPANS_MAX, encode_spans
-from fileserver.store.commands.lock_handlers import visible_claims
+from fileserver.model.file_locks import LEASE_SECONDS_MAX, SPANS_MAX
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import CLAIMS, LEASES, BadSnapshot
 from fileserver.store.store import Store
 from fileserver.store.tables import lock_table
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     begin_import,
     delete,
@@ -26,7 +25,8 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
-from tests.stage1_fileserver.store.test_users import add, change, remove, run_by
+from tests.support.store.lock_table import begin, claims, lock, resume
+from tests.support.store.users import add, change, remove, run_by
 
 AFTER_ONE_US = 15 * SECOND_US
 """The fixture's first lease has expired, and its second one hasn't."""
@@ -34,25 +34,8 @@ TOO_MANY = Invalid(Reason.TOO_MANY_LOCKS)
 MOST_SPANS = b",".join(b"s%d-%d" % (2 * at, 2 * at + 1) for at in range(SPANS_MAX))
 
 
-def begin(lease: bytes, seconds: int = 10, prefix: bytes = b"") -> Proposal:
-    return propose(SetLease(prefix, lease, seconds, is_new=True))
-
-
 def renew(lease: bytes, seconds: int = 10) -> Proposal:
     return propose(SetLease(b"", lease, seconds, is_new=False))
-
-
-def resume(former: bytes, lease: bytes = b"next", version: int = 0, seconds: int = 10) -> Proposal:
-    return propose(ResumeLease(b"", lease, seconds, former, version))
-
-
-def lock(lease: bytes, spans: bytes, name: bytes = b"d/a", identity: int = 1) -> Proposal:
-    return propose(SetLocks(name, identity, lease, spans))
-
-
-def claims(store: Store, lease: bytes = b"", identity: int = 1, readable: bytes = b"") -> list[tuple]:
-    found = visible_claims(store, lease, identity, (readable,))
-    return [(each.lease, encode_spans(each.spans), each.is_wanted) for each in found]
 
 
 @pytest.fixture

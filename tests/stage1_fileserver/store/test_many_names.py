@@ -16,8 +16,8 @@ from fileserver.store.formats.snapshot_chunks import ATTRIBUTE_COLUMNS, BadSnaps
 from fileserver.store.store import Store
 from fileserver.store.tables.files import path_index
 from fileserver.store.tables.history.history import History
-from tests.stage1_fileserver.store.store_commands import new_store, propose, restored, run, write
 from tests.stage6_speed.counting import peak_bytes
+from tests.support.store.commands import new_store, propose, restored, run, write
 
 
 def filled(files: int) -> Store:

@@ -30,7 +30,8 @@ from fileserver.store.formats.snapshot_chunks import PLAIN, SMALL_ROPES, BadSnap
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.kept.row import KEPT
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.effort import full
+from tests.support.store.commands import (
     BLOBS,
     MAX_FILE_BYTES,
     append,
@@ -47,21 +48,9 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
-from tests.stage1_fileserver.store.test_edits import NAME, patch, truncate
-from tests.stage1_fileserver.store.test_kept_versions import keep
-from tests.support.effort import full
-
-SIZE = 20_000
-
-
-def picture(number: int) -> bytes:
-    return b"x" + random.Random(number).randbytes(SIZE - 1)
-
-
-def seal_all(store: Store) -> None:
-    for version in [*((name, ANY_VERSION) for name in store.table.sealable.sizes), *store.kept.sealable.sizes]:
-        assert run(store, propose(Seal(*version))) == [0]
-    assert store.sealable_bytes == 0
+from tests.support.store.edits import NAME, patch, truncate
+from tests.support.store.retention import keep
+from tests.support.store.sealing import SIZE, picture, seal_all
 
 
 def unsealing(store: Store, name: bytes = NAME, version: int = ANY_VERSION) -> Proposal:

@@ -1,18 +1,14 @@
 """Long batches pause, costly ones end early, and neither changes what a proposal does."""
 
-from io import BytesIO
-
 import pytest
 
 from fileserver.model import commands as c
 from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.errors import Invalid, Reason
 from fileserver.model.keeping.kept import RuleState
-from fileserver.store.formats.batches import encode_batch
 from fileserver.store.tables.history import trimming
 from fileserver.store.tables.history.history import GRACE_US, History
 from fileserver.store.tables.history.trimming import TRIMMED_AT_ONCE
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     MAX_FILE_BYTES,
     append,
     copy,
@@ -26,9 +22,7 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
-
-NAMES = [b"d/%d" % number for number in range(300)]
-TOO_MUCH = Invalid(Reason.TOO_MUCH_WORK)
+from tests.support.store.slices import NAMES, TOO_MUCH, one_slice, sliced
 
 
 def filled(cluster_version=4):
@@ -37,19 +31,6 @@ def filled(cluster_version=4):
     run(store, *[write(name, content) for content in (b"old", b"new") for name in NAMES])
     run(store, *[propose(c.BeginUpload(name, b"u")) for name in NAMES])
     return store
-
-
-def one_slice(store, *proposals):
-    return store.apply_slice(store.clock_us, 1, BytesIO(encode_batch(proposals, store.cluster_version)))
-
-
-def sliced(store, *proposals):
-    """Return the results and the number of pauses."""
-    pauses = 0
-    while (results := one_slice(store, *proposals)) is None:
-        store.meter.charge(10**9, 10**9)  # As a background job that reads an old version does.
-        pauses += 1
-    return [*results], pauses
 
 
 @pytest.mark.full

@@ -17,7 +17,7 @@ from fileserver.model.files import File
 from fileserver.model.multipart import ABANDONED_SECONDS, PART_ATTRIBUTES_BYTES_MAX, PARTS_MAX
 from fileserver.store.formats.snapshot_chunks import MULTIPART, PART, BadSnapshot
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     MAX_FILE_BYTES,
     SECOND_US,
     check,
@@ -33,7 +33,7 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
-from tests.stage1_fileserver.store.test_edit_costs import lines_of
+from tests.support.store.costs import lines_of
 
 DAY_US = ABANDONED_SECONDS * SECOND_US
 TYPE = (("content-type", "text/plain"),)

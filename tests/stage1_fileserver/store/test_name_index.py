@@ -20,7 +20,9 @@ from fileserver.store.tables.history import name_index, search, trimming
 from fileserver.store.tables.history.history import ALL_VERSIONS, History
 from fileserver.store.tables.history.name_index import name_range
 from fileserver.store.tables.purges import Purged
-from tests.stage1_fileserver.store.store_commands import (
+from tests.stage6_speed.counting import lines_run, peak_bytes
+from tests.support.effort import examples
+from tests.support.store.commands import (
     MAX_FILE_BYTES,
     SECOND_US,
     append,
@@ -37,8 +39,6 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
-from tests.stage6_speed.counting import lines_run, peak_bytes
-from tests.support.effort import examples
 
 NAMES = [b"a", b"a/", b"a/x", b"a\xff", b"a".ljust(NAME_BYTES_MAX, b"\xff"), b"b", b"s/a", b"s/b"]
 FORGOTTEN_SLOTS_MIN = "fileserver.store.tables.history.trimming.FORGOTTEN_SLOTS_MIN"

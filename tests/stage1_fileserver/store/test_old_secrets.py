@@ -11,23 +11,18 @@ from fileserver.model.commands import BeginImport, Command, EndImport, Proposal,
 from fileserver.model.dump_formats import WITH_ORIGINS
 from fileserver.model.errors import DENIED, Invalid, Reason
 from fileserver.model.formats.settings import parse_settings, why_not_storable
-from fileserver.model.users import BY_CERTIFICATE, BY_SERVER, NO_RIGHTS, OLD_SECRETS_MAX, OPERATOR, Author, hash_token
+from fileserver.model.users import BY_CERTIFICATE, NO_RIGHTS, OLD_SECRETS_MAX, Author
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.formats.snapshot_chunks import USERS, BadSnapshot
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import SECOND_US, restored, saved_settings
-
-AS_OPERATOR = Author(OPERATOR, BY_SERVER)
+from tests.support.store.commands import SECOND_US, restored, saved_settings
+from tests.support.store.users import AS_OPERATOR, hashed
 
 
 def run(store: Store, command: Command, author: Author = AS_OPERATOR) -> Result:
     (result,) = store.apply(0, 1, BytesIO(encode_batch([Proposal((command,), author=author)], 4)))
     return result
-
-
-def hashed(token: bytes) -> bytes:
-    return b"salt " + hash_token(b"salt", token)
 
 
 def rotate(store: Store, letter: bytes, seconds: int) -> None:

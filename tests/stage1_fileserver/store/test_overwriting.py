@@ -11,7 +11,7 @@ from fileserver.model.commands import Delete, Proposal, Write
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX
 from fileserver.store.formats.batches import BadBatch, decode_batch
-from tests.stage1_fileserver.store.store_commands import new_store, propose, run
+from tests.support.store.commands import new_store, propose, run
 
 OWNER = (("uid", "7"),)
 

@@ -9,30 +9,26 @@ import cbor2
 import pytest
 
 from fileserver.model.blobs import BlobId
-from fileserver.model.commands import ANY_VERSION, Patch, Purge, RevertAll, Seal, SetRule, Truncate, Write
+from fileserver.model.commands import Patch, Purge, RevertAll, SetRule, Truncate, Write
 from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.names import AFTER_ALL_PATHS, name_of, path_of
-from fileserver.model.users import BY_SERVER, Author
-from fileserver.model.versions import PACKED_FILES_SINCE, SUPPORTED_VERSION
+from fileserver.model.versions import PACKED_FILES_SINCE
 from fileserver.store.content.blob_counts import SLICES, BlobCounts
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import PAGE_TOTALS, PAGES, BadSnapshot
 from fileserver.store.formats.survey import SnapshotSurvey
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.lock_files import held_locks
-from fileserver.store.store import Store
 from fileserver.store.tables.files.packed import entries
 from fileserver.store.tables.files.packed.pages import CorruptPage, OpenPage, open_page
 from fileserver.store.tables.files.packing_limits import PackingLimits
-from fileserver.store.tables.history.history import History
 from raftnode.versions import ReleaseTooOld
-from tests.stage1_fileserver.store import store_commands as do
-from tests.stage1_fileserver.store.store_commands import SECOND_US, propose, run, write
+from tests.support.store import commands as do
+from tests.support.store.commands import SECOND_US, propose, run, write
+from tests.support.store.packing import EAGER, NEVER, filled, load, remaining, sealing, store_with
 
-EAGER = PackingLimits(unpacked_min=0, unpacked_max=0, page_files=4)
-NEVER = PackingLimits(unpacked_min=1 << 40, unpacked_max=1 << 40)
 PARTS = "a", "b", "c", "/", "/", " ", "#", "%", "%20", "\t", "é", "\N{NO-BREAK SPACE}"
 CONTENTS = b"", b"7", b"text", b"x" * 1020, b"y" * 2000, b"medium" * 900, b"12" + b"medium" * 900
 ATTRIBUTES = (
@@ -45,40 +41,12 @@ ATTRIBUTES = (
 )
 
 
-def store_with(limits, history_bytes=0, cluster_version=SUPPORTED_VERSION):
-    store = Store(History(history_bytes), packing=limits)
-    store.upgrade(cluster_version)
-    return store
-
-
-def load(store, chunks):
-    restore = store.begin_restore()
-    for chunk in chunks:
-        restore.feed(chunk)
-    restore.finish()
-    return store
-
-
-def sealing(name):
-    return do.by(Author(b"sealing", BY_SERVER), propose(Seal(name, ANY_VERSION, b"", 0)))
-
-
-def remaining(view):
-    return [file for some in iter(lambda: view.next_slice(7), []) for file in some]
-
-
 def listed(files):
     return [(name, file._replace(content=b"")) for name, file in files]
 
 
 def pages_in(chunks):
     return [page for kind, *fields in map(cbor2.loads, chunks) if kind == PAGES for page in fields]
-
-
-def filled(count, limits=EAGER, **options):
-    store = store_with(limits, **options)
-    run(store, *(write(b"%04d" % number, b"secret %04d" % number) for number in range(count)))
-    return store
 
 
 def random_changes(rng, names, version):

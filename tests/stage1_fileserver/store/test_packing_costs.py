@@ -13,9 +13,9 @@ from fileserver.store.content.blob_table import BlobTable
 from fileserver.store.formats.snapshot_chunks import CURRENT_LINEAGES, BadSnapshot
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.tables.files.packed.page_list import PageList
-from tests.stage1_fileserver.store import store_commands as do
-from tests.stage1_fileserver.store.store_commands import run, write
-from tests.stage1_fileserver.store.test_packed_files import EAGER, NEVER, filled, load, remaining, sealing, store_with
+from tests.support.store import commands as do
+from tests.support.store.commands import run, write
+from tests.support.store.packing import EAGER, NEVER, filled, load, remaining, sealing, store_with
 
 HISTORY_BYTES = 1 << 20
 NAMES = [b"%04d" % number for number in range(300)]

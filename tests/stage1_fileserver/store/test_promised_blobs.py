@@ -25,7 +25,7 @@ from fileserver.model.errors import OVER_QUOTA, STAGING_LOST
 from fileserver.store.formats.batches import BadBatch, blobs_in, with_blobs
 from fileserver.store.formats.snapshot_chunks import RESERVED, BadSnapshot
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     MAX_FILE_BYTES,
     append,
     copy,

@@ -13,8 +13,8 @@ from fileserver.model.lock_marks import LOCK_MARK, is_lock
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.past import Past
 from fileserver.store.tables.kept import rule_table
-from tests.stage1_fileserver.store.store_commands import new_store, restored
-from tests.stage1_fileserver.store.test_protection import (
+from tests.support.store.commands import new_store, restored
+from tests.support.store.protection import (
     COMPLIANCE,
     KEEP,
     KEEPING,

@@ -13,8 +13,8 @@ from fileserver.store.content.layout import Layout
 from fileserver.store.queries.listings import readable_versions
 from fileserver.store.store import Store
 from fileserver.store.tables.purges import DEFERRED_US
-from tests.stage1_fileserver.store.store_commands import new_store, propose, restored, run, write
 from tests.stage6_speed.counting import lines_run
+from tests.support.store.commands import new_store, propose, restored, run, write
 
 WRITES = 1200
 PURGE = propose(Purge(b"a"))

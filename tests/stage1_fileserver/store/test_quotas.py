@@ -18,7 +18,7 @@ from fileserver.model.errors import (
 )
 from fileserver.store.formats.snapshot_chunks import QUOTAS, decode_chunk
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     append,
     cas,
@@ -34,9 +34,9 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
-from tests.stage1_fileserver.store.test_edit_costs import lines_of
-from tests.stage1_fileserver.store.test_edits import patch, store_with
-from tests.stage1_fileserver.store.test_kept_versions import keep
+from tests.support.store.costs import lines_of
+from tests.support.store.edits import patch, store_with
+from tests.support.store.retention import keep
 
 OVER = [OVER_QUOTA]
 

@@ -20,7 +20,7 @@ from fileserver.model.formats.dumped_origins import encode_origin, parse_origin
 from fileserver.model.formats.released import LAST_CLUSTER_VERSION
 from fileserver.model.metadata_table import Origin
 from fileserver.store.formats.snapshot_chunks import ATTRIBUTES, BadSnapshot
-from tests.stage1_fileserver.store.store_commands import begin_import, new_store, propose, rename, restored, run, write
+from tests.support.store.commands import begin_import, new_store, propose, rename, restored, run, write
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ import pytest
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.store.formats.results import unpack_results
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     append,
     content_of_file,

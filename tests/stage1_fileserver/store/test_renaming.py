@@ -10,7 +10,7 @@ from fileserver.model.events import EventKind
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.metadata_table import Origin
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     by,
     check,
     copy,
@@ -27,7 +27,7 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
-from tests.stage1_fileserver.store.test_users import add, remove, signed_in
+from tests.support.store.users import add, remove, signed_in
 
 TEXT = (("content-type", "text/plain"),)
 BEFORE = {b"a/1": b"one", b"a/2": b"two", b"ab": b"other"}

@@ -15,7 +15,8 @@ from fileserver.store.store import Store
 from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import GRACE_US, History
 from fileserver.store.tables.history.slots import CHANGE_BYTES
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.effort import examples
+from tests.support.store.commands import (
     SECOND_US,
     append,
     begin_import,
@@ -36,7 +37,6 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
-from tests.support.effort import examples
 
 LIMIT_BYTES = 1500
 NAMES = [b"a/1", b"a/2", b"a/a/1", b"b/1", b"c"]

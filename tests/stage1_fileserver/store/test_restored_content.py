@@ -9,7 +9,7 @@ from fileserver.model.errors import OVER_QUOTA_KEPT
 from fileserver.model.versions import REVERTS_CHARGED_ONCE_SINCE, SUPPORTED_VERSION
 from fileserver.store.invariants.kept import check_kept
 from fileserver.store.invariants.quotas import check_quotas
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     append,
     content_of_file,
@@ -23,7 +23,8 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
-from tests.stage1_fileserver.store.test_kept_versions import SUSPENDED, from_backup, imports_of, keep, large, prune
+from tests.support.store.imports import from_backup, imports_of
+from tests.support.store.retention import SUSPENDED, keep, large, prune
 
 GOOD = b"g" * 1000
 REVERT = propose(Revert(b"s/a", 1))

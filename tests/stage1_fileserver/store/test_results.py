@@ -25,7 +25,7 @@ from fileserver.model.errors import (
 from fileserver.model.files import FLAGS_MAX, File, with_flags
 from fileserver.store.formats.results import pack_results, unpack_results, without_large_content
 from fileserver.store.tables.history.history import History
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     new_store,
     run,
     write,

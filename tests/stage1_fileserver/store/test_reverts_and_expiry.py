@@ -8,7 +8,7 @@ from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.keeping.tombstones import recorded_ttl
 from fileserver.model.lock_marks import LOCK_MARK
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     delete,
     new_store,

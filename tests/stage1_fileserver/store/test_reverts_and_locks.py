@@ -10,7 +10,7 @@ from fileserver.model.file_locks import in_use
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     delete,
     new_store,
@@ -22,8 +22,8 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
-from tests.stage1_fileserver.store.test_lock_table import begin, claims, lock, resume
-from tests.stage1_fileserver.store.test_users import add, remove, run_by
+from tests.support.store.lock_table import begin, claims, lock, resume
+from tests.support.store.users import add, remove, run_by
 
 LEASE = b"word:anna@laptop"
 IN_USE = in_use(b"d/a", "the mount of anna@laptop")

@@ -22,8 +22,8 @@ from fileserver.model.users import ANONYMOUS, BY_CERTIFICATE, NO_RIGHTS, Author
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 from fileserver.store.tables import revocation_table
-from tests.stage1_fileserver.store.store_commands import SECOND_US, restored, saved_settings
-from tests.stage1_fileserver.store.test_old_secrets import AS_OPERATOR, hashed
+from tests.support.store.commands import SECOND_US, restored, saved_settings
+from tests.support.store.users import AS_OPERATOR, hashed
 
 
 def run(store, command, date=1, author=AS_OPERATOR):

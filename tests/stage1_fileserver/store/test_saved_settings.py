@@ -29,7 +29,7 @@ from fileserver.model.settings import RULE_TEXT_BYTES_MAX, USERS_BYTES_MAX
 from fileserver.model.users import ANYONE, SETTINGS_BYTES_MAX, WITHOUT_USERS, OldSecret, User
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.tables.kept.rule_table import GAPS_MAX, NAMES_WITH_GAPS_MAX
-from tests.stage1_fileserver.store.store_commands import begin_import, end_import, new_store, run
+from tests.support.store.commands import begin_import, end_import, new_store, run
 
 
 def test_lines_that_are_no_settings() -> None:

@@ -16,7 +16,7 @@ from fileserver.store.formats.columns import pack_numbers
 from fileserver.store.formats.snapshot_chunks import BLOBS, CURRENT_LINEAGES, LINEAGE, PIECES, PLAIN, ROPE, BadSnapshot
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import GRACE_US, History
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     append,
     begin_import,
     content_of_file,

@@ -24,7 +24,7 @@ from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
 from fileserver.model.users import ANYONE, BY_CERTIFICATE, Author
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import restored, saved_settings
+from tests.support.store.commands import restored, saved_settings
 
 ONE_RULE = encode_lifecycle([LifecycleRule("one", days=1)])
 LONG_RULES = encode_lifecycle([LifecycleRule(str(number), prefix="x" * 1000, days=1) for number in range(100)])

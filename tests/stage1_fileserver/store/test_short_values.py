@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from fileserver.model.commands import Write
 from fileserver.store.formats.short_values import ShortValues
-from tests.stage1_fileserver.store.store_commands import new_store, propose, restored, run
+from tests.support.store.commands import new_store, propose, restored, run
 
 
 def test_equal_content_and_attributes_are_loaded_once() -> None:

@@ -10,7 +10,7 @@ from fileserver.model.errors import DENIED, NOT_FOUND, Reason
 from fileserver.model.standbys import STANDBYS_MAX, STANDBYS_PER_USER_MAX
 from fileserver.model.users import ANONYMOUS, BY_SERVER, OPERATOR, Author
 from fileserver.store.formats.batches import encode_batch
-from tests.stage1_fileserver.store.store_commands import new_store, restored
+from tests.support.store.commands import new_store, restored
 
 SECOND_US = 1_000_000
 START_US = 1_800_000_000 * SECOND_US

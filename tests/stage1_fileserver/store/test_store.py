@@ -14,7 +14,7 @@ from fileserver.model.files import File
 from fileserver.store.formats.batches import BadBatch
 from fileserver.store.formats.snapshot_chunks import STAGING
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     append,
     cas,

@@ -19,7 +19,9 @@ from fileserver.model.contents import PIECE_BYTES
 from fileserver.store.formats.snapshot import StoreSnapshot
 from fileserver.store.tables.files.views import StoreView
 from fileserver.store.tables.history.history import History
-from tests.stage1_fileserver.store.store_commands import (
+from tests.stage1_fileserver.store.store_model import StoreModel
+from tests.support.effort import examples
+from tests.support.store.commands import (
     SECOND_US,
     append,
     begin_import,
@@ -39,8 +41,6 @@ from tests.stage1_fileserver.store.store_commands import (
     touch,
     write,
 )
-from tests.stage1_fileserver.store.store_model import StoreModel
-from tests.support.effort import examples
 
 NAMES = st.sampled_from([b"a", b"ab", b"abc", b"b", b"b/1", b"b/2", b"c", b"\xc3\xa9"])
 SESSIONS = st.integers(1, 2)

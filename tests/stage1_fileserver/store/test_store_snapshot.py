@@ -34,7 +34,7 @@ from fileserver.store.formats.snapshot_chunks import (
 )
 from fileserver.store.store import Store
 from raftnode.versions import ReleaseTooOld
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     append,
     by,

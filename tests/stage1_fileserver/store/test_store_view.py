@@ -11,7 +11,7 @@ from fileserver.model.commands import (
 )
 from fileserver.store.store import Store
 from fileserver.store.tables.files.views import SAVED_FILE_BYTES, StoreView
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     append,
     delete,

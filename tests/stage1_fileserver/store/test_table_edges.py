@@ -8,7 +8,7 @@ from fileserver.store.tables.date_table import DateTable
 from fileserver.store.tables.history import search
 from fileserver.store.tables.history.name_index import name_range
 from fileserver.store.tables.multipart_table import MultipartTable
-from tests.stage1_fileserver.store.store_commands import SECOND_US, new_store, run, write
+from tests.support.store.commands import SECOND_US, new_store, run, write
 
 
 def test_no_date_has_passed_before_the_first_dated_batch():

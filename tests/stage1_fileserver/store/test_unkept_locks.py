@@ -27,7 +27,7 @@ from fileserver.model.versions import LOCK_FIELD_SINCE, LOCKS_NOT_KEPT_SINCE
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.listings import readable_versions
 from fileserver.store.queries.past import Past
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     SECOND_US,
     delete,
     new_store,

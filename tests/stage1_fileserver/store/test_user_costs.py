@@ -11,26 +11,15 @@ from fileserver.model.commands import SetKey
 from fileserver.model.formats.released.users import user_from
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.model.users import ALL_RIGHTS, BY_SERVER, GET, LIST, READ, Author, Rights
+from fileserver.model.users import BY_SERVER, GET, LIST, READ, Author, Rights
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import by, propose, run
-from tests.stage1_fileserver.store.test_users import add, remove
 from tests.stage6_speed.counting import lines_run, peak_bytes
+from tests.support.store.commands import by, propose, run
+from tests.support.store.many_users import store_with
+from tests.support.store.users import add, remove
 
 OPERATOR = Author(b"operator", BY_SERVER)
-
-
-def store_with(users: int) -> Store:
-    """Return a store whose users have old keys that end one after the other. The admin comes last."""
-    store = Store()
-    store.upgrade(4)
-    for number in range(1, users + 1):
-        store.users.put(user_from(name := b"%d" % number, number, b"read a/\nwrite b/"))
-        for key in (b"a" * 20, b"b" * 20):
-            store.users.replace_secret(ALL_RIGHTS, name, key, number, 0, is_key=True)
-    store.users.put(user_from(b"admin", users + 1, b"admin "))
-    return store
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,6 @@ from fileserver.model.commands import (
     Increment,
     Prepend,
     Proposal,
-    RemoveUser,
     Result,
     SetKey,
     SetUser,
@@ -31,7 +30,7 @@ from fileserver.model.errors import (
 from fileserver.model.users import ALL_RIGHTS, BY_CERTIFICATE, BY_SERVER, NO_RIGHTS, Author, Rights, hash_token
 from fileserver.store.formats.snapshot_chunks import USERS, decode_chunk
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.store.commands import (
     append,
     by,
     cas,
@@ -49,30 +48,7 @@ from tests.stage1_fileserver.store.store_commands import (
     touch,
     write,
 )
-
-
-def token(name: bytes) -> bytes:
-    return b"token salt " + hash_token(b"salt", b"token of " + name)
-
-
-def add(name: bytes, *settings: bytes) -> Proposal:
-    return propose(SetUser(name, b"\n".join((token(name), *settings)), exists=False))
-
-
-def change(name: bytes, *settings: bytes) -> Proposal:
-    return propose(SetUser(name, b"\n".join(settings), exists=True))
-
-
-def remove(name: bytes) -> Proposal:
-    return propose(RemoveUser(name))
-
-
-def signed_in(store: Store, name: bytes) -> Author:
-    return Author(name, store.users.sign_in(name, b"token of " + name))
-
-
-def run_by(store: Store, name: bytes, proposal: Proposal) -> list[Result]:
-    return run(store, by(signed_in(store, name), proposal))
+from tests.support.store.users import add, change, remove, run_by, signed_in, token
 
 
 @pytest.fixture

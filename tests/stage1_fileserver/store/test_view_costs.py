@@ -7,7 +7,7 @@ import tracemalloc
 import pytest
 
 from fileserver.model.files import NO_FILE
-from tests.stage1_fileserver.store.store_commands import delete, new_store, run, write
+from tests.support.store.commands import delete, new_store, run, write
 
 
 @pytest.mark.full

@@ -18,7 +18,9 @@ from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.commands.executor import execute
 from fileserver.store.meter import finish
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import (
+from tests.support.effort import examples
+from tests.support.old_batches import needed_version
+from tests.support.store.commands import (
     SECOND_US,
     append,
     begin_import,
@@ -31,8 +33,6 @@ from tests.stage1_fileserver.store.store_commands import (
     run,
     write,
 )
-from tests.support.effort import examples
-from tests.support.old_batches import needed_version
 
 OPERATOR = Author(b"operator", BY_SERVER)
 ANNA = Author(b"anna", 1)

@@ -14,7 +14,7 @@ from statemachine.interface.messages import Removed, ServerId
 from statemachine.interface.options import Options
 from statemachine.interface.ready import Ready
 from tests.stage2_statemachine.harness import MS, Cluster, Weather
-from tests.stage2_statemachine.test_configuration import CONFIGURATIONS
+from tests.support.raft.configurations import CONFIGURATIONS
 
 OPTIONS = Options()
 

@@ -16,8 +16,8 @@ from raftnode.network.links import BULK_BYTES_MIN
 from raftnode.network.peer import TransportLimits
 from raftnode.network.sockets.os_network import OsNetwork, TcpLink
 from raftnode.node.trio_runtime import monotonic_us
-from tests.stage3_raftnode.network.test_tls_network import PATIENCE_SECONDS, network
 from tests.stage3_raftnode.network.transports import start_on_ports
+from tests.support.raft.tls_network import PATIENCE_SECONDS, network
 
 pytestmark = pytest.mark.full
 

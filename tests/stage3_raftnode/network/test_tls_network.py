@@ -18,27 +18,15 @@ from raftnode.network.handshake import BadHello, Hello, receive_hello, send_hell
 from raftnode.network.links import Address, Network
 from raftnode.network.sockets.os_network import OsNetwork
 from raftnode.network.sockets.tls_network import PeerTls, TlsNetwork
-from raftnode.network.tls.certificates import client_context, server_context
+from raftnode.network.tls.certificates import client_context
 from raftnode.network.tls.files import TlsFiles
 from raftnode.network.tls.names import is_named, names_of
 from raftnode.network.tls.tls_socket import RECORD_BYTES_MAX, TlsSocket, shake_hands
 from tests.stage3_raftnode.network.transports import Member, start_on_ports
+from tests.support.raft.tls_network import HOSTS, PATIENCE_SECONDS, network
 
-PATIENCE_SECONDS = 60
 INVALID = "its certificate isn't valid: "
 UNTRUSTED = "its certificate isn't signed by a trusted authority"
-HOSTS = frozenset({"127.0.0.1"})
-
-
-def network(
-    directory: Path, name: str = "server-1", *, allow_plain: bool = False, hosts: frozenset[str] = HOSTS
-) -> TlsNetwork:
-    """Return the network of a program that has this certificate."""
-    files = TlsFiles(directory / f"{name}.pem", directory / f"{name}.key", directory / "ca.pem")
-    accepting = server_context(files, ssl.CERT_REQUIRED)
-    return TlsNetwork(
-        PeerTls(accepting=accepting, dialling=client_context(files), hosts=lambda: hosts, allow_plain=allow_plain)
-    )
 
 
 async def knock(network: Network, address: Address) -> Hello:

@@ -11,7 +11,7 @@ from raftnode.node import node
 from raftnode.storage.errors import DiskFailed
 from tests.stage3_raftnode.node.clusters import open_cluster
 from tests.stage3_raftnode.node.machines import ListRestore
-from tests.stage3_raftnode.node.test_node_snapshots import LOG_BYTES, append_in_tens, behind, snapshots
+from tests.support.raft.snapshots import LOG_BYTES, append_in_tens, behind, snapshots
 
 
 @pytest.mark.parametrize("error", [ValueError("nonsense"), DiskFailed("the power is cut")], ids=str)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from itertools import pairwise
 
 import pytest
@@ -19,13 +19,9 @@ from tests.stage3_raftnode.node.clusters import Cluster, Server, T, numbered, op
 from tests.stage3_raftnode.node.machines import ListMachine
 from tests.stage3_raftnode.storage.storage_tools import small_segments
 from tests.support.effort import first
+from tests.support.raft.snapshots import LOG_BYTES, append_in_tens, behind, snapshots
 
-LOG_BYTES = 2700
 SMALL_CHUNKS = Options(snapshot_chunk_bytes=500)
-
-
-def snapshots(server: Server) -> list[str]:
-    return sorted(name for name in server.disk.list_directory(server.directory) if name.endswith(".snap"))
 
 
 def spares(server: Server) -> list[str]:
@@ -52,12 +48,6 @@ async def append_one_by_one(server: Server, count: int, name: bytes) -> None:
         await server.append(payload)
 
 
-async def append_in_tens(server: Server, count: int, name: bytes) -> None:
-    """Make as many entries as `append_one_by_one`, in a tenth of the rounds."""
-    for start in range(1, count, 10):
-        await server.append(*numbered(10, name, start))
-
-
 async def one_is_missed(cluster: Cluster, leader: Server) -> None:
     """Wait until a follower hasn't answered for so long that the leader keeps nothing for it."""
     await cluster.until(lambda: len(leader.node.raft.answering) == cluster.size - 2)
@@ -66,22 +56,6 @@ async def one_is_missed(cluster: Cluster, leader: Server) -> None:
 async def transfer_has_begun(cluster: Cluster, leader: Server, follower: Server) -> None:
     """Wait until a follower has acknowledged a chunk. Before that, the leader may switch to a newer snapshot."""
     await cluster.until(lambda: leader.node.raft.progress[follower.server_id].snapshot_offset > 0)
-
-
-async def behind(cluster: Cluster, append: Callable[[Server, int, bytes], Awaitable[None]] = append_in_tens) -> Server:
-    """Return a disconnected follower that needs a snapshot, because the others have removed the entries."""
-    leader = await cluster.wait_leader()
-    follower = cluster.others(leader)[0]
-    await follower.append(b"its own")
-    cluster.cut_off(follower)
-    cluster.break_links(follower)
-    rest = cluster.others(follower)
-    leader = await cluster.wait_leader(rest)
-    await cluster.until(lambda: follower.server_id not in leader.node.raft.answering)  # Or its entries may be kept.
-    await append(leader, 300, b"meanwhile")
-    needed_index = follower.node.raft.log.last_index + 1
-    assert all(server.node.raft.log.first_index > needed_index for server in rest)
-    return follower
 
 
 @pytest.mark.full

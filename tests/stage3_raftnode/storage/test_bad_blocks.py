@@ -22,15 +22,7 @@ from tests.stage3_raftnode.storage.storage_tools import (
     stretch,
     take_snapshot,
 )
-from tests.stage3_raftnode.storage.test_lost_saves import (
-    LAST,
-    check_outcome,
-    disk_with,
-    entry_at,
-    files_of,
-    start,
-    written,
-)
+from tests.support.raft.data_directories import LAST, check_outcome, disk_with, entry_at, files_of, start, written
 
 pytestmark = pytest.mark.full
 

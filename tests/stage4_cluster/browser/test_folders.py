@@ -15,8 +15,8 @@ from playwright.sync_api import Browser, Download, Locator, Page, Route, expect
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.stage4_cluster.browser.test_page import http
 from tests.support.browser import PATIENCE_SECONDS, Visit, button
+from tests.support.clients.http import http
 from tests.support.clusters import Cluster
 
 

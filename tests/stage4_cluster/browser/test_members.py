@@ -10,10 +10,10 @@ import pytest
 import trio
 from playwright.sync_api import Response, expect
 
-from tests.stage4_cluster.operations.test_members import change, pairs, voters_are
 from tests.support.browser import Visit
 from tests.support.clusters import Cluster, eventually
 from tests.support.line_client import connected
+from tests.support.operations.members import change, pairs, voters_are
 
 
 @pytest.fixture

@@ -8,7 +8,6 @@ import os
 import re
 from pathlib import Path
 from typing import Any
-from urllib.request import Request, urlopen
 
 import pytest
 import trio
@@ -18,17 +17,11 @@ from fileserver.client import Client
 from fileserver.client.session import run
 from fileserver.model.commands import NoteStandby, RetireStandby
 from tests.support.browser import Visit
+from tests.support.clients.http import http
 from tests.support.clusters import ROOT, Cluster, noise
 from tests.support.line_client import change, connected
 
 PICTURE = ROOT / "docs" / "images" / "page.png"
-
-
-def http(cluster: Cluster, method: str, path: str, body: bytes | None = None, **headers: str) -> bytes:
-    """Send a request to the first running server, as another client of the cluster would."""
-    url = f"http://127.0.0.1:{cluster.port(cluster.running[0]) + 100}{path}"
-    with urlopen(Request(url, body, {k.replace("_", "-"): v for k, v in headers.items()}, method=method)) as response:
-        return response.read()
 
 
 def write(cluster: Cluster, name: str, text: str, client: str = "ben") -> None:

@@ -5,10 +5,8 @@ import inspect
 import io
 import os
 import random
-import stat
 import threading
 import time
-from contextlib import asynccontextmanager, suppress
 
 import anyio
 import pytest
@@ -18,6 +16,8 @@ from fileserver.client import AsyncClient, BadRequestError, Client, NoSuchFileEr
 from fileserver.client.access.users import AsyncUsers, Users
 from fileserver.client.core import retries
 from fileserver.client.drivers import asynchronous as driver
+from tests.support.clients.event_loops import open_sockets, tasks_of
+from tests.support.clients.event_loops import run as run  # noqa: PLC0414 - a fixture
 
 
 @pytest.fixture(scope="module")
@@ -26,42 +26,9 @@ def cluster():
         yield running
 
 
-@pytest.fixture(params=["trio", "asyncio"])
-def run(request, cluster):
-    """Run a function with a client, and check that no socket or task is left afterwards."""
-
-    async def main(function, options):
-        sockets, tasks = open_sockets(), len(anyio.get_running_tasks())
-        async with AsyncClient(options.pop("servers", cluster.servers), **options) as client:
-            await function(client)
-        await anyio.wait_all_tasks_blocked()
-        assert not open_sockets() - sockets
-        assert len(anyio.get_running_tasks()) == tasks
-
-    return lambda function, **options: anyio.run(main, function, options, backend=request.param)
-
-
 @pytest.fixture
 def folder(request):
     return f"{request.node.name}/"
-
-
-def open_sockets():
-    found = set()
-    for descriptor in map(int, os.listdir("/dev/fd")):
-        with suppress(OSError):
-            status = os.fstat(descriptor)
-            if stat.S_ISSOCK(status.st_mode):
-                found.add((descriptor, status.st_ino))
-    return found
-
-
-@asynccontextmanager
-async def tasks_of(function, count):
-    async with anyio.create_task_group() as group:
-        for number in range(count):
-            group.start_soon(function, number)
-        yield
 
 
 @pytest.mark.parametrize(("blocking", "asynchronous"), [(Client, AsyncClient), (Users, AsyncUsers)])

@@ -11,11 +11,13 @@ import pytest
 from fileserver import testing
 from fileserver.client import AsyncClient, Client, LockLostError, NotAppliedError
 from fileserver.config import Address
-from tests.stage4_cluster.client.test_async_client import open_sockets, run, tasks_of  # noqa: F401 - `run` is a fixture
-from tests.stage4_cluster.client.test_locks import LONG, name  # noqa: F401 - `name` is a fixture
+from tests.support.clients.event_loops import open_sockets, tasks_of
+from tests.support.clients.event_loops import run as run  # noqa: PLC0414 - a fixture
+from tests.support.clients.locks import LONG
+from tests.support.clients.locks import name as name  # noqa: PLC0414 - a fixture
 
 # The tests use the imported fixtures, and the exceptions come from whole `async with` statements.
-# ruff: noqa: F811, PT012
+# ruff: noqa: PT012
 
 
 @pytest.fixture(scope="module")

@@ -15,11 +15,12 @@ from anyio.from_thread import start_blocking_portal
 
 from fileserver import testing
 from fileserver.client import AsyncClient, Client, ClientError, LockLostError
-from tests.stage4_cluster.client.test_async_client import run, tasks_of  # noqa: F401 - `run` is a fixture
-from tests.stage4_cluster.client.test_locks import LONG, name  # noqa: F401 - `name` is a fixture
+from tests.support.clients.event_loops import run as run  # noqa: PLC0414 - a fixture
+from tests.support.clients.event_loops import tasks_of
+from tests.support.clients.locks import LONG
+from tests.support.clients.locks import name as name  # noqa: PLC0414 - a fixture
 
 # The tests use the imported fixtures.
-# ruff: noqa: F811
 
 
 @pytest.fixture(scope="module")

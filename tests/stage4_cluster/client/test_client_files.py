@@ -10,7 +10,7 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import BadRequestError, Client, NoSuchFileError, name_of
-from tests.stage4_cluster.client.test_locks import LONG, queue, taker, until
+from tests.support.clients.locks import LONG, queue, taker, until
 from tests.support.programs import invoke
 
 pytestmark = pytest.mark.quick

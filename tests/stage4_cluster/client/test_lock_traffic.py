@@ -6,11 +6,11 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import BadRequestError, Client, Leader
-from tests.stage4_cluster.client.test_locks import LONG, lined_up, name, taker  # noqa: F401 - `name` is a fixture
+from tests.support.clients.locks import LONG, lined_up, taker
+from tests.support.clients.locks import name as name  # noqa: PLC0414 - a fixture
 from tests.support.relay import Relay
 
 # The tests use the imported fixture.
-# ruff: noqa: F811
 
 LARGE = bytes(2 << 20)
 

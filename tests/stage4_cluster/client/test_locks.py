@@ -5,7 +5,6 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from itertools import islice
 
 import pytest
@@ -19,10 +18,9 @@ from fileserver.client import (
     LockHeldError,
     LockLostError,
 )
+from tests.support.clients.locks import LONG, lined_up, queue, taker, until
+from tests.support.clients.locks import name as name  # noqa: PLC0414 - a fixture
 from tests.support.processes import Process
-
-LONG = 600
-"""A lease that is never renewed during a test, and that a test can't sit out."""
 
 
 @pytest.fixture(scope="module")
@@ -43,44 +41,8 @@ def client(cluster, make_client):
         yield ours
 
 
-@pytest.fixture
-def name(request):
-    return f"{request.node.name}!"
-
-
-def until(condition):
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
-
-
-def queue(client, name):
-    return client.list(f"{name}.waiting-")
-
-
 def changes(client):
     return client.status()["changes"]["count"]
-
-
-@contextmanager
-def lined_up(observer, name, functions):
-    """Run each function in a thread, once the previous one has joined the queue. Yield their futures."""
-    threads, futures = ThreadPoolExecutor(len(functions)), []
-    before = len(queue(observer, name))
-    for function in functions:
-        futures.append(threads.submit(function))
-        until(lambda: len(queue(observer, name)) == before + len(futures))
-    yield futures
-    threads.shutdown(wait=False)
-
-
-def taker(client, name, **options):
-    def take():
-        with client.lock(name, **{"lease_seconds": LONG, **options}) as held:
-            return held.version
-
-    return take
 
 
 def test_waiters_are_served_in_order_with_three_changes_each(cluster, make_client, client, plain, name):

@@ -8,13 +8,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-import trio
 
 from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.log_end import LOG_END_NAME
 from raftnode.storage.log_recovery import find_owner
 from raftnode.storage.storage import Storage
 from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster, eventually, noise, run_program
+from tests.support.disks.checks import check, expect_balance, expect_no_leader
 from tests.support.line_client import connected
 
 SNAPSHOT_LOG_BYTES = 256 << 10
@@ -59,22 +59,6 @@ async def fill(cluster: Cluster, server_id: int) -> int:
         for _ in range(LAST_WRITES):
             version = await client.write("balance", b"latest")
     return version
-
-
-def check(directory: Path) -> tuple[bool, str]:
-    """Return whether ``check`` says that changes are lost, and all that it says."""
-    done = run_program("fileserver", "check", directory)
-    is_lost = f"{directory}: DAMAGED" in done.stdout
-    assert done.returncode == int("DAMAGED" in done.stdout), done.stdout + done.stderr
-    assert "away" not in done.stdout
-    return is_lost, done.stdout
-
-
-async def expect_balance(cluster: Cluster, server_id: int, version: int) -> None:
-    async with connected(cluster.port(server_id)) as client:
-        file = await client.read("balance")
-    assert file is not None
-    assert (file.version, file.content) == (version, b"latest")
 
 
 @pytest.mark.parametrize(("file", "way"), CASES)
@@ -135,12 +119,6 @@ async def test_a_damaged_server_does_not_outvote_the_intact_one(make_cluster: Ma
         await cluster.stop(1)
         assert not check(directory)[0]
         assert not [*directory.glob("*.damaged")]
-
-
-async def expect_no_leader(cluster: Cluster) -> None:
-    await eventually("all servers answer", cluster.statuses)
-    with trio.move_on_after(1.5):
-        pytest.fail(f"server {await cluster.leader()} became the leader")
 
 
 @pytest.mark.slow

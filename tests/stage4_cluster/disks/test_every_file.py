@@ -5,10 +5,8 @@ No wrong or older data is served, no healthy server stops, and ``check`` agrees 
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -19,31 +17,15 @@ from fileserver.client import Client
 from fileserver.host.state_format import content_of
 from fileserver.testing import Cluster, cluster
 from tests.support.clusters import MakeCluster, eventually, noise, run_program
+from tests.support.disks.damage import Harm, delete, flip, shorten
 from tests.support.mounts import until
 from tests.support.prepared_servers import Site
 
-Harm = Callable[[Path], None]
 LARGE = noise(1, 300_000)
 WITHOUT_STATE = re.compile(r".*\.log|.*\.tmp|pid|reserve.*|scrub").fullmatch
 """Files whose content nothing relies on, so their damage needs no report."""
 REWRITTEN_ANYWAY = re.compile(r"clock|lock|end-of-log").fullmatch
 """Files that are empty, or that the next write may repair before they are checked."""
-
-
-def flip(path: Path) -> None:
-    """Flip a bit in the middle of what has been written."""
-    with path.open("r+b") as file:
-        if data := file.read().rstrip(b"\0"):
-            offset = len(data) // 2
-            os.pwrite(file.fileno(), bytes([data[offset] ^ 1]), offset)
-
-
-def shorten(path: Path) -> None:
-    os.truncate(path, len(path.read_bytes().rstrip(b"\0")) // 2)
-
-
-def delete(path: Path) -> None:
-    path.unlink()
 
 
 HARMS = (flip, shorten, delete)

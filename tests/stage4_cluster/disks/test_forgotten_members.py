@@ -8,10 +8,10 @@ import shutil
 
 import pytest
 
-from tests.stage4_cluster.disks.test_damage_while_stopped import check, expect_balance, expect_no_leader
-from tests.stage4_cluster.operations.test_members import change, pairs, voters_are
 from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, eventually, run_program
+from tests.support.disks.checks import check, expect_balance, expect_no_leader
 from tests.support.line_client import connected
+from tests.support.operations.members import change, pairs, voters_are
 
 pytestmark = pytest.mark.slow
 

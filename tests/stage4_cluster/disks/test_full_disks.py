@@ -15,20 +15,11 @@ from botocore.exceptions import ClientError
 
 from fileserver.client import Client
 from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster, Mount, eventually, noise, run_program
+from tests.support.disks.filling import MIB, NO_ROOM, fill, on_small_disks, until_accepted
 from tests.support.effort import first
 from tests.support.gateway import Web
 from tests.support.line_client import change, connected
 from tests.support.scraping import scrape
-
-MIB = 1 << 20
-NO_ROOM = b"ERR_INTERNAL not applied: no room on the disk"
-
-
-def on_small_disks(mount: Mount, cluster: Cluster, size_bytes: int) -> Cluster:
-    for server_id in cluster.ids:
-        cluster.place(server_id).mkdir()
-        mount(cluster.place(server_id), size_bytes)
-    return cluster
 
 
 def take_the_rest(directory: Path) -> None:
@@ -36,20 +27,6 @@ def take_the_rest(directory: Path) -> None:
     with (directory / "other").open("ab", buffering=0) as file, suppress(OSError):
         while True:
             file.write(bytes(MIB))
-
-
-async def fill(cluster: Cluster, file_bytes: int) -> list[str]:
-    """Write files until every server refuses changes, and return their names."""
-    names: list[str] = []
-    async with connected(cluster.port(1)) as client:
-        while True:
-            name = f"f/{len(names)}"
-            reply = await client.ask(change("write", name, noise(len(names), file_bytes)))
-            if reply.startswith(b"OK "):
-                names.append(name)
-            else:
-                assert reply.startswith(NO_ROOM)
-                return names
 
 
 async def until_read_only(cluster: Cluster) -> None:
@@ -66,15 +43,6 @@ async def until_read_only(cluster: Cluster) -> None:
             return full > len(cluster.ids) // 2 and all(each["read_only"] for each in statuses)
 
         await eventually("the disks are full", is_read_only, poll=0)
-
-
-async def until_accepted(cluster: Cluster, content: bytes) -> None:
-    async with connected(cluster.port(2)) as client:
-
-        async def is_accepted() -> bool:
-            return (await client.ask(change("write", "again", content))).startswith(b"OK ")
-
-        await eventually("changes are accepted again", is_accepted, poll=0.2)
 
 
 @pytest.mark.parametrize(("file_bytes", "restarts"), first(1, [(4 * MIB, True), (100_000, False)]))

@@ -6,9 +6,9 @@ import shutil
 
 import pytest
 
-from tests.stage4_cluster.disks.test_full_disks import MIB, fill, on_small_disks, until_accepted
-from tests.stage4_cluster.disks.test_verify import verify
 from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, Mount, eventually, noise
+from tests.support.disks.checks import verify
+from tests.support.disks.filling import MIB, fill, on_small_disks, until_accepted
 from tests.support.line_client import connected
 
 

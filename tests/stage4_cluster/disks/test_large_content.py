@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from statistics import median
-from typing import Any
 
 import pytest
 import trio
@@ -21,7 +20,6 @@ import trio
 from fileserver.config import load_config
 from fileserver.local_cluster.readiness import why_not_ready
 from tests.stage4_cluster.memcached.text_client import memcached_port, set_request, text_client
-from tests.stage4_cluster.operations.test_settings import configure
 from tests.support.clusters import (
     QUICK_ELECTIONS,
     ROOT,
@@ -32,40 +30,21 @@ from tests.support.clusters import (
     program_command,
     run_program,
 )
+from tests.support.disks.blobs import MIB, ON_DISK, blobs_of, check_files, fs, until_content
 from tests.support.line_client import connected
+from tests.support.operations.configuration import configure
 from tests.support.scraping import scrape
 
-MIB = 1 << 20
 FIBMAP = 1
 """Asks where a block of a file is on its disk."""
-ON_DISK: dict[str, Any] = {"content_memory_bytes": 0, "snapshot_log_bytes": MIB, "history_bytes": 0, **QUICK_ELECTIONS}
 FILES = {f"file-{number}": noise(number, size) for number, size in enumerate((200_000, 5 * MIB, MIB + 1))}
 FILES_BYTES = sum(map(len, FILES.values()))
-
-
-def blobs_of(cluster: Cluster, server_id: int) -> list[Path]:
-    return sorted((cluster.place(server_id) / "content").glob("*.blob"))
 
 
 def damage(blob: Path) -> None:
     with blob.open("r+b") as file:
         file.seek(150_000)
         file.write(b"damaged!")
-
-
-def fs(cluster: Cluster, *arguments: str | int) -> tuple[int, str]:
-    done = run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", *arguments)
-    return done.returncode, done.stdout + done.stderr
-
-
-async def until_content(cluster: Cluster, **wanted: int) -> None:
-    """Wait until the status of every running server has these numbers."""
-
-    async def look() -> bool:
-        statuses = await cluster.statuses()
-        return statuses is not None and all(wanted.items() <= each["content"].items() for each in statuses.values())
-
-    await eventually(f"all servers have {wanted}", look)
 
 
 async def write_out_of_the_log(cluster: Cluster, files: dict[str, bytes]) -> None:
@@ -83,12 +62,6 @@ async def write_out_of_the_log(cluster: Cluster, files: dict[str, bytes]) -> Non
             return statuses is not None and all(each["first_index"] > index for each in statuses.values())
 
         await eventually("snapshots cover the files", is_covered, poll=0)
-
-
-async def check_files(cluster: Cluster, server_id: int, files: dict[str, bytes]) -> None:
-    async with connected(cluster.port(server_id)) as client:
-        for name, content in files.items():
-            assert (await client.read(name)).content == content, name
 
 
 async def test_more_content_than_memory_survives_and_deleting_frees_it(make_cluster: MakeCluster) -> None:

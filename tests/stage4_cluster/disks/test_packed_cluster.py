@@ -10,9 +10,9 @@ import pytest
 
 from fileserver.store.tables.files.packed.entries import hash_of
 from fileserver.store.tables.files.packing_limits import PackingLimits
-from tests.stage4_cluster.operations.test_backup import fs
 from tests.support.clusters import Cluster, MakeCluster, eventually, noise
 from tests.support.line_client import change, connected, version_in
+from tests.support.operations.commands import fs
 
 LOG_BYTES = 64 << 10
 WRITTEN_AT_ONCE = 500

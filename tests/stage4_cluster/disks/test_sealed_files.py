@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.stage4_cluster.disks.test_large_content import ON_DISK, blobs_of, check_files, fs, until_content
 from tests.stage4_cluster.memcached.text_client import get_reply, memcached_port, text_client
 from tests.support.clusters import Cluster, MakeCluster, noise, run_program
+from tests.support.disks.blobs import ON_DISK, blobs_of, check_files, fs, until_content
 from tests.support.line_client import change, connected
 
 FILES = {f"shop/{size}": b"x" + noise(size, size - 1) for size in (131_072, 4097, 55_000)}

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.stage4_cluster.disks.test_damage_while_stopped import check, expect_balance
-from tests.stage4_cluster.disks.test_every_file import Harm, delete, flip, shorten
 from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, eventually, noise
+from tests.support.disks.checks import check, expect_balance
+from tests.support.disks.damage import Harm, delete, flip, shorten
 from tests.support.line_client import connected
 
 

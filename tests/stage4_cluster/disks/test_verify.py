@@ -10,16 +10,11 @@ from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.storage import Storage
 from tests.support.checkpoints import make_checkpoint
-from tests.support.clusters import Cluster, MakeCluster, run_program
+from tests.support.clusters import Cluster, MakeCluster
 from tests.support.dates import date_of_upgrade
+from tests.support.disks.checks import verify
 from tests.support.line_client import connected
 from tests.support.steady_work import steady_work
-
-
-def verify(cluster: Cluster, server: int) -> tuple[int, str]:
-    """Return the exit status and what the program says."""
-    done = run_program("fs", "--servers", f"127.0.0.1:{cluster.port(server)}", "--timeout", 5, "verify")
-    return done.returncode, done.stdout + done.stderr
 
 
 def alter_file(directory: Path, server: int, name: bytes, **fields) -> None:

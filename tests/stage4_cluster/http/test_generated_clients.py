@@ -11,15 +11,11 @@ import pytest
 
 from fileserver.client import Client
 from fileserver.testing import cluster
+from tests.support.markers import needs
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(290)]
 CONSUMERS = Path(__file__).with_name("consumers")
 GENERATOR = ("openapi-generator-cli", "generate", "-i", "api.json", "-o", "client", "-g")
-
-
-def needs(*programs):
-    missing = [each for each in programs if not shutil.which(each)]
-    return pytest.mark.skipif(bool(missing), reason=", ".join(f"{each} isn't installed" for each in missing))
 
 
 @pytest.fixture

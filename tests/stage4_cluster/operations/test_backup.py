@@ -10,7 +10,6 @@ import pytest
 import trio
 
 from fileserver.client import AsyncClient
-from tests.stage4_cluster.operations.test_upgrades import has_risen
 from tests.support.clusters import (
     QUICK_ELECTIONS,
     Cluster,
@@ -21,19 +20,12 @@ from tests.support.clusters import (
     program_environment,
 )
 from tests.support.line_client import connected
+from tests.support.operations.commands import fs
+from tests.support.operations.upgrades import has_risen
 
 MIB = 1 << 20
 LARGE_FILES = 16
 SMALL_FILES = 500
-
-
-async def fs(cluster: Cluster, *arguments: str | Path) -> bytes:
-    """Run ``bin/fs`` with all servers of a cluster and return its output."""
-    servers = ",".join(f"127.0.0.1:{cluster.port(server_id)}" for server_id in cluster.ids)
-    command = program_command("fs", "--servers", servers, *arguments)
-    done = await trio.run_process(command, env=program_environment(), capture_stdout=True, check=False)
-    assert done.returncode == 0
-    return done.stdout
 
 
 @pytest.mark.slow

@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 import trio
 
-from tests.project.deploy.test_deployment import instruction, kubernetes, objects
-from tests.stage4_cluster.security.test_tls import settings
 from tests.support.clusters import MakeCluster, eventually, program_command, program_environment
+from tests.support.deployment.manifests import instruction, kubernetes, objects
 from tests.support.effort import first
+from tests.support.operations.configuration import settings
 
 
 @pytest.mark.parametrize("tls", first(1, [None, {}, {"client_cert": "required"}]))

@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 import shutil
 
-from tests.stage4_cluster.operations.test_members import change, pairs, voters_are
 from tests.support.clusters import RARE_ELECTIONS, MakeCluster, eventually, run_program
 from tests.support.line_client import connected
+from tests.support.operations.members import change, pairs, voters_are
 
 
 async def test_one_server_goes_on_alone_and_others_join_it(make_cluster: MakeCluster) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import shutil
-from collections.abc import Awaitable, Callable
 from urllib.request import urlopen
 
 import attrs
@@ -15,26 +14,8 @@ from fileserver.client import Client
 from fileserver.config import load_config
 from fileserver.local_cluster.resizing import change_members
 from tests.support.clusters import Cluster, MakeCluster, eventually, run_program
+from tests.support.operations.members import change, pairs, voters_are
 from tests.support.steady_work import more_than, steady_work
-
-
-def change(cluster: Cluster, servers: tuple[int, ...], *arguments: str) -> str:
-    """Run ``bin/fs members`` and return what it says."""
-    addresses = ",".join(f"127.0.0.1:{cluster.port(server)}" for server in servers)
-    done = run_program("fs", "--servers", addresses, "members", *arguments)
-    assert done.returncode == 0, done.stderr
-    return done.stdout + done.stderr
-
-
-def voters_are(cluster: Cluster, server: int, *voters: int) -> Callable[[], Awaitable[bool]]:
-    async def look() -> bool:
-        cluster.check_alive()
-        status = await cluster.status(server)
-        if status is None:
-            return False
-        return [each["id"] for each in status["servers"] if each["voter"] and each["wanted"]] == [*voters]
-
-    return look
 
 
 @pytest.mark.slow
@@ -102,10 +83,6 @@ def shown_on_page(cluster: Cluster, server: int) -> list[int]:
     """Return which servers are running according to a server's web page."""
     with urlopen(f"http://127.0.0.1:{cluster.port(server) + 100}/cluster", timeout=30) as response:
         return [each["id"] for each in json.load(response)["servers"] if each["status"]]
-
-
-def pairs(cluster: Cluster, *servers: int) -> list[str]:
-    return [word for server in servers for word in (str(server), f"127.0.0.1:{cluster.port(server)}")]
 
 
 async def test_the_leader_moves_without_a_client_noticing(make_cluster: MakeCluster) -> None:

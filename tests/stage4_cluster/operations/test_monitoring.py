@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 from collections.abc import Iterator
 from contextlib import closing
 from http import HTTPStatus
@@ -22,6 +21,7 @@ from fileserver.model.commands import NoteStandby, RetireStandby
 from fileserver.model.problems import SEVERITIES
 from tests.support.clusters import ROOT, Cluster, eventually
 from tests.support.effort import slow
+from tests.support.markers import needs
 from tests.support.scraping import scrape_leader
 
 DASHBOARD: Final = ROOT / "deploy/grafana/quintet.json"
@@ -46,10 +46,6 @@ def queries() -> Iterator[Query]:
             for name, value in VARIABLES.items():
                 expression = expression.replace(name, value)
             yield Query(panel["title"], expression, target.get("legendFormat", ""))
-
-
-def needs(program: str) -> pytest.MarkDecorator:
-    return pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} isn't installed")
 
 
 @needs("promtool")

@@ -2,15 +2,9 @@
 
 from __future__ import annotations
 
-import json
-from typing import Any
-
 from tests.support.clusters import Cluster, MakeCluster, noise
 from tests.support.line_client import connected
-
-
-def configure(cluster: Cluster, **settings: Any) -> None:
-    cluster.config_file.write_text(json.dumps(json.loads(cluster.config_file.read_text()) | settings))
+from tests.support.operations.configuration import configure
 
 
 async def write_until_snapshots(cluster: Cluster) -> None:

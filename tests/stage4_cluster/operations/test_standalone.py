@@ -26,8 +26,8 @@ from fileserver.setup.directory import SetupError
 from fileserver.setup.founding import write_first_state
 from fileserver.setup.standalone.environment import Environment, read_environment
 from fileserver.setup.standalone.volume import open_volume
-from tests.project.deploy.test_deployment import instruction
 from tests.support.clusters import program_command, program_environment, run_program
+from tests.support.deployment.manifests import instruction
 from tests.support.mounts import until
 from tests.support.ports import free_cluster
 from tests.support.prepared_servers import PATIENCE_SECONDS, Site

@@ -9,10 +9,10 @@ import pytest
 from fileserver import testing
 from fileserver.client import Client
 from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION
-from tests.stage4_cluster.operations.test_upgrades import NEW_REQUEST, WITH_A_NEW_COMMAND, uses_version, versions
 from tests.support.clusters import QUICK_ELECTIONS, ROOT, eventually, noise, run_program
 from tests.support.kept_versions import kept_versions_in, use_kept_versions
 from tests.support.line_client import connected
+from tests.support.operations.upgrades import NEW_REQUEST, WITH_A_NEW_COMMAND, uses_version, versions
 from tests.support.steady_work import more_than, steady_work
 
 pytestmark = pytest.mark.usefixtures("released_only")

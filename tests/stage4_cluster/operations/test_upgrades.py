@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import shutil
-import sys
 from functools import partial
 from pathlib import Path
 
@@ -17,27 +16,20 @@ from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, RELEASED
 from tests.support.clusters import QUICK_ELECTIONS, ROOT, Cluster, MakeCluster, eventually, noise, run_program
 from tests.support.kept_versions import kept_versions_in, use_kept_versions
 from tests.support.line_client import connected
+from tests.support.operations.upgrades import (
+    NEW_REQUEST,
+    WITH_A_NEW_COMMAND,
+    has_risen,
+    release_with,
+    uses_version,
+    versions,
+)
 from tests.support.programs import invoke
 from tests.support.steady_work import more_than, steady_work
 
 pytestmark = pytest.mark.in_every_sample
 
 PREVIOUS_RELEASE, THIS_RELEASE = FIRST_RELEASES[PREVIOUS_VERSION], FIRST_RELEASES[SUPPORTED_VERSION]
-NEW_REQUEST = b"touch new 0\r\n"
-"""Needs the newest cluster version on servers that run `WITH_A_NEW_COMMAND`."""
-
-
-async def versions(cluster: Cluster, server_id: int) -> tuple[int, int]:
-    status = await eventually("a status", lambda: cluster.status(server_id))
-    return status["cluster_version"], status["supported_version"]
-
-
-async def has_risen(cluster: Cluster) -> bool:
-    return all([await versions(cluster, each) == (SUPPORTED_VERSION,) * 2 for each in cluster.running])
-
-
-async def uses_version(cluster: Cluster, server_id: int, cluster_version: int) -> bool:
-    return (await versions(cluster, server_id))[0] == cluster_version
 
 
 async def has_logged(cluster: Cluster, server_id: int, text: str) -> bool:
@@ -261,23 +253,11 @@ async def test_an_old_release_stays_out_once_the_version_has_risen(
     assert (status["leader"], status["last_index"]) == (None, 0)
 
 
-def release_with(code: str) -> tuple[str, ...]:
-    """Return a prefix for the servers' command that runs some code before the program is imported."""
-    program = (
-        "import sys\nfrom fileserver.cli.fileserver import main\nmain(sys.argv[sys.argv.index('fileserver') + 1 :])"
-    )
-    return sys.executable, "-P", "-c", f"{code}\n{program}"
-
-
 NEXT_RELEASE = release_with(
     "from fileserver.model import versions\n"
     "versions.SUPPORTED_VERSION += 1\n"
     "versions.RELEASED_VERSION = versions.SUPPORTED_VERSION\n"
     "versions.FIRST_RELEASES[versions.SUPPORTED_VERSION] = '9.9.0'"
-)
-WITH_A_NEW_COMMAND = release_with(
-    "from fileserver.model.commands import DECLARATIONS, Touch\n"
-    f"DECLARATIONS[Touch] = DECLARATIONS[Touch]._replace(since={SUPPORTED_VERSION})"
 )
 WITHOUT_CHECKPOINTS = release_with(
     "from fileserver.model.commands import Checkpoint\n"

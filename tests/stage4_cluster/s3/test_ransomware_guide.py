@@ -8,8 +8,9 @@ from botocore.exceptions import ClientError
 
 from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.testing import cluster
-from tests.stage4_cluster.s3.test_s3_recipes import Reader, needs
 from tests.support.clusters import ROOT, eventually, noise
+from tests.support.markers import needs
+from tests.support.s3.guide import Reader
 from tests.support.s3_clients import s3_client
 
 GUIDE = (ROOT / "docs" / "ransomware.md").read_text().replace("quintet-fs", "bin/fs")

@@ -15,7 +15,8 @@ from boto3.s3.transfer import TransferConfig
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.stage1_fileserver.gateway.s3.handlers.test_api import Bucket, error_of, raw, s3_client
+from tests.support.s3.buckets import Bucket, error_of, s3_client
+from tests.support.s3.raw_requests import raw
 
 FILE_BYTES_MAX = 12 << 20
 LARGE = random.Random(1).randbytes(5 << 20)

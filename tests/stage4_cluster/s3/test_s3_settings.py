@@ -8,7 +8,7 @@ from botocore.exceptions import ClientError
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.stage1_fileserver.gateway.s3.handlers.test_api import Bucket, error_of, s3_client
+from tests.support.s3.buckets import Bucket, error_of, s3_client
 
 
 def test_a_copy_obeys_a_limit_that_was_lowered():

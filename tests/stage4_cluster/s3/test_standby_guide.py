@@ -10,9 +10,10 @@ import pytest
 
 from fileserver.client import Client
 from fileserver.testing import cluster
-from tests.stage4_cluster.s3.test_s3_recipes import Reader, needs
 from tests.support.clusters import ROOT, noise
+from tests.support.markers import needs
 from tests.support.programs import awaited
+from tests.support.s3.guide import Reader
 
 GUIDE = (ROOT / "docs" / "standby.md").read_text().replace("quintet-fs", "bin/fs")
 

@@ -19,14 +19,9 @@ from fileserver.client import Client, NotAppliedError, TlsFiles
 from raftnode.network.tls.certificates import client_context
 from tests.support.clusters import Cluster, Figure, MakeCluster
 from tests.support.line_client import connected
+from tests.support.operations.configuration import settings
 
 CROWD = 500
-
-
-def settings(certificates: Path, **others: Any) -> dict[str, Any]:
-    """Return a ``tls`` object for the configuration."""
-    paths = {"cert": "server-{id}.pem", "key": "server-{id}.key", "ca": "ca.pem"}
-    return {**{key: f"{certificates}/{name}" for key, name in paths.items()}, **others}
 
 
 @pytest.fixture

@@ -14,8 +14,8 @@ import trio
 
 from fileserver.client import Client, NotAppliedError, TlsFiles
 from raftnode.network.tls.certificates import client_context
-from tests.stage4_cluster.security.test_tls import settings
 from tests.support.clusters import MakeCluster, eventually
+from tests.support.operations.configuration import settings
 from tests.support.programs import invoke
 
 FOREVER_SECONDS = 3600

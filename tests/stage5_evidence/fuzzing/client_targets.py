@@ -21,11 +21,11 @@ from fileserver.server.frontends.memcached import classic_commands, fields, meta
 from fileserver.server.frontends.memcached import parser as memcached_parser
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.http import fallback
-from tests.stage1_fileserver.store.store_commands import restored
 from tests.stage5_evidence.fuzzing.containers import chunks
 from tests.stage5_evidence.fuzzing.target import Target, with_constants
 from tests.support.fake_backend import Client
 from tests.support.http_parsing import parsed
+from tests.support.store.commands import restored
 
 # ---------------------------------------------------------------------------------------- line protocol
 

@@ -127,7 +127,12 @@ from raftnode.sessions import entries, replica
 from raftnode.sessions.entries import BadEntry
 from raftnode.sessions.replica import Replica
 from raftnode.versions import ReleaseTooOld
-from tests.stage1_fileserver.store.store_commands import (
+from tests.stage5_evidence.fuzzing.backup_targets import NAMED_DETAILS, NAMED_SETTINGS
+from tests.stage5_evidence.fuzzing.containers import join_parts, split_parts
+from tests.stage5_evidence.fuzzing.peer_targets import CBOR_TOKENS
+from tests.stage5_evidence.fuzzing.target import Target, with_constants
+from tests.support.old_batches import needed_version
+from tests.support.store.commands import (
     SECOND_US,
     append,
     begin_import,
@@ -150,11 +155,6 @@ from tests.stage1_fileserver.store.store_commands import (
     touch,
     write,
 )
-from tests.stage5_evidence.fuzzing.backup_targets import NAMED_DETAILS, NAMED_SETTINGS
-from tests.stage5_evidence.fuzzing.containers import join_parts, split_parts
-from tests.stage5_evidence.fuzzing.peer_targets import CBOR_TOKENS
-from tests.stage5_evidence.fuzzing.target import Target, with_constants
-from tests.support.old_batches import needed_version
 
 _ANNA: Final = Author(b"anna", 1)
 _KEEP: Final = propose(SetRule(b"", 1))

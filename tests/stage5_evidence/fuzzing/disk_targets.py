@@ -68,7 +68,12 @@ from raftnode.storage.snapshots import FoundSnapshots, SnapshotStore
 from raftnode.storage.storage import Storage
 from raftnode.versions import ClusterVersion, ReleaseTooOld
 from statemachine.interface.events import HardState, Stretch
-from tests.stage1_fileserver.store.store_commands import (
+from tests.stage5_evidence.fuzzing.cbor_changes import with_one_change
+from tests.stage5_evidence.fuzzing.containers import join_files, split_files
+from tests.stage5_evidence.fuzzing.findings import place_of
+from tests.stage5_evidence.fuzzing.peer_targets import CBOR_TOKENS
+from tests.stage5_evidence.fuzzing.target import Target, with_constants
+from tests.support.store.commands import (
     by,
     cas,
     copy,
@@ -81,11 +86,6 @@ from tests.stage1_fileserver.store.store_commands import (
     rename,
     write,
 )
-from tests.stage5_evidence.fuzzing.cbor_changes import with_one_change
-from tests.stage5_evidence.fuzzing.containers import join_files, split_files
-from tests.stage5_evidence.fuzzing.findings import place_of
-from tests.stage5_evidence.fuzzing.peer_targets import CBOR_TOKENS
-from tests.stage5_evidence.fuzzing.target import Target, with_constants
 
 IDENTITY: Final = StorageIdentity(cluster="demo", server_id=3)
 DIRECTORY: Final = Path("/data")

@@ -17,8 +17,9 @@ from fileserver.model.keeping.kept import RuleState
 from fileserver.model.users import Author
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import run
 from tests.stage5_evidence.simulation.batches import SECOND_US, encode
+from tests.support.simulation.model_comparison import assert_same
+from tests.support.store.commands import run
 
 NAMES = st.sampled_from([b"a", b"aa", b"b", b"ba"])
 UPLOADS = st.integers(1, 2)
@@ -141,18 +142,6 @@ def test_no_folder_revert_brings_back_a_file_that_kept_its_deadline_until_it_exp
 
 def is_supported(proposal: Proposal, cluster_version: int) -> bool:
     return all(c.DECLARATIONS[type(command)].since <= cluster_version for command in proposal.commands)
-
-
-def assert_same(model: FilesModel, store: Store) -> None:
-    assert model.version == store.version
-    present = model.present()
-    assert len(present) == store.files
-    for name, state in present.items():
-        record = store.lookup(name)
-        assert record is not None
-        assert (record.version, record.deadline_us) == (state.version, state.deadline_us)
-        assert (record.content, record.attributes, record.origin) == (state.content, *state.details)
-        assert record.modified_us == state.modified_us
 
 
 def test_the_past_of_a_file_is_kept_by_index() -> None:

@@ -8,7 +8,7 @@ from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.versions import LOCK_FIELD_SINCE, SUPPORTED_VERSION
-from tests.stage5_evidence.simulation.test_rare_histories import compare, transaction
+from tests.support.simulation.model_comparison import compare, transaction
 
 MARKED = (LOCK_MARK,)
 NAMES = st.sampled_from([b"a", b"a", b"b", b"ba"])

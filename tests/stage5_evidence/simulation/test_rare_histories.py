@@ -7,23 +7,14 @@ from io import BytesIO
 
 import pytest
 
-from fileserver.lab.simulation.checks.blobs import BlobBytes
-from fileserver.lab.simulation.checks.kept_rows import check_rows, check_rules
-from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.model import commands as c
-from fileserver.model.files import File
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.lock_marks import LOCK_MARK
 from fileserver.model.versions import KEPT_DEADLINES_SINCE, SUPPORTED_VERSION
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.row import KEPT, PAST
 from tests.stage5_evidence.simulation.batches import SECOND_US, encode
-from tests.stage5_evidence.simulation.test_model import assert_same
-
-
-def transaction(*commands: c.Command) -> c.Proposal:
-    return c.Proposal(commands, is_transaction=True)
-
+from tests.support.simulation.model_comparison import compare, transaction
 
 KEEP = c.SetRule(b"", RuleState.KEEPING.value, 0, 0)
 KEEP_TWO = c.SetRule(b"", RuleState.KEEPING.value, 0, 2)
@@ -93,25 +84,6 @@ FROM_VERSION_7 = {
     ),
 }
 """The changes before and after an upgrade, and the contents that are kept in the end."""
-
-
-def compare(changes_by_cluster_version: dict[int, list[c.Command | c.Proposal]]) -> None:
-    """Apply one change per second, and compare results, files and kept versions after each."""
-    model, store = FilesModel(), Store()
-    index = 0
-    for cluster_version, changes in changes_by_cluster_version.items():
-        store.upgrade(cluster_version)
-        model.cluster_version = cluster_version
-        for change in changes:
-            index += 1
-            clock_us = index * SECOND_US
-            payload = encode(change, cluster_version=cluster_version, date_us=clock_us)
-            (result,) = store.apply(clock_us, 1, BytesIO(payload))
-            (applied,) = model.apply(index, clock_us, 1, payload)
-            assert (result.version if isinstance(result, File) else result) == applied.outcome
-            assert_same(model, store)
-            check_rules(1, store, model.kept)
-            check_rows(1, store, model.kept, BlobBytes())
 
 
 @pytest.mark.parametrize("history", HISTORIES)

@@ -10,7 +10,7 @@ import pytest
 
 from fileserver.lab.bench.load.figures import figures_of
 from fileserver.lab.bench.measurements.disk import SAVE_SIZES_BYTES, DiskResult, changes_per_second_max, disk_table
-from tests.project.lab.bench.test_suite import run_bench
+from tests.support.cli.bench import run_bench
 
 
 def result(servers: int, save_bytes: int, saves: int) -> DiskResult:

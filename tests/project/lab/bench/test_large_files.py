@@ -10,7 +10,7 @@ import pytest
 
 from fileserver.lab.bench.load.noise import Noise, WrongContent
 from fileserver.lab.bench.volatile_disk import volatile_disk
-from tests.project.lab.bench.test_suite import run_bench
+from tests.support.cli.bench import run_bench
 
 SIZE_BYTES = 20 << 20
 

@@ -22,7 +22,7 @@ from fileserver.lab.bench.measurements.profiling import (
 from fileserver.lab.bench.measurements.stacks import LOOP, call_tree, functions, parse
 from fileserver.lab.cli.bench import readable_errors
 from fileserver.lab.cli.bench_profile import profile
-from tests.project.lab.bench.test_suite import run_bench
+from tests.support.cli.bench import run_bench
 
 MAIN = "thread (7): MainThread"
 SITE = "/x/.venv/lib/python3.11/site-packages"

@@ -10,7 +10,7 @@ import pytest
 
 from fileserver.lab.bench.measurements.redis import BENCHMARK, CASES_OF_REDIS, SERVER, measure_redis
 from fileserver.local_cluster.launcher import NotReady
-from tests.project.lab.bench.test_suite import run_bench
+from tests.support.cli.bench import run_bench
 
 is_installed = shutil.which(SERVER) is not None and shutil.which(BENCHMARK) is not None
 

@@ -1,7 +1,6 @@
 """``bin/bench`` and ``bin/bench suite``: what they print, and short runs of both."""
 
 import json
-import subprocess
 from array import array
 from io import StringIO
 from pathlib import Path
@@ -23,23 +22,11 @@ from fileserver.lab.cli.bench import measure_one
 from fileserver.lab.cli.bench_output import ProgressLine, describe, remarks
 from fileserver.lab.cli.bench_suite import NAMES, suite
 from fileserver.lab.pages import write_part
-from tests.support.clusters import program_command, program_environment
+from tests.support.cli.bench import run_bench
 
 ROUND = Measured(
     per_second=1000.0, p50_us=500, p99_us=1500, server_us=20.0, generator_us=5.0, errors=0, busiest_thread_us=9.0
 )
-
-
-def run_bench(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
-    """Run bin/bench. On a busy machine, starting its clusters can take a while."""
-    return subprocess.run(
-        program_command("bench", *arguments),
-        env=program_environment(),
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=200,
-    )
 
 
 def test_each_figure_has_its_own_median() -> None:

@@ -6,7 +6,7 @@ from fileserver.client.core import retries
 from fileserver.gateway.s3.app import s3_upstreams
 from fileserver.gateway.upstreams import Principal
 from fileserver.model.commands import Delete, Write
-from tests.stage1_fileserver.gateway.s3.test_outcomes import CONFIG, OK, connecting_to
+from tests.support.s3.scripted_upstream import CONFIG, OK, connecting_to
 
 UPLOADS = 16
 CONTENT = (b"." * 999 + b"\n") * 200

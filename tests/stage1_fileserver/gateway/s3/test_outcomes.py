@@ -1,14 +1,11 @@
 """What S3 clients are told if the server fails. A script plays the server, since a real one can't fail on cue."""
 
 import asyncio
-import socket
 from itertools import chain, repeat
 
 import pytest
 
 from fileserver.client.errors import ClientError, NotAppliedError
-from fileserver.config import Address, ClusterConfig, ServerConfig
-from fileserver.gateway.asyncio_channel import AsyncioChannel
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.app import S3Api, s3_upstreams
@@ -16,38 +13,12 @@ from fileserver.gateway.s3.errors import translated
 from fileserver.gateway.upstreams import Principal
 from fileserver.host.http.origins import Origins
 from fileserver.model.commands import Delete, Proposal
+from tests.support.s3.scripted_upstream import CONFIG, OK, connecting_to
 
-ADDRESS = Address("127.0.0.1", 1)
-CONFIG = ClusterConfig(
-    cluster="alone", servers=(ServerConfig(1, ADDRESS, ADDRESS, ADDRESS),), request_timeout_us=30_000_000
-)
-OK = b"OK\r\n"
 UNKNOWN = b"ERR_INTERNAL outcome unknown: no majority\r\n"
 NOT_APPLIED = b"ERR_INTERNAL not applied: no leader\r\n"
 BUSY = b"ERR_BUSY 60 too many changes\r\n"
 DENIED = b"ERR_DENIED sign in first\r\n"
-
-
-def connecting_to(reply_to, servers, status=b"{}"):
-    """Return a function that connects to a script. A reply that doesn't end its line is the last on its connection."""
-
-    async def serve(sock):
-        reader, writer = await asyncio.open_connection(sock=sock)
-        try:
-            async for line in reader:
-                reply = b"STATUS %d\r\n%b\r\n" % (len(status), status) if line.startswith(b"status") else reply_to(line)
-                writer.write(reply or b"")
-                if reply is not None and not reply.endswith(b"\n"):
-                    break
-        finally:
-            writer.close()
-
-    async def connect(*_):
-        ours, theirs = socket.socketpair()
-        servers.append(asyncio.create_task(serve(theirs)))
-        return (await asyncio.get_running_loop().create_connection(AsyncioChannel, sock=ours))[1]
-
-    return connect
 
 
 async def code_after(replies):

@@ -5,10 +5,10 @@ from __future__ import annotations
 from fileserver.model.quotas import Quota
 from fileserver.server.monitoring.usage_metrics import Rankings, usage_metrics
 from fileserver.server.service.accounting.user_counts import UserCounts
-from tests.stage1_fileserver.store.store_commands import new_store, run, write
-from tests.stage1_fileserver.store.test_edit_costs import lines_of
-from tests.stage1_fileserver.store.test_kept_versions import keep
-from tests.stage1_fileserver.store.test_user_costs import store_with
+from tests.support.store.commands import new_store, run, write
+from tests.support.store.costs import lines_of
+from tests.support.store.many_users import store_with
+from tests.support.store.retention import keep
 
 
 def test_nested_rules_do_not_each_go_through_the_kept_versions() -> None:

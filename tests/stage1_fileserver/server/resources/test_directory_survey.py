@@ -9,8 +9,8 @@ import trio
 from fileserver.host.blob_format import file_name
 from fileserver.model.commands import BeginUpload
 from fileserver.server.resources.directory_survey import survey
-from tests.stage1_fileserver.store.store_commands import copy, new_store, propose, run, write
-from tests.stage1_fileserver.store.test_packed_files import EAGER, sealing, store_with
+from tests.support.store.commands import copy, new_store, propose, run, write
+from tests.support.store.packing import EAGER, sealing, store_with
 
 
 class Steps(trio.abc.Instrument):

@@ -5,8 +5,8 @@ import pytest
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.server.resources.growth_watch import CHECK_SECONDS, GrowthWatch
 from fileserver.server.resources.memory_watch import ROW_BYTES
-from tests.stage1_fileserver.store.store_commands import SECOND_US, delete, new_store, run, write
-from tests.stage1_fileserver.store.test_kept_versions import SUSPENDED, keep, large, lifecycle, prune
+from tests.support.store.commands import SECOND_US, delete, new_store, run, write
+from tests.support.store.retention import SUSPENDED, keep, large, lifecycle, prune
 
 DAY = 86_400
 SESSION = b"x" * 1000

@@ -7,7 +7,7 @@ import trio
 
 from fileserver.server.resources import indexer
 from fileserver.store.tables.history import search
-from tests.stage1_fileserver.store.store_commands import new_store, run, write
+from tests.support.store.commands import new_store, run, write
 
 
 async def sleep(time_us):

@@ -26,8 +26,8 @@ from fileserver.store.meter import finish
 from fileserver.store.store import Store
 from fileserver.store.tables.clients import CLIENT_BYTES
 from fileserver.store.tables.files.packing_limits import PackingLimits
-from tests.stage1_fileserver.store import store_commands as do
 from tests.support.protocol_client import close_clients, connect
+from tests.support.store import commands as do
 
 MIB = 1 << 20
 GIB = 1 << 30

@@ -9,7 +9,7 @@ from fileserver.model.commands import SetRule
 from fileserver.model.keeping.kept import DAY_US, RuleState
 from fileserver.server.resources.pruner import LOOK_US, Pruner
 from fileserver.server.service.scheduler import Scheduler
-from tests.stage1_fileserver.store.store_commands import SECOND_US, new_store, propose, run, write
+from tests.support.store.commands import SECOND_US, new_store, propose, run, write
 
 TODAY_US = 20_000 * DAY_US
 

@@ -4,8 +4,8 @@ import pytest
 import trio
 
 from fileserver.server.resources import quiet_snapshots
-from tests.stage1_fileserver.store.store_commands import run, write
-from tests.stage1_fileserver.store.test_packed_files import EAGER, NEVER, store_with
+from tests.support.store.commands import run, write
+from tests.support.store.packing import EAGER, NEVER, store_with
 
 
 @pytest.mark.parametrize(

@@ -12,11 +12,11 @@ from fileserver.model.blobs import Extent
 from fileserver.server.resources.sealing import SealingJob
 from fileserver.store.content.medium import cut_extents
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import copy, new_store, run, together, write
-from tests.stage1_fileserver.store.test_edits import NAME, patch, truncate
-from tests.stage1_fileserver.store.test_kept_versions import keep
-from tests.stage1_fileserver.store.test_medium_content import SIZE, picture, seal_all
-from tests.stage1_fileserver.store.test_meter import one_slice, sliced
+from tests.support.store.commands import copy, new_store, run, together, write
+from tests.support.store.edits import NAME, patch, truncate
+from tests.support.store.retention import keep
+from tests.support.store.sealing import SIZE, picture, seal_all
+from tests.support.store.slices import one_slice, sliced
 
 
 @pytest.fixture

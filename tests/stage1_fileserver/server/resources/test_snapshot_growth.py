@@ -8,7 +8,7 @@ from fileserver.model.commands import SetRule, Touch, TrackChanges, Write
 from fileserver.model.keeping.kept import RuleState
 from fileserver.server.backend.snapshot_sizes import growth_from_deletes, growth_of_copy_records
 from fileserver.store.tables.files.packing_limits import PackingLimits
-from tests.stage1_fileserver.store.store_commands import delete_all, new_store, propose, restored, run
+from tests.support.store.commands import delete_all, new_store, propose, restored, run
 
 FILES = 200
 NOW = {"clock_us": 10**13, "date_us": 1_800_000_000 * 10**6}

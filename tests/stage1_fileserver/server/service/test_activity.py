@@ -15,9 +15,9 @@ from fileserver.model.file_locks import Mode, Span
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.service.accounting.activity import CLIENTS_MAX, LOCKS_MAX, WINDOW_US
 from fileserver.store.tables.lock_table import Held, Lease
-from tests.stage1_fileserver.store.test_edit_costs import lines_of
 from tests.support.accounts import set_user
 from tests.support.fake_backend import OPERATOR_TOKEN, SECOND_US, Client, Server
+from tests.support.store.costs import lines_of
 
 pytestmark = pytest.mark.full
 

@@ -13,9 +13,9 @@ from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, NO_SETTINGS, 
 from fileserver.model.users import GET, LIST
 from fileserver.protocol.reply_parser import ReplyParser
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
-from tests.stage1_fileserver.server.service.test_permissions import DENIED, OK, ask, signed_in, user
-from tests.stage1_fileserver.store.store_commands import restored
 from tests.support.fake_backend import Client, Server
+from tests.support.protocol.sessions import DENIED, OK, ask, signed_in, user
+from tests.support.store.commands import restored
 
 pytestmark = [pytest.mark.full, pytest.mark.covered]
 

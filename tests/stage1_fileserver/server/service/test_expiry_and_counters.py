@@ -8,9 +8,9 @@ from fileserver.model.commands import KEEP_EXPTIME, AddToCounter, CasKeepingExpi
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import TOO_LARGE
 from fileserver.protocol.reply_parser import Counted, ReplyParser
-from tests.stage1_fileserver.store.store_commands import new_store, once, propose, restored, run, write
 from tests.support.fake_backend import Client, Server
 from tests.support.line_client import change
+from tests.support.store.commands import new_store, once, propose, restored, run, write
 
 pytestmark = pytest.mark.covered
 

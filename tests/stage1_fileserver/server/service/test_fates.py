@@ -10,15 +10,14 @@ from fileserver.model.errors import Reason
 from fileserver.model.keeping.kept import NO_FATE
 from fileserver.protocol.details import encode_whole_fate, fate_as_json, parse_entries, parse_entry
 from fileserver.protocol.error_parser import parse_error
-from tests.stage1_fileserver.server.service import test_permissions
-from tests.stage1_fileserver.server.service.test_locked_retention import FUTURE_US, content_of
-from tests.stage1_fileserver.server.service.test_permissions import OK, ask
+from tests.support.protocol.replies import content_of
+from tests.support.protocol.sessions import FUTURE_US, OK, ask
+from tests.support.protocol.sessions import anna as anna  # noqa: PLC0414 - a fixture
+from tests.support.protocol.sessions import events as events  # noqa: PLC0414 - a fixture
+from tests.support.protocol.sessions import root as root  # noqa: PLC0414 - a fixture
 
 pytestmark = pytest.mark.covered
 
-anna = test_permissions.anna
-events = test_permissions.events
-root = test_permissions.root
 
 FUTURE = "2128-06-11T08:53:20.000000Z"
 

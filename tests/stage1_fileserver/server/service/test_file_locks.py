@@ -12,9 +12,9 @@ from fileserver.model.keeping.kept import At
 from fileserver.model.queries import FindFile, Info, ListFiles, ListLocks, ReadRange
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.requests import Request
-from tests.stage1_fileserver.protocol.test_reply_parser import parse
-from tests.stage1_fileserver.server.service.test_permissions import signed_in, user
 from tests.support.fake_backend import Client
+from tests.support.protocol.replies import parse
+from tests.support.protocol.sessions import signed_in, user
 
 pytestmark = pytest.mark.covered
 

@@ -10,8 +10,8 @@ import pytest
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, TRANSACTION_COMMANDS_MAX, Write
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX
 from fileserver.store.tables.history.history import History
-from tests.stage1_fileserver.protocol.test_details import attributes
 from tests.support.fake_backend import Client
+from tests.support.protocol.requests import attributes
 
 pytestmark = [pytest.mark.full, pytest.mark.covered]
 

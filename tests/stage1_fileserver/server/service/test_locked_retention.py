@@ -8,21 +8,14 @@ from fileserver.model.formats.listed_rules import parse_listed_lines
 from fileserver.model.formats.released.rule_lines import parse_rule_lines
 from fileserver.model.keeping.kept import NO_RULE_PROTECTION, Protection, RetentionMode, RuleProtection
 from fileserver.protocol.details import parse_version
-from tests.stage1_fileserver.server.service import test_permissions
-from tests.stage1_fileserver.server.service.test_permissions import DENIED, OK, ask
 from tests.support.fake_backend import OPERATOR_TOKEN, Client, ManualBackend
+from tests.support.protocol.replies import content_of
+from tests.support.protocol.sessions import DENIED, FUTURE_US, OK, ask
+from tests.support.protocol.sessions import anna as anna  # noqa: PLC0414 - a fixture
+from tests.support.protocol.sessions import events as events  # noqa: PLC0414 - a fixture
+from tests.support.protocol.sessions import root as root  # noqa: PLC0414 - a fixture
 
 pytestmark = pytest.mark.covered
-
-anna = test_permissions.anna
-events = test_permissions.events
-root = test_permissions.root
-
-FUTURE_US = 5 * 10**15
-
-
-def content_of(reply: bytes) -> bytes:
-    return reply.split(b"\r\n")[1]
 
 
 def test_writers_add_protection_and_only_audited_admins_remove_it(anna: Client, root: Client, events: list) -> None:

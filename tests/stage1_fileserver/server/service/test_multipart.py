@@ -10,8 +10,8 @@ from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.queries import ListParts, ListUploads
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.reply_parser import Item, ReplyParser
-from tests.stage1_fileserver.protocol.test_details import attributes
 from tests.support.fake_backend import Client
+from tests.support.protocol.requests import attributes
 
 pytestmark = pytest.mark.covered
 

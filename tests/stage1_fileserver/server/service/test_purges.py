@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.commands import NoteErased, Purge, Write
-from tests.stage1_fileserver.store.store_commands import restored
 from tests.support.fake_backend import Client
+from tests.support.store.commands import restored
 
 pytestmark = pytest.mark.full
 

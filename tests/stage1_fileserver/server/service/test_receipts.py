@@ -30,8 +30,8 @@ from fileserver.server.service.new_clients import BURST
 from fileserver.store.formats.batches import BadBatch, decode_batch, encode_batch
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import restored
 from tests.support.fake_backend import Client, Server
+from tests.support.store.commands import restored
 
 pytestmark = pytest.mark.covered
 HOUR_US = 3600 * 10**6

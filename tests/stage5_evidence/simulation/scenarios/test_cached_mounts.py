@@ -11,7 +11,7 @@ import pytest
 from fileserver.lab.simulation.programs.mounts import PROMPT_SECONDS, TRUST_SECONDS, Mount
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings, near
 from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds
-from tests.stage5_evidence.simulation.scenarios.test_mounts import FLOCK, NEW, Process, Work, play
+from tests.support.simulation.mounts import FLOCK, NEW, Process, Work, play
 
 EDIT = os.O_RDWR | os.O_CREAT
 

@@ -15,7 +15,7 @@ from fileserver.lab.torture.network.shapes import Shape, cut_links
 from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings
 from tests.stage5_evidence.simulation.scenarios.requests import read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
-from tests.stage5_evidence.simulation.scenarios.test_partial_partitions import SERVED_WITHIN_US, check_serves, renamed
+from tests.support.simulation.availability import SERVED_WITHIN_US, check_serves, renamed
 
 FIVE = Settings(servers=5)
 

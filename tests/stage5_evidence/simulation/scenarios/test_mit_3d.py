@@ -13,6 +13,7 @@ from statemachine.interface.messages import InstallSnapshot
 from tests.stage5_evidence.simulation.scenarios.cluster import RAFT, SECOND_US, Cluster, Settings, unreliable
 from tests.stage5_evidence.simulation.scenarios.requests import append, read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
+from tests.support.simulation.log_size import log_bytes
 
 LOG_BYTES_MAX = 2_000
 SNAPSHOT_LOG_BYTES = 200
@@ -29,16 +30,6 @@ class Absence(enum.Enum):
     NONE = enum.auto()
     CUT_OFF = enum.auto()
     CRASHED = enum.auto()
-
-
-def log_bytes(cluster: Cluster, server: int) -> int:
-    """The size of the entries that a server keeps, in memory and on disk alone."""
-    log, storage = cluster.raft(server).log, cluster.simulation.servers[server].storage
-    index, size = log.first_index, log.memory_bytes
-    while index <= log.memory_base:
-        entries = storage.read_entries(index, log.memory_base)
-        index, size = index + len(entries), size + sum(map(len, entries))
-    return size
 
 
 def change_in_a_row(cluster: Cluster, server: int, count: int) -> None:

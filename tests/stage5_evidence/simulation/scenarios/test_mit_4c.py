@@ -16,8 +16,8 @@ from tests.stage5_evidence.simulation.scenarios.cluster import (
 )
 from tests.stage5_evidence.simulation.scenarios.requests import append, read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
-from tests.stage5_evidence.simulation.scenarios.test_mit_3d import log_bytes
-from tests.stage5_evidence.simulation.scenarios.test_mit_4b import MANY, ONE, check_history, puts_in_a_row
+from tests.support.simulation.log_size import log_bytes
+from tests.support.simulation.workloads import MANY, ONE, check_history, puts_in_a_row
 
 LIMIT_BYTES = 1_000
 """MIT's ``maxraftstate``: a log of eight times as many bytes is too long."""

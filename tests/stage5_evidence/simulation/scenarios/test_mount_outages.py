@@ -13,7 +13,7 @@ from fileserver.lab.simulation.programs.program import TIMEOUT_SECONDS
 from fileserver.mount.lease import LEASE_SECONDS
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings, near
 from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds
-from tests.stage5_evidence.simulation.scenarios.test_mounts import FLOCK, Process, Work, play
+from tests.support.simulation.mounts import FLOCK, Process, Work, play
 
 EDIT = os.O_RDWR | os.O_CREAT
 AWAY_SECONDS = int(LEASE_SECONDS + max(TIMEOUT_SECONDS))

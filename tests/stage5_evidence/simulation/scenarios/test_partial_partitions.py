@@ -13,16 +13,12 @@ from random import Random
 
 import pytest
 
-from fileserver.lab.torture.network.shapes import Link, Links, Shape, stages
-from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings
+from fileserver.lab.torture.network.shapes import Links, Shape, stages
+from tests.stage5_evidence.simulation.scenarios.cluster import Cluster, Settings
 from tests.stage5_evidence.simulation.scenarios.requests import write
 from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds
 from tests.support.partitions import can_agree
-
-SERVED_WITHIN_US = 6 * SECOND_US
-"""A leader that can't lead any more steps down after 0.8 s, and an election or two take as long each."""
-STAYS_US = REFUSES_US = 1_600 * MILLISECOND_US
-"""Twice the longest election timeout."""
+from tests.support.simulation.availability import REFUSES_US, check_serves, renamed
 
 
 def place(cluster: Cluster) -> list[int]:
@@ -33,18 +29,6 @@ def place(cluster: Cluster) -> list[int]:
         servers.remove(leader)
         servers.insert(0, leader)
     return servers
-
-
-def check_serves(cluster: Cluster) -> None:
-    """A leader acknowledges changes within a while; from then on there is no other, and no other term."""
-    leader = cluster.wait_for_leader(within_us=SERVED_WITHIN_US)
-    cluster.change(leader, within_us=SERVED_WITHIN_US)
-    term = cluster.raft(leader).current_term
-    for _ in range(2):
-        cluster.run_for(STAYS_US // 2)
-        assert cluster.leader() == leader, f"server {leader} led, and now {cluster.leader()}"
-        cluster.change(leader, within_us=SECOND_US)
-    assert cluster.raft(leader).current_term == term
 
 
 def check_refuses(cluster: Cluster) -> None:
@@ -64,11 +48,6 @@ def live_through(cluster: Cluster, parts: tuple[Links, ...], servers: list[int])
             check_serves(cluster)
         else:
             check_refuses(cluster)
-
-
-def renamed(links: Links, servers: list[int]) -> list[Link]:
-    """From places to servers."""
-    return sorted((servers[sender], servers[receiver]) for sender, receiver in links)
 
 
 @pytest.mark.parametrize("count", [3, 5, 7])

@@ -13,16 +13,7 @@ from raftnode.attachments import ApplicationMessage
 from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings, Traffic
 from tests.stage5_evidence.simulation.scenarios.requests import delete, read
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
-from tests.stage5_evidence.simulation.scenarios.test_uploads import (
-    NEAR,
-    SIZE,
-    Trickle,
-    blobs_of,
-    fill_disk,
-    is_content,
-    roles,
-    upload,
-)
+from tests.support.simulation.uploads import NEAR, SIZE, Trickle, blobs_of, fill_disk, is_content, roles, upload
 
 pytestmark = pytest.mark.full
 

@@ -8,8 +8,8 @@ import pytest
 from fileserver.host.blob_format import file_name
 from fileserver.server.blobs.directory import DIRECTORY_NAME
 from fileserver.server.blobs.fetch_queue import FETCHERS
-from fileserver.server.blobs.messages import AHEAD, Kind, Step, decode
-from raftnode.attachments import NEEDS_ATTACHMENTS, ApplicationMessage
+from fileserver.server.blobs.messages import Step, decode
+from raftnode.attachments import NEEDS_ATTACHMENTS
 from raftnode.network.proposals import Proposals
 from raftnode.sessions.entries import needs_attachments
 from statemachine.interface.messages import AppendEntries
@@ -23,26 +23,7 @@ from tests.stage5_evidence.simulation.scenarios.cluster import (
 )
 from tests.stage5_evidence.simulation.scenarios.requests import append, delete, read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
-
-SIZE = 140_000
-NEAR = Settings(link_quality=near, history_bytes=2_000)
-
-
-def roles(cluster: Cluster) -> list[int]:
-    """Return the leader, and then the followers."""
-    leader = cluster.wait_for_leader()
-    for server in cluster.ids:
-        cluster.change(server)
-    cluster.wait_until_equal()
-    return [leader, *cluster.rng.sample(cluster.others(leader), len(cluster.ids) - 1)]
-
-
-def upload(cluster: Cluster, name: bytes = b"large"):
-    return write(name, cluster.rng.randbytes(SIZE))
-
-
-def is_content(message) -> bool:
-    return isinstance(message, ApplicationMessage) and message.kind in (Kind.BLOCKS, Kind.PUSH, Kind.PUSHED, AHEAD)
+from tests.support.simulation.uploads import NEAR, SIZE, Trickle, blobs_of, fill_disk, is_content, roles, upload
 
 
 def without_content_for(*servers: int) -> LetsPass:
@@ -53,10 +34,6 @@ def completes_upload(message) -> bool:
     if isinstance(message, Proposals):
         return any(item.payload.startswith(NEEDS_ATTACHMENTS) for item in message.items)
     return isinstance(message, AppendEntries) and any(map(needs_attachments, message.entries))
-
-
-def blobs_of(cluster: Cluster, server: int) -> list[str]:
-    return cluster.server(server).blob_files.names()
 
 
 @scenario(NEAR)
@@ -286,16 +263,6 @@ def test_a_server_that_hangs_does_not_slow_down_another_that_catches_up(cluster:
     cluster.wait_until_equal([leader, behind], within_us=1500 * MILLISECOND_US)
 
 
-def fill_disk(cluster: Cluster, full: int) -> None:
-    """Leave a server room for its log, but not for a blob. It keeps only one such blob in memory."""
-    server = cluster.server(full)
-    cluster.crash(full)
-    server.options = attrs.evolve(server.options, blobs=attrs.evolve(server.options.blobs, unsaved_bytes_max=100_000))
-    cluster.restart(full)
-    cluster.change(full)
-    server.disk.space_bytes, server.blob_files.has_been_full = server.disk.used_bytes() + 1_000, True
-
-
 @scenario(NEAR)
 def test_a_full_server_reads_more_than_it_can_keep_in_memory(cluster: Cluster) -> None:
     leader, full, _ = roles(cluster)
@@ -371,34 +338,6 @@ def test_a_longer_history_does_not_miss_what_the_shorter_one_has_freed(cluster: 
     cluster.restart(only)
     cluster.run_for(30 * SECOND_US)
     assert server.blobs.writer.damage_count == 0
-
-
-class Trickle:
-    """Holds back all content, while the receivers see its first bytes arrive."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        self.cluster = cluster
-        self.held = []
-        cluster.network.lets_pass = self.lets_pass
-        for receiver in cluster.ids:
-            for sender in cluster.others(receiver):
-                cluster.server(receiver).node.inbox.inflows[sender].has_lane = True
-
-    def lets_pass(self, sender: int, to: int, message) -> bool:
-        if is_content(message):
-            self.held.append((sender, to, message))
-        return not is_content(message)
-
-    def flow(self, seconds: int, pause_seconds: int = 1) -> None:
-        for _ in range(seconds // pause_seconds):
-            self.cluster.run_for(pause_seconds * SECOND_US)
-            for sender, to, _ in self.held:
-                self.cluster.server(to).node.inbox.inflows[sender].received(1000, is_halfway=True)
-
-    def finish(self) -> None:
-        self.cluster.network.lets_pass = None
-        for sent in self.held:
-            self.cluster.send(*sent)
 
 
 @pytest.mark.full

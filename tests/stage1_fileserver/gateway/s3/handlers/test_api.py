@@ -13,51 +13,16 @@ from contextlib import closing
 from datetime import timedelta
 from functools import partial
 
-import boto3
 import pytest
-from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from fileserver.client import Client
+from tests.support.s3.buckets import Bucket, error_of, s3_client
+from tests.support.s3.raw_requests import raw
 from tests.support.without_raft import server_without_raft
 
 FILE_BYTES_MAX = 24 << 20
 BUCKETS = (f"bucket-{number}" for number in itertools.count())
-
-
-def s3_client(server, user="any", secret="any", server_id=1):
-    config = Config(retries={"total_max_attempts": 1}, max_pool_connections=16, proxies={})
-    url = f"http://{server.address(server_id, 's3')}"
-    keys = {"aws_access_key_id": user, "aws_secret_access_key": secret}
-    return boto3.client("s3", "us-east-1", endpoint_url=url, config=config, **keys)
-
-
-class Bucket:
-    """Calls boto3's methods with the name of a bucket."""
-
-    def __init__(self, s3, name):
-        self.s3, self.name = s3, name
-
-    def __getattr__(self, method):
-        return partial(getattr(self.s3, method), Bucket=self.name)
-
-    def put(self, key, body=b"", **more):
-        return self.put_object(Key=key, Body=body, **more)["ETag"]
-
-    def get(self, key, **more):
-        return self.get_object(Key=key, **more)["Body"].read()
-
-    def keys(self):
-        return [each["Key"] for each in self.list_objects_v2().get("Contents", ())]
-
-
-def error_of(method, *arguments, **keywords):
-    """Return the code of the error that a call raises; None if it succeeds."""
-    try:
-        method(*arguments, **keywords)
-    except ClientError as error:
-        return error.response["Error"]["Code"]
-    return None
 
 
 @pytest.fixture(scope="module")
@@ -83,14 +48,6 @@ def bucket(s3):
 def files(server):
     with Client(server.servers) as client:
         yield client
-
-
-def raw(server, method, path, headers=(), body=None):
-    """Return the status, headers and body of the response to an unsigned request."""
-    with closing(http.client.HTTPConnection(str(server.address(1, "s3")), timeout=60)) as connection:
-        connection.request(method, path, body, dict(headers))
-        response = connection.getresponse()
-        return response.status, response.headers, response.read()
 
 
 # Objects

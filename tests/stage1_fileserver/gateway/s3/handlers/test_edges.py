@@ -20,33 +20,15 @@ from botocore.config import Config
 from botocore.credentials import Credentials
 
 from fileserver.client import Client
-from tests.stage1_fileserver.gateway.s3.handlers.test_api import error_of, raw, s3_client
+from tests.support.s3.buckets import error_of, s3_client
+from tests.support.s3.open_server import files as files  # noqa: PLC0414 - a fixture
+from tests.support.s3.open_server import server as server  # noqa: PLC0414 - a fixture
+from tests.support.s3.raw_requests import begin, raw
 from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
 
 MIB = 1 << 20
-
-
-@pytest.fixture(scope="module")
-def server():
-    with (
-        pytest.MonkeyPatch.context() as patch,
-        server_without_raft(http_hosts=["example.com", "S3.example.com"]) as running,
-    ):
-        patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
-        yield running
-
-
-@pytest.fixture
-def files(server):
-    """The operator of a cluster without users, which has the file ``b/k`` and no other."""
-    with Client(server.servers, auth=server.operator) as client:
-        client.users.remove_all()
-        for prefix in {each.path[0] for each in client.list()}:
-            client.delete_all(prefix)
-        client.write("b/k", b"old")
-        yield client
 
 
 @pytest.fixture
@@ -64,14 +46,6 @@ def add_user(files, name="anna", **permissions):
     files.users.remove("anyone")
     files.users.add(name, **permissions)
     return name, files.users.new_key(name)
-
-
-def begin(server, line, *headers):
-    """Send the head of a request, and return the socket."""
-    host, _, port = str(server.address(1, "s3")).rpartition(":")
-    connection = socket.create_connection((host, int(port)), 60)
-    connection.sendall("\r\n".join((f"{line} HTTP/1.1", f"Host: {host}:{port}", *headers, "", "")).encode())
-    return connection
 
 
 def first_status(connection):

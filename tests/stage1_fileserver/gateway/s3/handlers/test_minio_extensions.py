@@ -8,8 +8,9 @@ from botocore.exceptions import ClientError
 
 from fileserver.client import Client
 from fileserver.gateway.s3 import xml
-from tests.stage1_fileserver.gateway.s3.handlers.test_api import Bucket, raw, s3_client
 from tests.support.policies import ARN, listing, policy, statement
+from tests.support.s3.buckets import Bucket, s3_client
+from tests.support.s3.raw_requests import raw
 from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full

@@ -8,8 +8,8 @@ from functools import partial
 import pytest
 
 from fileserver.client import Client
-from tests.stage1_fileserver.gateway.s3.handlers.test_api import error_of, s3_client
-from tests.stage1_fileserver.gateway.s3.handlers.test_versions import BUCKETS, Versioned, wait_until
+from tests.support.s3.buckets import error_of, s3_client
+from tests.support.s3.versioning import BUCKETS, Versioned, wait_until
 from tests.support.without_raft import server_without_raft
 
 RULE = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 30}}

@@ -13,10 +13,11 @@ import pytest
 from botocore.exceptions import ClientError
 
 from fileserver.client import BadRequestError, Client
-from tests.stage1_fileserver.gateway.s3.handlers import test_api
-from tests.stage1_fileserver.gateway.s3.handlers.test_api import error_of, raw
-from tests.stage1_fileserver.gateway.s3.handlers.test_versions import MISSING_ID, Versioned, wait_until
 from tests.support.forms import CONTENT_TYPE, form_body
+from tests.support.s3.buckets import error_of
+from tests.support.s3.buckets import s3_client as default_s3_client
+from tests.support.s3.raw_requests import raw
+from tests.support.s3.versioning import MISSING_ID, Versioned, wait_until
 from tests.support.s3_clients import s3_client
 from tests.support.without_raft import CLOCK_ERROR_VARIABLE, server_without_raft
 
@@ -200,7 +201,7 @@ def test_forms_and_presigned_urls_need_no_checksum(server, bucket):
     raw(server, "POST", path, {"Content-Type": CONTENT_TYPE}, body=form_body({"key": "form", **HEADERS}))
     raw(server, "PUT", f"{path}/bare", HEADERS, body=b"1")
     raw(server, "PUT", upload_link(bucket.s3, bucket.name, "link", **COMPLIANCE, **HOLD), HEADERS, body=b"1")
-    with closing(test_api.s3_client(server)) as version_2:  # Its links have the headers in their query.
+    with closing(default_s3_client(server)) as version_2:  # Its links have the headers in their query.
         raw(server, "PUT", upload_link(version_2, bucket.name, "query", **COMPLIANCE, **HOLD), body=b"1")
     for key in ("form", "bare", "link", "query"):
         assert bucket.protection_of(key) == COMPLIANCE | HOLD, key
@@ -372,7 +373,7 @@ def test_only_an_admin_of_the_whole_bucket_lifts_protection():
 
         # A link for an upload allows nothing else, with either signature version.
         release = b"<LegalHold><Status>OFF</Status></LegalHold>"
-        for s3 in (admin.s3, stack.enter_context(closing(test_api.s3_client(server, "admin", keys["admin"])))):
+        for s3 in (admin.s3, stack.enter_context(closing(default_s3_client(server, "admin", keys["admin"])))):
             link = upload_link(s3, "safe", "k")
             assert raw(server, "PUT", f"{link}&legal-hold", body=release)[0] in {400, 403}
             assert raw(server, "PUT", link, HEADERS, body=b"1")[0] == 403

@@ -11,17 +11,16 @@ import pytest
 from botocore.exceptions import ClientError
 
 from fileserver.client import Client
-from tests.stage1_fileserver.gateway.s3.handlers.test_api import Bucket, error_of, raw, s3_client
 from tests.support.policies import ARN, for_root, getting, listing, policy, statement, tls_only
+from tests.support.s3.buckets import Bucket, error_of, s3_client
+from tests.support.s3.raw_requests import raw
+from tests.support.s3.subresources import BUCKET_READS, OBJECT_READS
 from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full
 
 BUCKETS = (f"public-{number}" for number in itertools.count())
 DENIED = "AccessDenied"
-BUCKET_READS = """acl cors encryption lifecycle location logging notification ownershipControls policy policyStatus
-    publicAccessBlock tagging uploads versioning versions website""".split()  # noqa: SIM905
-OBJECT_READS = ("acl", "attributes", "retention", "tagging", "uploadId=1", "versionId=null")
 
 
 class Tagged(Bucket):

@@ -6,8 +6,9 @@ import pytest
 
 from fileserver.client import Client
 from fileserver.host.http.responses import SANDBOX
-from tests.stage1_fileserver.gateway.s3.handlers.test_api import raw, s3_client
-from tests.stage1_fileserver.gateway.s3.handlers.test_public import BUCKET_READS, OBJECT_READS
+from tests.support.s3.buckets import s3_client
+from tests.support.s3.raw_requests import raw
+from tests.support.s3.subresources import BUCKET_READS, OBJECT_READS
 from tests.support.without_raft import server_without_raft
 
 

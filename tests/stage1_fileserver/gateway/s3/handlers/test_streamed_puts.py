@@ -8,8 +8,10 @@ from http.client import HTTPResponse
 import pytest
 
 from fileserver.client import Client
-from tests.stage1_fileserver.gateway.s3.handlers.test_edges import begin, files, server  # noqa: F401 - fixtures
 from tests.support.clusters import noise
+from tests.support.s3.open_server import files as files  # noqa: PLC0414 - a fixture
+from tests.support.s3.open_server import server as server  # noqa: PLC0414 - a fixture
+from tests.support.s3.raw_requests import begin
 
 pytestmark = pytest.mark.full
 
@@ -17,7 +19,7 @@ SIZE = (5 << 20) + 7
 STEP = 700_001
 
 
-def test_a_client_that_stops_midway_leaves_its_bytes_in_no_object(server, files: Client):  # noqa: F811
+def test_a_client_that_stops_midway_leaves_its_bytes_in_no_object(server, files: Client):
     contents = {key: noise(number, SIZE) for number, key in enumerate(("k", "one", "other"))}
     with ExitStack() as stack:
         sockets = {
@@ -38,7 +40,7 @@ def test_a_client_that_stops_midway_leaves_its_bytes_in_no_object(server, files:
     assert files.read("b/k").content == b"old"
 
 
-def test_requests_that_arrive_with_the_end_of_large_content_are_executed(server, files: Client):  # noqa: F811
+def test_requests_that_arrive_with_the_end_of_large_content_are_executed(server, files: Client):
     address, sizes = server.address(), (SIZE, 200_000, 3, 1 << 20)
     sent = b"".join(b"write b/%d %d\r\n%b\r\n" % (size, size, noise(size, size)) for size in sizes)
     with socket.create_connection((address.host, address.port), 60) as client, client.makefile("rb") as replies:

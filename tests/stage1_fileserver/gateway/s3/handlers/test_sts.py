@@ -9,7 +9,8 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from fileserver.client import Client
-from tests.stage1_fileserver.gateway.s3.handlers.test_api import error_of, raw, s3_client
+from tests.support.s3.buckets import error_of, s3_client
+from tests.support.s3.raw_requests import raw
 from tests.support.without_raft import server_without_raft
 
 pytestmark = pytest.mark.full

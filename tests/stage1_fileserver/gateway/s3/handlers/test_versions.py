@@ -1,8 +1,6 @@
 """S3's versioning and lifecycle rules, with boto3 and a standalone server."""
 
-import itertools
 import socket
-import time
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
@@ -11,34 +9,10 @@ import pytest
 from botocore.exceptions import ClientError
 
 from fileserver.client import Client
-from tests.stage1_fileserver.gateway.s3.handlers.test_api import Bucket, error_of, raw, s3_client
+from tests.support.s3.buckets import error_of, s3_client
+from tests.support.s3.raw_requests import raw
+from tests.support.s3.versioning import BUCKETS, MISSING_ID, Versioned, entries_of, wait_until
 from tests.support.without_raft import server_without_raft
-
-BUCKETS = (f"versions-{number}" for number in itertools.count())
-MISSING_ID = "v00000000ffffffff"
-
-
-class Versioned(Bucket):
-    def set_status(self, status):
-        self.put_bucket_versioning(VersioningConfiguration={"Status": status})
-
-    def set_rules(self, *rules):
-        self.put_bucket_lifecycle_configuration(LifecycleConfiguration={"Rules": [*rules]})
-
-    def add(self, key, body=b"", **more):
-        return self.put_object(Key=key, Body=body, **more).get("VersionId")
-
-    def versions(self, **more):
-        return entries_of(self.list_object_versions(**more))
-
-    def remove(self, entries):
-        objects = [{"Key": key, "VersionId": version} for key, version, _ in entries]
-        return self.delete_objects(Delete={"Objects": objects})
-
-
-def entries_of(page):
-    entries = [*page.get("Versions", ()), *page.get("DeleteMarkers", ())]
-    return {(each["Key"], each["VersionId"], each["IsLatest"]) for each in entries}
 
 
 def refusal(method, **keywords):
@@ -54,13 +28,6 @@ def line(server, request):
     with socket.create_connection((host, port), timeout=30) as client, client.makefile("rb") as replies:
         client.sendall(f"{request}\r\n".encode())
         assert replies.readline().startswith(b"OK")
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + 30
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,24 @@
+"""The commands that the manual tells operators to run."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from tests.support.systemd_machines import ROOT
+
+BACKUP: Final = "sudo quintet-fs backup --into /backups/quintet --keep 30 --service"
+MOUNT: Final = "sudo quintet-fs mount shop/ /mnt/shop --service"
+OPERATOR: Final = "quintet-fs --user operator"
+
+
+def manual(line: str) -> str:
+    """Return a line, after checking that the manual has it."""
+    assert any(line in page.read_text() for page in ROOT.glob("docs/**/*.md")), f"the manual doesn't have: {line}"
+    return line
+
+
+def blocks(page: str, heading: str) -> list[str]:
+    """Return the shell examples in a section of the manual."""
+    section = (ROOT / "docs" / page).read_text().partition(f"## {heading}\n")[2].partition("\n## ")[0]
+    return re.findall(r"(?s)```sh\n(.*?)```", section)
