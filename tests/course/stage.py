@@ -19,7 +19,7 @@ from tests.course import rules
 from tests.course.mistakes import Mistake, demand
 from tests.course.rules import Rule
 from tests.course.story import Story, terms_as_text
-from tests.stage2_statemachine.harness import MS, Cluster, Weather
+from tests.stage2_statemachine.harness import MS, RaftCluster, Weather
 from tests.stage2_statemachine.simulated import Disk, Server
 
 SECOND = 1_000 * MS
@@ -46,7 +46,7 @@ def log_of(raft: Raft) -> str:
     return terms_as_text(terms_of(raft), raft.log.base_index)
 
 
-class Stage(Cluster):
+class Stage(RaftCluster):
     """The servers that have a disk run the student's code. Messages to the others are only kept."""
 
     def __init__(

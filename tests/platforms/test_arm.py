@@ -11,7 +11,7 @@ import trio
 
 from fileserver.client import Client
 from tests.platforms import arm
-from tests.support.clusters import RARE_ELECTIONS, Cluster, noise, run_program
+from tests.support.clusters import RARE_ELECTIONS, ProcessCluster, noise, run_program
 
 SIZES = {"empty": 0, "small": 100, "medium": 50_000, "large": 3 << 20}
 """Each is stored in a different way."""
@@ -23,8 +23,8 @@ def arm_python(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    with closing(Cluster(tmp_path / "cluster", 3, snapshot_log_bytes=65536, **RARE_ELECTIONS)) as created:
+def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
+    with closing(ProcessCluster(tmp_path / "cluster", 3, snapshot_log_bytes=65536, **RARE_ELECTIONS)) as created:
         yield created
         created.check_alive()
         created.check_logs()
@@ -42,7 +42,7 @@ def check_files(client: Client, files: dict[str, bytes]) -> None:
     assert [name for name, content in files.items() if client.read(name).content != content] == []
 
 
-def let_the_first_server_lead(cluster: Cluster) -> None:
+def let_the_first_server_lead(cluster: ProcessCluster) -> None:
     trio.run(cluster.same_everywhere, 300)
     done = run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "leader", "--to", 1)
     assert done.returncode == 0, done.stderr
@@ -52,7 +52,7 @@ def test_python_is_the_arm_build(arm_python: Path) -> None:
     assert subprocess.check_output([arm_python, "-c", "import os; print(os.uname().machine)"]) == b"aarch64\n"
 
 
-def test_a_server_moves_to_arm_and_back(arm_python: Path, cluster: Cluster) -> None:
+def test_a_server_moves_to_arm_and_back(arm_python: Path, cluster: ProcessCluster) -> None:
     trio.run(cluster.start)
     with Client([f"127.0.0.1:{cluster.port(each)}" for each in cluster.ids], timeout_seconds=120) as client:
         files = write_files(client, "native")

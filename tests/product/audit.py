@@ -4,7 +4,7 @@ import json
 from collections import Counter
 from pathlib import Path
 
-from tests.product.clusters import Cluster, eventually
+from tests.product.clusters import DeployedCluster, eventually
 from tests.product.model import require
 
 EVENTS = {
@@ -35,17 +35,17 @@ def _lines(directory: Path) -> list[dict[str, str]]:
     return [json.loads(line) for text in texts for line in text.splitlines() if line.endswith("}")]
 
 
-def changes(cluster: Cluster, event: str | None = None) -> set[str]:
+def changes(cluster: DeployedCluster, event: str | None = None) -> set[str]:
     """Return the entries that any machine has recorded, also one that has left."""
     lines = [line for directory in cluster.directory.glob("*[0-9]") for line in _lines(directory)]
     return {line["entry"] for line in lines if "entry" in line and event in (None, line["event"])}
 
 
-def check_recorded(cluster: Cluster, event: str, before: set[str]) -> None:
+def check_recorded(cluster: DeployedCluster, event: str, before: set[str]) -> None:
     eventually(lambda: changes(cluster, event) - before, f"no audit log has the event '{event}'")
 
 
-def check_everywhere(cluster: Cluster) -> None:
+def check_everywhere(cluster: DeployedCluster) -> None:
     """Check that each running server has every change once, or says that a snapshot has replaced its entry."""
 
     def look() -> bool:

@@ -170,7 +170,7 @@ class Machine(prepared_servers.Machine):
         return self.output.with_suffix(".err").read_text()[-3000:]
 
 
-class Cluster:
+class DeployedCluster:
     """The machines of one cluster, and the model of what it has."""
 
     def __init__(self, directory: Path, first_port: int) -> None:
@@ -238,7 +238,7 @@ class Cluster:
             require("Traceback" not in text, f"{log} has a traceback: {text[text.find('Traceback') :][:3000]}")
 
 
-def found(sizes: dict[Cluster, int], token_file: Path, *, keeps_authority: bool = False) -> None:
+def found(sizes: dict[DeployedCluster, int], token_file: Path, *, keeps_authority: bool = False) -> None:
     """Start new clusters with these numbers of servers. Programs run side by side, as each waits for a second."""
     for cluster, size in sizes.items():
         cluster.directory.mkdir(exist_ok=True)
@@ -259,7 +259,7 @@ def found(sizes: dict[Cluster, int], token_file: Path, *, keeps_authority: bool 
         await_servers(cluster.machines)
 
 
-def _start_first_server(cluster: Cluster, keeps_authority: bool) -> str:
+def _start_first_server(cluster: DeployedCluster, keeps_authority: bool) -> str:
     first = cluster.machines[0]
     join_token = re.search(r"join token: (\S+)", first.finish())[1]
     for name in ("ca.pem", "ca.key"):

@@ -19,7 +19,7 @@ from unittest.mock import patch
 from fileserver.client import Client, ClientError
 from fileserver.model.versions import LOCK_FIELD_SINCE
 from tests.product import audit, clusters
-from tests.product.clusters import PATIENCE_SECONDS, Cluster, Login, eventually
+from tests.product.clusters import PATIENCE_SECONDS, DeployedCluster, Login, eventually
 from tests.product.limits import PROGRAM, small_limits
 from tests.product.model import NAMES, Broken, File, Instant, Intent, Model, Protection, Tree, check_outcome, require
 from tests.product.protection import check_protected
@@ -81,15 +81,15 @@ class World(ExitStack):
         self.directory, self.local = directory, directory / "local"
         self.ports = ports.reserve()
         self.callback(self.ports.release)
-        self.main = Cluster(directory / "main", self.ports.first)
-        self.other = Cluster(directory / "other", self.ports.first + 8)
+        self.main = DeployedCluster(directory / "main", self.ports.first)
+        self.other = DeployedCluster(directory / "other", self.ports.first + 8)
         self.commands_run: set[str] = set()
         self.excuses = 0
         """How many commands have failed where the model allows both outcomes. Such a command proves little."""
         self.cleanups = ExitStack()
         """What to end with the example."""
         self._ways: dict[tuple[str, Login], Way] = {}
-        self._listings: dict[Cluster, set[tuple]] = {}
+        self._listings: dict[DeployedCluster, set[tuple]] = {}
         """The paths, versions and expiries of each cluster's last dump."""
         self._examples = 0
         (directory / "admin.token").write_text(_ADMIN_TOKEN)
@@ -114,7 +114,7 @@ class World(ExitStack):
         self.user = "admin"
         self.notes: dict[object, Any] = {}
         """What steps remember for later ones, by subject."""
-        self.unchecked: Cluster | None = None
+        self.unchecked: DeployedCluster | None = None
         """The target of a running standby, which changes at any time."""
         self.detour: Callable[..., Result] | None = None
         """What runs commands instead of `fs`, as when the user sits behind a tunnel."""
@@ -165,14 +165,14 @@ class World(ExitStack):
             if "anyone" in cluster.model.permissions:
                 admin.users.remove("anyone")
 
-    def make_users(self, cluster: Cluster) -> None:
+    def make_users(self, cluster: DeployedCluster) -> None:
         """Give a new cluster the user anna, without permissions, and keys for S3."""
         users = self.admin(cluster).users
         (cluster.directory / "anna.token").write_text(users.add("anna"))
         for user in ("admin", "anna"):
             (cluster.directory / f"{user}.key").write_text(users.new_key(user))
 
-    def _erase(self, *doomed: Cluster) -> None:
+    def _erase(self, *doomed: DeployedCluster) -> None:
         with ExitStack() as stack:
             for cluster in doomed:
                 stack.callback(cluster.erase)
@@ -244,7 +244,7 @@ class World(ExitStack):
     def fs(
         self,
         *words: object,
-        on: Cluster | None = None,
+        on: DeployedCluster | None = None,
         user: str = "",
         data: Data | None = None,
         into: Path | None = None,
@@ -271,7 +271,7 @@ class World(ExitStack):
         require(result.status == 0, "the admin's command has failed")
         return result
 
-    def unlock(self, cluster: Cluster) -> None:
+    def unlock(self, cluster: DeployedCluster) -> None:
         """Lift all protection in the example's folder, as the operator."""
         machine = next(each for each in cluster.machines if each.serves)
         options = "--servers", self.address_of(machine), "--ca", cluster.login().authority, "--user", "operator"
@@ -301,7 +301,7 @@ class World(ExitStack):
         self.last = Result(process.wait(PATIENCE_SECONDS), errors=output.with_suffix(".err").read_text())
         require("Traceback" not in self.last.errors or signal_name == "INT", "the program has printed a traceback")
 
-    def _note_fs(self, words: tuple, cluster: Cluster | None, user: str, before: str, after: str) -> list[str]:
+    def _note_fs(self, words: tuple, cluster: DeployedCluster | None, user: str, before: str, after: str) -> list[str]:
         cluster, user = cluster or self.here, user or self.user
         self.note("fs", cluster.name, user, *words, before=before, after=after)
         self.commands_run |= {" ".join(map(str, words[:length])) for length in (1, 2)}
@@ -329,7 +329,7 @@ class World(ExitStack):
             self._ways[name, login] = WAYS[name](login)
         return self._ways[name, login]
 
-    def admin(self, cluster: Cluster) -> Client:
+    def admin(self, cluster: DeployedCluster) -> Client:
         return self.way("client", cluster.login()).client
 
     def await_mount(self) -> None:
@@ -365,7 +365,7 @@ class World(ExitStack):
         eventually(is_current, "the mount shows other files")
         self._release_lost_locks(cluster)
 
-    def _release_lost_locks(self, cluster: Cluster) -> None:
+    def _release_lost_locks(self, cluster: DeployedCluster) -> None:
         """Check that a mount is fenced if it held a lock when its cluster was replaced, and end that as programs do."""
         files: list[OpenFile] = self.notes[cluster.mount]
         for position, file in enumerate(files):
@@ -382,7 +382,7 @@ class World(ExitStack):
             fcntl.flock(file.descriptor, fcntl.LOCK_UN)
             files[position] = file._replace(is_locked=False)
 
-    def unmount(self, cluster: Cluster) -> None:
+    def unmount(self, cluster: DeployedCluster) -> None:
         if cluster.mount is not None:
             self.note("unmount", cluster.name)
             cluster.unmount()
@@ -391,7 +391,7 @@ class World(ExitStack):
         return listing((self.top + name, len(file.content)) for name, file in sorted(files.items()))
 
     @contextmanager
-    def using(self, cluster: Cluster, user: str = "admin") -> Iterator[None]:
+    def using(self, cluster: DeployedCluster, user: str = "admin") -> Iterator[None]:
         """Act on a cluster, as a user, for the length of a ``with`` block."""
         before = self.here, self.there, self.user
         self.here, self.there, self.user = cluster, self.other if cluster is self.main else self.main, user
@@ -400,7 +400,7 @@ class World(ExitStack):
 
     # Checks
 
-    def observe(self, cluster: Cluster) -> Instant:
+    def observe(self, cluster: DeployedCluster) -> Instant:
         """Return what a cluster really has."""
 
         def dump() -> Instant:
@@ -462,7 +462,7 @@ class World(ExitStack):
             self.excuses += 1
         self._remember(self.here, now)
 
-    def adopt(self, cluster: Cluster) -> Tree:
+    def adopt(self, cluster: DeployedCluster) -> Tree:
         """Take a cluster's files as they are. The caller checks them."""
         self._remember(cluster, self.observe(cluster))
         return cluster.model.tree
@@ -485,10 +485,10 @@ class World(ExitStack):
                 with self.using(cluster):
                     check_protected(self, reads_content=reads_content)
 
-    def _has_changed(self, cluster: Cluster) -> bool:
+    def _has_changed(self, cluster: DeployedCluster) -> bool:
         return {*map(_summary, self.admin(cluster).list(self.top))} != self._listings[cluster]
 
-    def _remember(self, cluster: Cluster, now: Instant) -> None:
+    def _remember(self, cluster: DeployedCluster, now: Instant) -> None:
         model = cluster.model
         if not model.instants or now.tree != model.tree:
             self.note(before=f"V{cluster.name}{len(model.instants)}=$(version {cluster.name})")

@@ -191,11 +191,11 @@ def test_the_example_of_a_check_passes_only_in_the_open_version(source: Path, tm
 NEW_IN_FS = """
 from contextlib import closing
 from fileserver.client import Client
-from tests.support.clusters import Cluster
+from tests.support.clusters import ProcessCluster
 from tests.support.programs import invoke
 
 async def test_the_examples(tmp_path):
-    with closing(Cluster(tmp_path, 1)) as cluster:
+    with closing(ProcessCluster(tmp_path, 1)) as cluster:
         await cluster.start()
         server = f"127.0.0.1:{cluster.port(1)}"
         with Client([server]) as client:

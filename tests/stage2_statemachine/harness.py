@@ -65,7 +65,7 @@ def _ignore(_kind: str, _server: ServerId, _what: object) -> None:
     """Do nothing."""
 
 
-class Cluster:
+class RaftCluster:
     """See the module's docstring. Servers are numbered from 1."""
 
     def __init__(

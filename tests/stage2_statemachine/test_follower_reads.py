@@ -16,7 +16,7 @@ from statemachine.raft import Raft
 from statemachine.roles.following import Following
 from statemachine.roles.leader import leadership
 from statemachine.roles.leader.leadership import Leadership
-from tests.stage2_statemachine.harness import MS, Cluster
+from tests.stage2_statemachine.harness import MS, RaftCluster
 from tests.stage2_statemachine.simulated import Disk
 from tests.stage2_statemachine.states import FIVE, THREE, accept, follower, leader, receive, sent, step
 from tests.stage2_statemachine.transcript import FixedDice
@@ -25,7 +25,7 @@ WITH_LEARNER = Configuration((1, 2, 3), learners=(4,))
 
 
 def led_by_1(configuration):
-    cluster = Cluster(configuration)
+    cluster = RaftCluster(configuration)
     cluster.run_until(lambda: cluster.settled)
     cluster.transfer(cluster.leader.server_id, 1)
     cluster.run_until(lambda: cluster.settled and cluster.leader.server_id == 1)
@@ -147,7 +147,7 @@ def a_leader_without_a_vote():
     disks = {server: Disk(HardState(1, None)) for server in sorted(joint.members)}
     for disk in disks.values():
         disk.save(Ready(stretches=[Stretch(1, 1, (joint.final().encode(),))]))
-    cluster = Cluster(joint, disks=disks, generator_of=lambda server, _boot: FixedDice(server))
+    cluster = RaftCluster(joint, disks=disks, generator_of=lambda server, _boot: FixedDice(server))
     cluster.run_until(lambda: cluster.servers[1].raft.committed_in_term)
     cluster.separate([])  # Lose its attempt to hand over to server 2.
     cluster.run(2 * MS)

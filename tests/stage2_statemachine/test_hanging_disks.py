@@ -5,19 +5,19 @@ from __future__ import annotations
 import pytest
 
 from statemachine.interface.configuration import Configuration
-from tests.stage2_statemachine.harness import MS, Cluster, Weather
+from tests.stage2_statemachine.harness import MS, RaftCluster, Weather
 
 FIVE = Configuration(voters=range(1, 6))
 
 
-def has_leader(cluster: Cluster) -> bool:
+def has_leader(cluster: RaftCluster) -> bool:
     """Whether a server leads, and has committed something in its term."""
     return cluster.leader is not None and cluster.leader.raft.committed_in_term
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_a_leader_whose_disk_hangs_hands_over(seed: int) -> None:
-    cluster = Cluster(FIVE, seed=seed)
+    cluster = RaftCluster(FIVE, seed=seed)
     cluster.run_until(lambda: has_leader(cluster))
     assert cluster.leader is not None
     first = cluster.leader.server_id
@@ -36,7 +36,7 @@ def test_a_leader_whose_disk_hangs_hands_over(seed: int) -> None:
 
 def test_a_leader_stays_while_all_disks_are_as_slow() -> None:
     """Every save takes several election timeouts. Handing over would take even longer, and help nobody."""
-    cluster = Cluster(FIVE)
+    cluster = RaftCluster(FIVE)
     cluster.run_until(lambda: has_leader(cluster))
     assert cluster.leader is not None
     first, term = cluster.leader.server_id, cluster.leader.raft.current_term
@@ -48,7 +48,7 @@ def test_a_leader_stays_while_all_disks_are_as_slow() -> None:
 
 
 def test_a_leader_stays_if_no_majority_works_without_its_disk() -> None:
-    cluster = Cluster(FIVE)
+    cluster = RaftCluster(FIVE)
     cluster.run_until(lambda: has_leader(cluster))
     assert cluster.leader is not None
     first, *others = sorted(cluster.servers, key=lambda server: server != cluster.leader.server_id)

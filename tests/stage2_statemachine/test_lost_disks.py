@@ -14,7 +14,7 @@ from statemachine.raft import Raft
 from statemachine.roles.candidacy import FOUNDING_PATIENCE
 from statemachine.roles.role import Role
 from statemachine.state.disk import Restored
-from tests.stage2_statemachine.harness import MS, Cluster
+from tests.stage2_statemachine.harness import MS, RaftCluster
 from tests.stage2_statemachine.states import (
     FIVE,
     OPTIONS,
@@ -150,7 +150,7 @@ def test_a_leader_has_nothing_to_catch_up_with() -> None:
 @pytest.mark.parametrize("seed", first(4, range(10)))
 def test_an_acknowledged_entry_outlives_one_of_the_disks_that_had_it(seed: int) -> None:
     """Of three servers one was down when the entry was written; then one that had it begins with an empty disk."""
-    cluster = Cluster(Configuration(voters=(1, 2, 3)), seed=seed)
+    cluster = RaftCluster(Configuration(voters=(1, 2, 3)), seed=seed)
     cluster.run_until(lambda: cluster.settled)
     leader = cluster.leader
     assert leader is not None
@@ -171,7 +171,7 @@ def test_an_acknowledged_entry_outlives_one_of_the_disks_that_had_it(seed: int) 
 @pytest.mark.parametrize("seed", first(4, range(15)))
 def test_what_a_minority_still_has_outlives_the_disks_of_a_majority(seed: int) -> None:
     """Three of five begin with empty disks, one after the other, while the two others run."""
-    cluster = Cluster(FIVE, seed=seed)
+    cluster = RaftCluster(FIVE, seed=seed)
     cluster.run_until(lambda: cluster.settled)
     leader = cluster.leader
     assert leader is not None
@@ -195,7 +195,7 @@ def test_what_a_minority_still_has_outlives_the_disks_of_a_majority(seed: int) -
 def test_a_new_cluster_that_stops_in_its_first_moments_can_go_on(seed: int) -> None:
     """By then some servers remember something, and others don't."""
     dice = random.Random(seed)
-    cluster = Cluster(Configuration(voters=range(1, 2 + seed % 4 + 1)), seed=seed)
+    cluster = RaftCluster(Configuration(voters=range(1, 2 + seed % 4 + 1)), seed=seed)
     servers = list(cluster.disks)
     for each in servers:
         cluster.crash(each)
@@ -213,7 +213,7 @@ def test_a_new_cluster_that_stops_in_its_first_moments_can_go_on(seed: int) -> N
     cluster.run_until(lambda: cluster.settled)
 
 
-def may_lose_disk(cluster: Cluster, server: ServerId) -> bool:
+def may_lose_disk(cluster: RaftCluster, server: ServerId) -> bool:
     """Return whether the cluster has to survive this: only a minority may have forgotten anything."""
     forgetful = {each for each, disk in cluster.disks.items() if disk.hard_state.may_have_forgotten}
     return len(forgetful | {server}) <= (len(cluster.configuration.voters) - 1) // 2
@@ -224,7 +224,7 @@ def test_safe_while_disks_are_lost(seed: int) -> None:
     """Random faults, with an empty disk now and then."""
     dice = random.Random(f"lost disks {seed}")
     configuration = Configuration(voters=range(1, dice.choice([3, 5, 5, 7]) + 1))
-    cluster = Cluster(configuration, options=SMALL_LIMITS, weather=weather_of(dice), seed=seed)
+    cluster = RaftCluster(configuration, options=SMALL_LIMITS, weather=weather_of(dice), seed=seed)
     for number in range(60):
         work(cluster, dice, number)
         disturb(cluster, dice)

@@ -13,7 +13,7 @@ import attrs
 import pytest
 
 from statemachine.interface.configuration import Configuration
-from tests.stage2_statemachine.harness import MS, Cluster, Weather
+from tests.stage2_statemachine.harness import MS, RaftCluster, Weather
 from tests.support.effort import first
 from tests.support.raft.random_faults import OPTIONS, disturb, recover, weather_of, work
 
@@ -29,10 +29,10 @@ def configuration_of(dice: random.Random) -> Configuration:
     return Configuration(voters=range(1, voters + 1), learners=range(voters + 1, voters + learners + 1))
 
 
-def play(seed: int) -> Cluster:
+def play(seed: int) -> RaftCluster:
     """One run; what it is made of is drawn from the seed."""
     dice = random.Random(f"play {seed}")
-    cluster = Cluster(configuration_of(dice), options=OPTIONS, weather=weather_of(dice), seed=seed)
+    cluster = RaftCluster(configuration_of(dice), options=OPTIONS, weather=weather_of(dice), seed=seed)
     for number in range(STEPS):
         work(cluster, dice, number)
         disturb(cluster, dice)
@@ -46,7 +46,7 @@ def test_safe_under_faults_and_well_after_them(seed: int) -> None:
     play(seed)
 
 
-def churn(seed: int) -> Cluster:
+def churn(seed: int) -> RaftCluster:
     """Leaders come and go before they get much done (Figure 8): in many terms, entries are left on a few servers."""
     dice = random.Random(f"churn {seed}")
     weather = Weather(
@@ -56,7 +56,7 @@ def churn(seed: int) -> Cluster:
         crashes_before_save=dice.choice([0, 0.05]),
     )
     options = attrs.evolve(OPTIONS, election_timeout_us_min=150 * MS, election_timeout_us_max=200 * MS)
-    cluster = Cluster(Configuration(voters=range(1, 6)), options=options, weather=weather, seed=seed)
+    cluster = RaftCluster(Configuration(voters=range(1, 6)), options=options, weather=weather, seed=seed)
     members = list(cluster.disks)
     for number in range(60):
         leader = cluster.leader

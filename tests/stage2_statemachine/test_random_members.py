@@ -8,7 +8,7 @@ import attrs
 import pytest
 
 from statemachine.interface.configuration import Configuration
-from tests.stage2_statemachine.harness import MS, Cluster
+from tests.stage2_statemachine.harness import MS, RaftCluster
 from tests.support.effort import first
 from tests.support.raft.random_faults import OPTIONS, disturb, recover, weather_of, work
 
@@ -17,17 +17,17 @@ pytestmark = pytest.mark.no_cover
 SERVERS = range(1, 8)
 
 
-def change(cluster: Cluster, dice: random.Random) -> None:
+def change(cluster: RaftCluster, dice: random.Random) -> None:
     """Ask for other members, mostly not far from the present ones."""
     voters = dice.sample(SERVERS, dice.choice([1, 2, 3, 3, 4, 5, 5]))
     learners = [server for server in SERVERS if server not in voters and dice.random() < 0.2]
     cluster.change_members(voters, learners)
 
 
-def play(seed: int) -> Cluster:
+def play(seed: int) -> RaftCluster:
     dice = random.Random(f"members {seed}")
     first = Configuration(voters=range(1, dice.choice([2, 4, 4, 6])))
-    cluster = Cluster(
+    cluster = RaftCluster(
         first,
         options=attrs.evolve(OPTIONS, inflight_bytes_max=1024),
         weather=weather_of(dice),

@@ -9,12 +9,12 @@ from __future__ import annotations
 import pytest
 
 from statemachine.interface.configuration import Configuration
-from tests.stage2_statemachine.harness import MS, Cluster, Weather
+from tests.stage2_statemachine.harness import MS, RaftCluster, Weather
 
 FIVE = Configuration(voters=range(1, 6))
 
 
-def has_leader(cluster: Cluster) -> bool:
+def has_leader(cluster: RaftCluster) -> bool:
     """Whether a server leads, and has committed something in its term."""
     return cluster.leader is not None and cluster.leader.raft.committed_in_term
 
@@ -22,7 +22,7 @@ def has_leader(cluster: Cluster) -> bool:
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("save_ms", [200, 400, 800])
 def test_a_leader_is_elected_however_long_votes_take(save_ms: int, seed: int) -> None:
-    cluster = Cluster(FIVE, seed=seed)
+    cluster = RaftCluster(FIVE, seed=seed)
     cluster.run_until(lambda: has_leader(cluster))
     assert cluster.leader is not None
     cluster.weather = Weather(save_us=(save_ms * MS, save_ms * MS * 5 // 4))

@@ -62,7 +62,7 @@ from statemachine.interface.messages import (
 from statemachine.interface.options import Options
 from statemachine.interface.ready import Ready
 from statemachine.raft import Raft
-from tests.stage2_statemachine.harness import MS, Cluster
+from tests.stage2_statemachine.harness import MS, RaftCluster
 from tests.stage2_statemachine.simulated import Disk
 
 COMMAND = "> "
@@ -91,7 +91,7 @@ class Transcript:
         self._options: dict[str, Any] = {}
         self._disks: dict[ServerId, Disk] = {}
         self._spares: list[ServerId] = []
-        self._cluster: Cluster | None = None
+        self._cluster: RaftCluster | None = None
         self._shown = {"messages"}
         self._last: dict[ServerId, tuple[str, int, str, str]] = {}
 
@@ -107,7 +107,7 @@ class Transcript:
         return "\n".join(self.lines).rstrip("\n") + "\n"
 
     @property
-    def cluster(self) -> Cluster:
+    def cluster(self) -> RaftCluster:
         """The cluster, once `servers` was said."""
         assert self._cluster is not None, "say `servers` first"
         return self._cluster
@@ -140,7 +140,7 @@ class Transcript:
         configuration = Configuration(voters=voters, learners=range(len(voters) + 1, int(count) + 1))
         disks = {server: self._disks.get(server, Disk()) for server in sorted(configuration.members)}
         options = attrs.evolve(Options(heartbeat_us=100 * MS, majority_first=False), **self._options)
-        self._cluster = Cluster(
+        self._cluster = RaftCluster(
             configuration,
             options=options,
             disks=disks,

@@ -16,7 +16,7 @@ import trio
 from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, RELEASED_VERSION
 from tests.support.aged_cluster import AgedCluster
 from tests.support.client_kinds import KINDS
-from tests.support.clusters import ROOT, Cluster, Figure, MakeCluster
+from tests.support.clusters import ROOT, Figure, MakeCluster, ProcessCluster
 from tests.support.effort import effort
 from tests.support.forks import NOT_FORKED, OTHER_HASH_SEED
 
@@ -73,10 +73,10 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 @pytest.fixture
 def make_cluster(tmp_path: Path) -> Iterator[MakeCluster]:
     """Make a cluster for this test alone, with any settings. The test starts its servers."""
-    made: list[Cluster] = []
+    made: list[ProcessCluster] = []
 
-    def make(nodes: int = 5, **settings: Any) -> Cluster:
-        made.append(Cluster(tmp_path / f"cluster-{len(made) + 1}", nodes, **settings))
+    def make(nodes: int = 5, **settings: Any) -> ProcessCluster:
+        made.append(ProcessCluster(tmp_path / f"cluster-{len(made) + 1}", nodes, **settings))
         return made[-1]
 
     yield make
@@ -90,9 +90,9 @@ def make_cluster(tmp_path: Path) -> Iterator[MakeCluster]:
 
 
 @pytest.fixture(scope="module")
-def lasting_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def lasting_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
     """Five servers that the tests of a file share. The first has another hash seed, as real servers do."""
-    cluster = Cluster(tmp_path_factory.mktemp("lasting") / "cluster")
+    cluster = ProcessCluster(tmp_path_factory.mktemp("lasting") / "cluster")
     cluster.variables = effort(OTHER_HASH_SEED, thorough=NOT_FORKED)
     cluster.launch(1)
     cluster.variables = {}
@@ -101,7 +101,7 @@ def lasting_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluste
 
 
 @pytest.fixture
-async def five(lasting_cluster: Cluster) -> AsyncIterator[Cluster]:
+async def five(lasting_cluster: ProcessCluster) -> AsyncIterator[ProcessCluster]:
     """Five running servers with a leader and the default settings. They also have files of earlier tests."""
     await lasting_cluster.mend()
     yield lasting_cluster

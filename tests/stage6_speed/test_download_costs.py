@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.clusters import Cluster, noise
+from tests.support.clusters import ProcessCluster, noise
 from tests.support.line_client import change, connected
 from tests.support.scraping import scrape
 
@@ -29,7 +29,7 @@ def cluster(tmp_path):
             os.preadv(file.fileno(), [bytearray(1)], 0, os.RWF_NOWAIT)
     except (OSError, AttributeError):
         pytest.skip("this file system, or this build of Python, can't tell what is cached")
-    cluster = Cluster(tmp_path, 1, content_memory_bytes=0)
+    cluster = ProcessCluster(tmp_path, 1, content_memory_bytes=0)
     yield cluster
     cluster.close()
 

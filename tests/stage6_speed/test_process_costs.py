@@ -29,7 +29,7 @@ from fileserver.local_cluster.certificates import LOCAL_TLS, make_certificates
 from fileserver.model.keeping.kept import DAY_US
 from tests.stage6_speed.counted_server import GATEWAY_MARK, counts_of
 from tests.support.accounts import OK, require_sign_in, set_user, signed_in
-from tests.support.clusters import READY_SECONDS, Cluster, eventually, noise
+from tests.support.clusters import READY_SECONDS, ProcessCluster, eventually, noise
 from tests.support.line_client import LineClient, change, connected
 
 ROUNDS = 5
@@ -123,16 +123,16 @@ _SMALL_HISTORY_BYTES = 256 * 1024
 
 
 @pytest.fixture(scope="module")
-def counted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def counted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
     """Five counting servers."""
     with counting(tmp_path_factory.mktemp("counted"), 5) as cluster:
         yield cluster
 
 
 @contextmanager
-def counting(directory: Path, nodes: int, **settings: object) -> Iterator[Cluster]:
+def counting(directory: Path, nodes: int, **settings: object) -> Iterator[ProcessCluster]:
     """Run counting servers with rare heartbeats."""
-    cluster = Cluster(directory, nodes, heartbeat_ms=1000, election_timeout_ms=[3000, 4000], **settings)
+    cluster = ProcessCluster(directory, nodes, heartbeat_ms=1000, election_timeout_ms=[3000, 4000], **settings)
     if "tls" in settings:
         make_certificates(directory / "certificates", load_config(cluster.config_file))
         cluster.tls = ssl.create_default_context(cafile=directory / LOCAL_TLS["ca"])
@@ -147,7 +147,7 @@ def counting(directory: Path, nodes: int, **settings: object) -> Iterator[Cluste
 
 
 @asynccontextmanager
-async def clients_of(cluster: Cluster, server_id: int, case: Case) -> AsyncIterator[Clients]:
+async def clients_of(cluster: ProcessCluster, server_id: int, case: Case) -> AsyncIterator[Clients]:
     """Connect the clients, and create their files."""
     async with AsyncExitStack() as stack:
         if case.request is s3_put:
@@ -169,7 +169,9 @@ async def clients_of(cluster: Cluster, server_id: int, case: Case) -> AsyncItera
         yield clients
 
 
-async def ask_together(cluster: Cluster, server_id: int, clients: Clients, request: Request, number: int) -> None:
+async def ask_together(
+    cluster: ProcessCluster, server_id: int, clients: Clients, request: Request, number: int
+) -> None:
     """Let the server find one request of each client when it next looks, and wait for the replies."""
 
     async def is_suspended() -> bool:
@@ -193,7 +195,7 @@ def status_of(pid: int, field: str) -> str:
     return value
 
 
-async def measure(cluster: Cluster, case: Case) -> dict[str, Counter[str]]:
+async def measure(cluster: ProcessCluster, case: Case) -> dict[str, Counter[str]]:
     """Return the cost of a round for the server that is asked, and the highest costs among the others."""
     server_id = await (cluster.follower() if case.at_follower else cluster.leader())
 
@@ -216,7 +218,7 @@ async def measure(cluster: Cluster, case: Case) -> dict[str, Counter[str]]:
 
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES.keys())
 @pytest.mark.linux("/proc")
-async def test_requests_cost_no_more_than_they_did(counted: Cluster, case: Case) -> None:
+async def test_requests_cost_no_more_than_they_did(counted: ProcessCluster, case: Case) -> None:
     await counted.leader()
     if case.is_signed_in:
         async with signed_in(counted, "operator") as operator:
@@ -241,7 +243,7 @@ async def test_secure_writes_cost_no_more_than_they_did(tmp_path: Path) -> None:
             await check_limits(cluster, case)
 
 
-async def check_limits(cluster: Cluster, case: Case) -> None:
+async def check_limits(cluster: ProcessCluster, case: Case) -> None:
     """Measure until a case keeps its limits."""
     limits = {"asked": Counter(attrs.asdict(case.asked)), "others": Counter(attrs.asdict(case.others))}
     deadline = trio.current_time() + READY_SECONDS
@@ -257,7 +259,9 @@ async def check_limits(cluster: Cluster, case: Case) -> None:
 async def test_idle_servers_wake_only_for_heartbeats_and_a_few_timers(tmp_path: Path) -> None:
     """A busy machine makes them wake less often per second, not more."""
     heartbeats_per_second, timers_per_second = 10, 8
-    cluster = Cluster(tmp_path, nodes=3, heartbeat_ms=1000 // heartbeats_per_second, election_timeout_ms=[1500, 2000])
+    cluster = ProcessCluster(
+        tmp_path, nodes=3, heartbeat_ms=1000 // heartbeats_per_second, election_timeout_ms=[1500, 2000]
+    )
 
     async def sleep_enough() -> bool:
         leader = await cluster.leader()

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from fileserver.model.users import hash_token
-from tests.support.clusters import Cluster
+from tests.support.clusters import ProcessCluster
 from tests.support.line_client import LineClient, change, connected
 
 OK = b"OK\r\n"
@@ -19,7 +19,7 @@ def set_user(word: str, name: str, *settings: str) -> bytes:
 
 
 @asynccontextmanager
-async def signed_in(cluster: Cluster, name: str, server_id: int = 1) -> AsyncIterator[LineClient]:
+async def signed_in(cluster: ProcessCluster, name: str, server_id: int = 1) -> AsyncIterator[LineClient]:
     """Connect as a user, or as the operator."""
     is_operator = name == "operator"
     token = (cluster.place(server_id) / "operator-token").read_text().strip() if is_operator else f"token-of-{name}"
@@ -28,7 +28,7 @@ async def signed_in(cluster: Cluster, name: str, server_id: int = 1) -> AsyncIte
         yield client
 
 
-async def require_sign_in(cluster: Cluster, server_id: int = 1) -> None:
+async def require_sign_in(cluster: ProcessCluster, server_id: int = 1) -> None:
     """Add the admin root, and anna who may write below ``anna/``. Take all permissions from everybody else."""
     async with signed_in(cluster, "operator", server_id) as operator:
         assert await operator.ask(set_user("add-user", "root", "admin")) == OK

@@ -25,7 +25,7 @@ from tests.support import ports
 from tests.support.clusters import (
     READY_SECONDS,
     ROOT,
-    Cluster,
+    ProcessCluster,
     configuration,
     eventually,
     noise,
@@ -46,7 +46,7 @@ FILES: Final = {"shop/prices.json": b"[1, 2]", "shop/video": noise(0, 300_000)}
 _FIRST_RELEASE: Final = Path(__file__).with_name("data-2aa1b7c.tar.xz")
 
 
-class AgedCluster(Cluster):
+class AgedCluster(ProcessCluster):
     """See the module's docstring. Only the operator and the admin ``root`` may do anything."""
 
     def __init__(self, directory: Path) -> None:

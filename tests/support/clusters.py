@@ -108,7 +108,7 @@ def configuration(first_port: int, nodes: int, **settings: Any) -> dict[str, Any
     }
 
 
-class Cluster(Processes):
+class ProcessCluster(Processes):
     """The servers of one cluster, some or all of them running."""
 
     def __init__(self, directory: Path, nodes: int = 5, **settings: Any) -> None:
@@ -309,6 +309,6 @@ class Cluster(Processes):
 
 
 # The types of fixtures in tests/conftest.py and tests/stage4_cluster/conftest.py
-MakeCluster = Callable[..., Cluster]
+MakeCluster = Callable[..., ProcessCluster]
 Mount = Callable[[Path, int], None]
 Figure = Callable[[str], None]

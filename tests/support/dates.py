@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from datetime import datetime
 
-from tests.support.clusters import Cluster, eventually
+from tests.support.clusters import ProcessCluster, eventually
 from tests.support.line_client import connected
 
 
-async def date_of_upgrade(cluster: Cluster, names: list[str]) -> float:
+async def date_of_upgrade(cluster: ProcessCluster, names: list[str]) -> float:
     """Return the date that these files have on every server, as soon as its cluster version has risen."""
     dates = set()
     for server_id in cluster.running:

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import trio
 
-from tests.support.clusters import Cluster, eventually, noise
+from tests.support.clusters import ProcessCluster, eventually, noise
 from tests.support.line_client import LineClient, connected
 
 LEFT_OUT = {"lock", "pid", "output", "server.log"}
@@ -57,7 +57,7 @@ async def change_files_after_the_snapshot(client: LineClient) -> None:
 
 async def make(directory: Path) -> None:
     """Start a cluster, change its files, and stop it."""
-    cluster = Cluster(directory, nodes=3, snapshot_log_bytes=400_000)
+    cluster = ProcessCluster(directory, nodes=3, snapshot_log_bytes=400_000)
     try:
         leader = await cluster.start()
         async with connected(cluster.port(leader)) as client:

@@ -7,7 +7,7 @@ from urllib.request import urlopen
 import trio
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.support.clusters import Cluster, eventually
+from tests.support.clusters import ProcessCluster, eventually
 
 
 class Samples(dict[str, dict[frozenset[tuple[str, str]], float]]):
@@ -22,7 +22,7 @@ class Samples(dict[str, dict[frozenset[tuple[str, str]], float]]):
         return {label for labels in self[name] for label, _ in labels}
 
 
-async def metrics_text(cluster: Cluster, server_id: int) -> str:
+async def metrics_text(cluster: ProcessCluster, server_id: int) -> str:
     """Return the text of a server's /metrics."""
 
     def read() -> str:
@@ -33,7 +33,7 @@ async def metrics_text(cluster: Cluster, server_id: int) -> str:
     return await trio.to_thread.run_sync(read)
 
 
-async def scrape(cluster: Cluster, server_id: int) -> Samples:
+async def scrape(cluster: ProcessCluster, server_id: int) -> Samples:
     """Return what a server exports."""
     samples = Samples()
     for family in text_string_to_metric_families(await metrics_text(cluster, server_id)):
@@ -44,7 +44,7 @@ async def scrape(cluster: Cluster, server_id: int) -> Samples:
     return samples
 
 
-async def scrape_leader(cluster: Cluster) -> Samples:
+async def scrape_leader(cluster: ProcessCluster) -> Samples:
     """Return what the leader exports. If there was an election in the meantime, ask the new one."""
 
     async def look() -> Samples | None:

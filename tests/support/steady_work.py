@@ -7,11 +7,11 @@ from contextlib import contextmanager
 from threading import Event, Thread
 
 from fileserver.client import Client
-from tests.support.clusters import Cluster
+from tests.support.clusters import ProcessCluster
 
 
 @contextmanager
-def steady_work(cluster: Cluster, servers: int) -> Iterator[list[int]]:
+def steady_work(cluster: ProcessCluster, servers: int) -> Iterator[list[int]]:
     """Let clients count in files of their own, and check that no request fails. They know the first servers."""
     addresses = [f"127.0.0.1:{cluster.port(server)}" for server in range(1, servers + 1)]
     counts = [0] * servers

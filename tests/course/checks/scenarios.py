@@ -11,7 +11,7 @@ from raftnode.network import codec
 from tests.course import rules
 from tests.course.checks import Check
 from tests.stage5_evidence.simulation.scenarios import test_mit_3a_3b, test_mit_3c, test_mit_3d
-from tests.stage5_evidence.simulation.scenarios.cluster import Cluster, reliable
+from tests.stage5_evidence.simulation.scenarios.cluster import SimulatedCluster, reliable
 
 
 class Narrator(Watcher):
@@ -54,7 +54,7 @@ class Narrator(Watcher):
 
 def play(test, seed, story):
     story.begin(test.settings.servers)
-    cluster = Cluster(seed, attrs.evolve(test.settings, paper_only=True), Narrator(story))
+    cluster = SimulatedCluster(seed, attrs.evolve(test.settings, paper_only=True), Narrator(story))
     cluster.begin()
     # Servers learn the date when they connect. A leader that doesn't know it would flood the log with empty batches.
     for server in map(cluster.server, cluster.ids):

@@ -9,7 +9,7 @@ from pathlib import Path
 from threading import Thread
 from typing import NamedTuple
 
-from tests.product.clusters import PATIENCE_SECONDS, Cluster, Login, eventually
+from tests.product.clusters import PATIENCE_SECONDS, DeployedCluster, Login, eventually
 from tests.product.model import DAY_SECONDS, NAMES, File, Intent, have_clash
 from tests.product.recipes import RECIPES
 from tests.product.steps import step
@@ -21,7 +21,7 @@ from tests.support.processes import Process
 class Holder(NamedTuple):
     process: Process
     output: Path
-    cluster: Cluster
+    cluster: DeployedCluster
     generation: int
     login: Login
     name: str

@@ -13,15 +13,15 @@ from statemachine.interface.events import PeerConnected, PeerDisconnected, Recei
 from statemachine.interface.messages import Removed, ServerId
 from statemachine.interface.options import Options
 from statemachine.interface.ready import Ready
-from tests.stage2_statemachine.harness import MS, Cluster, Weather
+from tests.stage2_statemachine.harness import MS, RaftCluster, Weather
 from tests.support.raft.configurations import CONFIGURATIONS
 
 OPTIONS = Options()
 
 
-def cluster_of(voters: int, *, spares: Iterable[ServerId] = (), entries: int = 3) -> Cluster:
+def cluster_of(voters: int, *, spares: Iterable[ServerId] = (), entries: int = 3) -> RaftCluster:
     """A cluster that has a leader and has committed some entries."""
-    cluster = Cluster(Configuration(range(1, voters + 1)), options=OPTIONS, spares=spares)
+    cluster = RaftCluster(Configuration(range(1, voters + 1)), options=OPTIONS, spares=spares)
     cluster.run_until(lambda: cluster.settled)
     assert cluster.leader is not None
     cluster.submit(cluster.leader.server_id, *(b"%d" % number for number in range(entries)))
@@ -29,19 +29,19 @@ def cluster_of(voters: int, *, spares: Iterable[ServerId] = (), entries: int = 3
     return cluster
 
 
-def voters_of(cluster: Cluster) -> set[ServerId]:
+def voters_of(cluster: RaftCluster) -> set[ServerId]:
     assert cluster.leader is not None
     return set(cluster.leader.raft.configuration.voters)
 
 
-def change(cluster: Cluster, voters: Iterable[ServerId]) -> None:
+def change(cluster: RaftCluster, voters: Iterable[ServerId]) -> None:
     """Change the voters, and wait for the end."""
     cluster.change_members(voters)
     cluster.run(0)
     cluster.run_until(lambda: cluster.settled)
 
 
-def refusal(cluster: Cluster, voters: Iterable[ServerId]) -> str:
+def refusal(cluster: RaftCluster, voters: Iterable[ServerId]) -> str:
     """Why the leader refuses to change the voters."""
     assert cluster.leader is not None
     return cluster.leader.raft.why_no_change(Configuration(voters)) or ""

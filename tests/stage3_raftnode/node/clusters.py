@@ -88,7 +88,7 @@ class Server:
     """One server. Its disk survives restarts; its node, machine and transport belong to the current run."""
 
     server_id: int
-    cluster: Cluster
+    cluster: NodeCluster
     disk: SimulatedDisk
     run_blocking: Callable[..., Awaitable[Any]] = run_inline
     now_us: Callable[[], int] = monotonic_us
@@ -302,7 +302,7 @@ class Server:
 
 
 @attrs.define(slots=True, eq=False, repr=False)
-class Cluster:
+class NodeCluster:
     """The servers, their network, and everything that was submitted and read."""
 
     nursery: trio.Nursery
@@ -513,12 +513,12 @@ class Cluster:
 
 
 @asynccontextmanager
-async def open_cluster(size: int = 5, *, start: bool = True, **options: Any) -> AsyncIterator[Cluster]:
+async def open_cluster(size: int = 5, *, start: bool = True, **options: Any) -> AsyncIterator[NodeCluster]:
     """Run a cluster in an ``async with`` block, which begins when there is a leader unless ``start`` is false."""
     # Trio runs ready tasks in random order. Only its private generator can make that order repeatable.
     _run._r.seed(options.get("seed", 0))  # noqa: SLF001
     async with trio.open_nursery() as nursery:
-        cluster = Cluster(nursery, size, **options)
+        cluster = NodeCluster(nursery, size, **options)
         if start:
             await cluster.start()
             await cluster.wait_leader([cluster.servers[founder] for founder in cluster.founders])

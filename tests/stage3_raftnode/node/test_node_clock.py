@@ -7,14 +7,14 @@ import trio
 from trio.testing import MockClock
 
 from raftnode.node.trio_runtime import monotonic_us
-from tests.stage3_raftnode.node.clusters import Cluster, Server, open_cluster
+from tests.stage3_raftnode.node.clusters import NodeCluster, Server, open_cluster
 from tests.support.effort import first
 
 DELAY_SECONDS = 5
 SUBMIT = b"in 5000000 due"
 
 
-async def wait_due(cluster: Cluster, *servers: Server) -> float:
+async def wait_due(cluster: NodeCluster, *servers: Server) -> float:
     """Wait until these servers have added the item that was scheduled, and return its time."""
     await cluster.until(lambda: all(b"due" in server.items for server in servers or cluster.running))
     return trio.current_time()

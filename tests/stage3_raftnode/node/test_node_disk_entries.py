@@ -12,7 +12,7 @@ from raftnode.storage import log_index
 from raftnode.storage.errors import DiskFailed, LogCorrupt
 from raftnode.storage.simulated_disk import Call
 from statemachine.interface.options import Options
-from tests.stage3_raftnode.node.clusters import Cluster, Server, numbered, open_cluster
+from tests.stage3_raftnode.node.clusters import NodeCluster, Server, numbered, open_cluster
 from tests.stage3_raftnode.node.harms import HARMS, damage
 from tests.stage3_raftnode.storage.storage_tools import log_names, small_segments
 from tests.support.effort import first
@@ -24,7 +24,7 @@ PAYLOAD = b"meanwhile" + bytes(90)
 COUNT = 1000
 
 
-async def behind(cluster: Cluster) -> tuple[Server, Server]:
+async def behind(cluster: NodeCluster) -> tuple[Server, Server]:
     """Return a leader, and a disconnected follower that needs entries which no server has in memory."""
     leader = await cluster.wait_leader()
     follower = cluster.others(leader)[0]

@@ -14,7 +14,7 @@ from raftnode.buffers import Chunk
 from raftnode.node.trio_runtime import monotonic_us
 from raftnode.storage.errors import DiskFailed
 from raftnode.storage.simulated_disk import Call, SimulatedDisk
-from tests.stage3_raftnode.node.clusters import Cluster, Server, T, numbered, open_cluster
+from tests.stage3_raftnode.node.clusters import NodeCluster, Server, T, numbered, open_cluster
 from tests.stage3_raftnode.storage.storage_tools import small_segments
 from tests.support.effort import first
 
@@ -56,7 +56,7 @@ class SlowDisk(SimulatedDisk):
         self.thread_is_ahead_us = 0
 
 
-async def at_rest_on_slow_disks(cluster: Cluster, clock: MockClock) -> tuple[dict[int, SlowDisk], Server]:
+async def at_rest_on_slow_disks(cluster: NodeCluster, clock: MockClock) -> tuple[dict[int, SlowDisk], Server]:
     """Start the servers with fast disks that can be made slow later, and return the disks."""
     disks = await start_on_slow_disks(cluster, clock)
     leader = await cluster.wait_leader()
@@ -65,7 +65,7 @@ async def at_rest_on_slow_disks(cluster: Cluster, clock: MockClock) -> tuple[dic
     return disks, leader
 
 
-async def start_on_slow_disks(cluster: Cluster, clock: MockClock) -> dict[int, SlowDisk]:
+async def start_on_slow_disks(cluster: NodeCluster, clock: MockClock) -> dict[int, SlowDisk]:
     disks = {server_id: SlowDisk(clock, server_id) for server_id in cluster.servers}
     for server_id, server in cluster.servers.items():
         server.disk = server.filesystem = disks[server_id]
@@ -186,7 +186,7 @@ def segments_only(disk: SimulatedDisk) -> int:
     return disk.space_bytes
 
 
-async def fill_up(cluster: Cluster, servers: Sequence[Server]) -> None:
+async def fill_up(cluster: NodeCluster, servers: Sequence[Server]) -> None:
     """Remove the free space of these disks, and append until their servers notice."""
     for server in servers:
         segments_only(server.disk)

@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.stage3_raftnode.node.clusters import Cluster, Server, numbered, open_cluster
+from tests.stage3_raftnode.node.clusters import NodeCluster, Server, numbered, open_cluster
 
 ENDS = ["stop", "kill", "cut_power"]
 
@@ -155,6 +155,6 @@ async def test_crashes_at_every_tenth_disk_call(autojump_clock: MockClock) -> No
         assert_most_were_answered(cluster)
 
 
-def assert_most_were_answered(cluster: Cluster) -> None:
+def assert_most_were_answered(cluster: NodeCluster) -> None:
     answered = sum(pending.ended is not None for pending in cluster.history)
     assert answered > len(cluster.history) * 0.6

@@ -9,7 +9,7 @@ import trio
 
 from raftnode.disk_tasks import snapshot_keeper
 from raftnode.storage import reserve
-from tests.stage3_raftnode.node.clusters import Cluster, Server, open_cluster
+from tests.stage3_raftnode.node.clusters import NodeCluster, Server, open_cluster
 from tests.stage3_raftnode.storage.storage_tools import small_segments
 
 RESERVE_BYTES = 8192
@@ -24,7 +24,7 @@ def small_sizes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot_keeper, "EARLY_LOG_BYTES_MIN", RESERVE_BYTES // 4)
 
 
-def take_the_rest(cluster: Cluster) -> None:
+def take_the_rest(cluster: NodeCluster) -> None:
     for server in cluster.running:
         server.disk.space_bytes = server.disk.used_bytes()
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from trio.testing import MockClock
 
-from tests.stage3_raftnode.node.clusters import Cluster, numbered, open_cluster
+from tests.stage3_raftnode.node.clusters import NodeCluster, numbered, open_cluster
 
 
-async def stop_removed(cluster: Cluster, *servers: int) -> None:
+async def stop_removed(cluster: NodeCluster, *servers: int) -> None:
     """Stop servers as soon as they know that they aren't members any more."""
     for server_id in servers:
         await cluster.servers[server_id].node.removed.wait()

@@ -11,7 +11,7 @@ from trio.testing import MockClock
 
 from raftnode.sessions import proposer
 from statemachine.interface.options import Options
-from tests.stage3_raftnode.node.clusters import Cluster, Server, T, numbered, open_cluster
+from tests.stage3_raftnode.node.clusters import NodeCluster, Server, T, numbered, open_cluster
 from tests.support.effort import first
 
 
@@ -161,7 +161,7 @@ async def test_random_faults(autojump_clock: MockClock, seed: int, *, in_threads
         assert len(cluster.reads) > 20
 
 
-def in_random_time(cluster: Cluster) -> Callable[..., Awaitable[Any]]:
+def in_random_time(cluster: NodeCluster) -> Callable[..., Awaitable[Any]]:
     """Make blocking calls take as long as on a busy machine with a slow disk."""
 
     async def run(function: Callable[..., T], *arguments: object) -> T:
@@ -171,7 +171,7 @@ def in_random_time(cluster: Cluster) -> Callable[..., Awaitable[Any]]:
     return run
 
 
-async def disturb(cluster: Cluster) -> None:
+async def disturb(cluster: NodeCluster) -> None:
     dice = cluster.dice
     down = [server for server in cluster.servers.values() if not server.running]
     await_nothing = ["loss", "delay", "split", "heal", "heal", "reset", "nothing", "nothing"]

@@ -6,10 +6,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.stage3_raftnode.node.clusters import Cluster, Server, numbered, open_cluster
+from tests.stage3_raftnode.node.clusters import NodeCluster, Server, numbered, open_cluster
 
 
-async def stays_unanswered(cluster: Cluster, servers: list[Server], name: bytes) -> None:
+async def stays_unanswered(cluster: NodeCluster, servers: list[Server], name: bytes) -> None:
     """Check that changes and reads at these disconnected servers wait."""
     pending = [server.submit(b"%b-%d" % (name, server.server_id)) for server in servers]
     reads = [server.begin_read() for server in servers]

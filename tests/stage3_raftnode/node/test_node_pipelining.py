@@ -13,7 +13,7 @@ from raftnode.network.transport import Transport
 from raftnode.node.trio_runtime import monotonic_us
 from raftnode.pacing import MEMORY_US
 from statemachine.interface.messages import AppendEntries, ReadIndex, ReadIndexResult
-from tests.stage3_raftnode.node.clusters import Cluster, Server, open_cluster, run_inline
+from tests.stage3_raftnode.node.clusters import NodeCluster, Server, open_cluster, run_inline
 
 TRIP_US = 10_000
 REQUESTS = 20
@@ -29,7 +29,7 @@ async def read(server: Server) -> None:
     await server.read()
 
 
-async def spread_out(cluster: Cluster, trip_us: int = TRIP_US, load: float = 0.0) -> Server:
+async def spread_out(cluster: NodeCluster, trip_us: int = TRIP_US, load: float = 0.0) -> Server:
     """Set the round-trip time and the load of all servers, and return the leader."""
     cluster.network.set_delay(trip_us // 2, trip_us // 2)
     for server in cluster.running:

@@ -6,12 +6,12 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.stage3_raftnode.node.clusters import Cluster, numbered, open_cluster
+from tests.stage3_raftnode.node.clusters import NodeCluster, numbered, open_cluster
 from tests.support.effort import first
 
 
-async def work(cluster: Cluster, rounds: int, pause_seconds: float) -> None:
-    """Send changes and reads to every server without waiting for results. `Cluster.check` examines their order."""
+async def work(cluster: NodeCluster, rounds: int, pause_seconds: float) -> None:
+    """Send changes and reads to every server without waiting for results. `NodeCluster.check` examines their order."""
     for _ in range(rounds):
         for server in cluster.running:
             server.submit(b"%d-at-%d" % (cluster.next_event(), server.server_id))
@@ -19,7 +19,7 @@ async def work(cluster: Cluster, rounds: int, pause_seconds: float) -> None:
         await trio.sleep(pause_seconds)
 
 
-async def all_answered(cluster: Cluster, reads: int) -> None:
+async def all_answered(cluster: NodeCluster, reads: int) -> None:
     await cluster.all_answered()
     await cluster.until(lambda: len(cluster.reads) == reads)
     await cluster.settle()

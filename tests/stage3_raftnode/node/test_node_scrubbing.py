@@ -14,7 +14,7 @@ from trio.testing import MockClock
 from raftnode.storage import read_back
 from raftnode.storage.errors import Corrupt
 from raftnode.storage.simulated_disk import Call
-from tests.stage3_raftnode.node.clusters import Cluster, Server, numbered, open_cluster
+from tests.stage3_raftnode.node.clusters import NodeCluster, Server, numbered, open_cluster
 from tests.stage3_raftnode.node.harms import HARMS, damage
 from tests.stage3_raftnode.storage.storage_tools import small_segments
 
@@ -29,7 +29,7 @@ def small_files(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(read_back, "PIECE_BYTES", 200)
 
 
-async def with_two_snapshots(cluster: Cluster) -> Server:
+async def with_two_snapshots(cluster: NodeCluster) -> Server:
     leader = await cluster.wait_leader()
     while len(leader.storage.snapshots.paths()) < 2:
         await leader.append(*numbered(5, first=len(leader.items) + 1))
@@ -44,7 +44,7 @@ def file_of(server: Server, kind: str) -> Path:
     return paths[0 if age == "oldest" else -1]
 
 
-async def assert_restarts_with_everything(cluster: Cluster, server: Server) -> None:
+async def assert_restarts_with_everything(cluster: NodeCluster, server: Server) -> None:
     """Check that the server's disk alone has its state."""
     assert await server.node.scrubber.scrub() == []
     items = [*server.items]

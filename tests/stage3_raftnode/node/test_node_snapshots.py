@@ -15,7 +15,7 @@ from raftnode.disk_tasks.snapshot_keeper import LOG_GROWTH_MAX, NO_ROOM_PAUSE_US
 from raftnode.sessions.replica import Replica
 from raftnode.storage.simulated_disk import Call
 from statemachine.interface.options import Options
-from tests.stage3_raftnode.node.clusters import Cluster, Server, T, numbered, open_cluster
+from tests.stage3_raftnode.node.clusters import NodeCluster, Server, T, numbered, open_cluster
 from tests.stage3_raftnode.node.machines import ListMachine
 from tests.stage3_raftnode.storage.storage_tools import small_segments
 from tests.support.effort import first
@@ -48,12 +48,12 @@ async def append_one_by_one(server: Server, count: int, name: bytes) -> None:
         await server.append(payload)
 
 
-async def one_is_missed(cluster: Cluster, leader: Server) -> None:
+async def one_is_missed(cluster: NodeCluster, leader: Server) -> None:
     """Wait until a follower hasn't answered for so long that the leader keeps nothing for it."""
     await cluster.until(lambda: len(leader.node.raft.answering) == cluster.size - 2)
 
 
-async def transfer_has_begun(cluster: Cluster, leader: Server, follower: Server) -> None:
+async def transfer_has_begun(cluster: NodeCluster, leader: Server, follower: Server) -> None:
     """Wait until a follower has acknowledged a chunk. Before that, the leader may switch to a newer snapshot."""
     await cluster.until(lambda: leader.node.raft.progress[follower.server_id].snapshot_offset > 0)
 

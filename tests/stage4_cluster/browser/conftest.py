@@ -12,7 +12,7 @@ import trio
 from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_playwright
 
 from tests.support.browser import PATIENCE_SECONDS, Visit
-from tests.support.clusters import Cluster
+from tests.support.clusters import ProcessCluster
 
 UNWANTED_FEATURES: Final = (
     # Parts of Chromium's own window that are web pages. They would be loaded, unseen, for each test.
@@ -50,14 +50,16 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture(scope="module")
-def _lasting_cluster(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path_factory.mktemp("browser") / "cluster", cluster="quintet", http_hosts=["files.test"])
+def _lasting_cluster(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
+    cluster = ProcessCluster(
+        tmp_path_factory.mktemp("browser") / "cluster", cluster="quintet", http_hosts=["files.test"]
+    )
     yield cluster
     cluster.close()
 
 
 @pytest.fixture
-def cluster(_lasting_cluster: Cluster) -> Iterator[Cluster]:
+def cluster(_lasting_cluster: ProcessCluster) -> Iterator[ProcessCluster]:
     """Five running servers."""
     trio.run(_lasting_cluster.mend)
     yield _lasting_cluster
@@ -66,7 +68,7 @@ def cluster(_lasting_cluster: Cluster) -> Iterator[Cluster]:
 
 
 @pytest.fixture
-def visit(browser: Browser, cluster: Cluster) -> Iterator[Visit]:
+def visit(browser: Browser, cluster: ProcessCluster) -> Iterator[Visit]:
     """Open the page as a new visitor. At the end, nothing unexpected may have been logged in the console."""
     problems: list[str] = []
     contexts = []

@@ -10,14 +10,14 @@ from playwright.sync_api import Browser, expect
 
 from fileserver.client import TlsFiles
 from raftnode.network.tls.certificates import client_context
-from tests.support.clusters import Cluster
+from tests.support.clusters import ProcessCluster
 
 
 @pytest.mark.slow
 def test_the_page_shows_whom_the_certificate_names(browser: Browser, certificates: Path, tmp_path: Path) -> None:
     paths = {"cert": "server-{id}.pem", "key": "server-{id}.key", "ca": "ca.pem"}
     tls = {key: f"{certificates}/{name}" for key, name in paths.items()}
-    cluster = Cluster(tmp_path / "cluster", nodes=1, tls={**tls, "http": {"client_cert": "required"}})
+    cluster = ProcessCluster(tmp_path / "cluster", nodes=1, tls={**tls, "http": {"client_cert": "required"}})
     cluster.tls = client_context(TlsFiles(ca=certificates / "ca.pem"))
     origin = f"https://127.0.0.1:{cluster.port(1) + 100}"
     anna = {"certPath": certificates / "anna.pem", "keyPath": certificates / "anna.key", "origin": origin}

@@ -17,24 +17,24 @@ from fileserver import testing
 from fileserver.client import Client
 from tests.support.browser import PATIENCE_SECONDS, Visit, button
 from tests.support.clients.http import http
-from tests.support.clusters import Cluster
+from tests.support.clusters import ProcessCluster
 
 
 def target(path: str) -> str:
     return f"/files/?name={quote(path, safe='')}"
 
 
-def put(cluster: Cluster, *paths: str) -> None:
+def put(cluster: ProcessCluster, *paths: str) -> None:
     """Write files that contain their own paths, or nothing if they stand for folders."""
     for path in paths:
         http(cluster, "PUT", target(path), b"" if path.endswith("/") else path.encode())
 
 
-def listed(cluster: Cluster, prefix: str) -> list[dict]:
+def listed(cluster: ProcessCluster, prefix: str) -> list[dict]:
     return json.loads(http(cluster, "GET", f"/files?prefix={quote(prefix)}"))["files"]
 
 
-def tree(cluster: Cluster, folder: str) -> dict[str, str]:
+def tree(cluster: ProcessCluster, folder: str) -> dict[str, str]:
     """Return the content of all files below a folder, by their relative paths."""
     paths = [each["path"] for each in listed(cluster, folder)]
     return {path.removeprefix(folder): http(cluster, "GET", target(path)).decode() for path in paths}
@@ -49,7 +49,7 @@ def select(page: Page, *shown: str) -> None:
         page.get_by_role("checkbox", name=f"Select {name}", exact=True).check()
 
 
-def test_folders_come_first_and_numbers_count(cluster: Cluster, visit: Visit) -> None:
+def test_folders_come_first_and_numbers_count(cluster: ProcessCluster, visit: Visit) -> None:
     ordered = ["apple/", "apple-2/", "Zoo/", "a2", "A3", "a10", "b", "Éclair", "f"]
     put(cluster, *(f"order/{name}" for name in ordered if name != "A3"))
     page = visit("#/files/order/", locale="en-US")
@@ -61,7 +61,7 @@ def test_folders_come_first_and_numbers_count(cluster: Cluster, visit: Visit) ->
 
 
 @pytest.mark.slow
-def test_opening_a_folder_lists_nothing_below_it(cluster: Cluster, visit: Visit) -> None:
+def test_opening_a_folder_lists_nothing_below_it(cluster: ProcessCluster, visit: Visit) -> None:
     put(cluster, "lazy/top", "lazy/inner/a", "lazy/inner/deep/b")
     page = visit("#/overview")
     urls = []
@@ -79,7 +79,7 @@ def test_opening_a_folder_lists_nothing_below_it(cluster: Cluster, visit: Visit)
 
 
 @pytest.mark.slow
-def test_every_path_is_reached_by_clicking(cluster: Cluster, visit: Visit) -> None:
+def test_every_path_is_reached_by_clicking(cluster: ProcessCluster, visit: Visit) -> None:
     paths = [
         "a b",
         "a%20b",
@@ -111,7 +111,7 @@ def test_every_path_is_reached_by_clicking(cluster: Cluster, visit: Visit) -> No
 
 
 @pytest.mark.slow
-def test_dates_are_those_of_the_files(cluster: Cluster, visit: Visit) -> None:
+def test_dates_are_those_of_the_files(cluster: ProcessCluster, visit: Visit) -> None:
     put(cluster, "dates/a")
     modified = datetime.fromisoformat(listed(cluster, "dates/")[0]["modified"]).astimezone(UTC)
     page = visit("#/overview", timezone_id="UTC")
@@ -127,7 +127,7 @@ def test_dates_are_those_of_the_files(cluster: Cluster, visit: Visit) -> None:
 
 
 @pytest.mark.slow
-def test_an_empty_folder_stays_and_can_be_renamed(cluster: Cluster, visit: Visit) -> None:
+def test_an_empty_folder_stays_and_can_be_renamed(cluster: ProcessCluster, visit: Visit) -> None:
     page = visit("#/files/empty/")
     button(page, "New folder").click()
     page.get_by_label("Name", exact=True).fill("my drafts")
@@ -143,7 +143,7 @@ def test_an_empty_folder_stays_and_can_be_renamed(cluster: Cluster, visit: Visit
     assert tree(cluster, "empty/") == {"final/": ""}
 
 
-def test_renaming_asks_before_it_replaces_a_file(cluster: Cluster, visit: Visit) -> None:
+def test_renaming_asks_before_it_replaces_a_file(cluster: ProcessCluster, visit: Visit) -> None:
     put(cluster, "rename/a.txt", "rename/b.txt")
     page = visit("#/files/rename/", expected=("412",))
     expect(names(page)).to_have_count(2)
@@ -158,7 +158,7 @@ def test_renaming_asks_before_it_replaces_a_file(cluster: Cluster, visit: Visit)
 
 
 @pytest.mark.slow
-def test_a_selection_is_moved_and_moved_back(cluster: Cluster, visit: Visit) -> None:
+def test_a_selection_is_moved_and_moved_back(cluster: ProcessCluster, visit: Visit) -> None:
     put(cluster, "move/a/1", "move/a/empty/", "move/a2/1", "move/to/here/", "move/x", "move/y")
     before = tree(cluster, "move/")
     page = visit("#/files/move/")
@@ -181,7 +181,7 @@ def test_a_selection_is_moved_and_moved_back(cluster: Cluster, visit: Visit) -> 
 
 
 @pytest.mark.slow
-def test_a_range_is_selected_and_deleted_with_the_keyboard(cluster: Cluster, visit: Visit) -> None:
+def test_a_range_is_selected_and_deleted_with_the_keyboard(cluster: ProcessCluster, visit: Visit) -> None:
     put(cluster, "keys/d/1", "keys/d/2", "keys/a", "keys/b", "keys/c")
     page = visit("#/files/keys/")
     expect(names(page)).to_have_count(4)
@@ -202,7 +202,7 @@ def test_a_range_is_selected_and_deleted_with_the_keyboard(cluster: Cluster, vis
 
 
 @pytest.mark.slow
-def test_the_keyboard_stays_in_place_after_a_deletion(cluster: Cluster, visit: Visit) -> None:
+def test_the_keyboard_stays_in_place_after_a_deletion(cluster: ProcessCluster, visit: Visit) -> None:
     put(cluster, *(f"twice/{name}" for name in "abcde"))
     page = visit("#/files/twice/")
     expect(names(page)).to_have_count(5)
@@ -214,7 +214,7 @@ def test_the_keyboard_stays_in_place_after_a_deletion(cluster: Cluster, visit: V
 
 
 @pytest.mark.slow
-def test_a_folder_is_not_moved_onto_files_that_move_with_it(cluster: Cluster, visit: Visit) -> None:
+def test_a_folder_is_not_moved_onto_files_that_move_with_it(cluster: ProcessCluster, visit: Visit) -> None:
     put(cluster, "rise/a/a/x", "rise/a/x", "rise/x")
     page = visit("#/files/rise/a/")
     expect(names(page)).to_have_count(2)
@@ -225,7 +225,7 @@ def test_a_folder_is_not_moved_onto_files_that_move_with_it(cluster: Cluster, vi
     expect(page.get_by_role("dialog")).to_contain_text("Move it separately")
 
 
-def test_downloads_files_and_folders(cluster: Cluster, visit: Visit) -> None:
+def test_downloads_files_and_folders(cluster: ProcessCluster, visit: Visit) -> None:
     put(cluster, "get/my photos/a b", "get/my photos/inner/c", "get/my photos2/d", "get/notes.txt")
     page = visit("#/files/get/")
     select(page, "my photos/", "notes.txt")
@@ -257,7 +257,7 @@ def choose_folder(page: Page, directory: Path) -> dict[str, str]:
 
 
 @pytest.mark.slow
-def test_uploads_a_folder_and_tries_failed_files_again(cluster: Cluster, visit: Visit, tmp_path: Path) -> None:
+def test_uploads_a_folder_and_tries_failed_files_again(cluster: ProcessCluster, visit: Visit, tmp_path: Path) -> None:
     page = visit("#/files/up/", expected=("507",))
     page.route("**/*%2F7%2520.txt", lambda route: route.fulfill(status=507), times=1)
     files = choose_folder(page, tmp_path)
@@ -270,7 +270,9 @@ def test_uploads_a_folder_and_tries_failed_files_again(cluster: Cluster, visit: 
 
 
 @pytest.mark.slow
-def test_many_uploads_cover_nothing_and_are_cancelled_at_once(cluster: Cluster, visit: Visit, tmp_path: Path) -> None:
+def test_many_uploads_cover_nothing_and_are_cancelled_at_once(
+    cluster: ProcessCluster, visit: Visit, tmp_path: Path
+) -> None:
     page = visit("#/files/cancel/", viewport={"width": 400, "height": 780})
     held: list[Route] = []
     page.route("**/files/cancel*", lambda route: held.append(route))  # noqa: PLW0108
@@ -319,7 +321,7 @@ def test_restores_content_that_is_older_than_the_history(browser: Browser, forge
 
 
 @pytest.mark.slow
-def test_a_private_file_stays_private(cluster: Cluster, visit: Visit) -> None:
+def test_a_private_file_stays_private(cluster: ProcessCluster, visit: Visit) -> None:
     private, name = {"mode": "0100600", "cache-control": "no-store"}, "private/secret"
     with Client([f"127.0.0.1:{cluster.port(1)}"]) as client, client.watch(name) as changes:
 

@@ -11,15 +11,15 @@ import trio
 from playwright.sync_api import Response, expect
 
 from tests.support.browser import Visit
-from tests.support.clusters import Cluster, eventually
+from tests.support.clusters import ProcessCluster, eventually
 from tests.support.line_client import connected
 from tests.support.operations.members import change, pairs, voters_are
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
+def cluster(tmp_path: Path) -> Iterator[ProcessCluster]:
     """A cluster that begins with two servers."""
-    cluster = Cluster(tmp_path / "cluster", nodes=2)
+    cluster = ProcessCluster(tmp_path / "cluster", nodes=2)
     trio.run(cluster.start)
     yield cluster
     cluster.check_alive()
@@ -27,7 +27,9 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 @pytest.mark.slow
-def test_the_page_outlives_the_servers_that_there_were_when_it_was_opened(cluster: Cluster, visit: Visit) -> None:
+def test_the_page_outlives_the_servers_that_there_were_when_it_was_opened(
+    cluster: ProcessCluster, visit: Visit
+) -> None:
     trio.run(write, cluster, 1, "before\n")
     page = visit("#/file/notes?edit", expected=("Failed to load resource", "ERR_"))
     text = page.get_by_label("Text")
@@ -47,7 +49,7 @@ def test_the_page_outlives_the_servers_that_there_were_when_it_was_opened(cluste
     expect(page.get_by_role("row")).to_have_count(3)
 
 
-async def write(cluster: Cluster, server: int, text: str) -> None:
+async def write(cluster: ProcessCluster, server: int, text: str) -> None:
     async with connected(cluster.port(server)) as client:
         await client.write("notes", text.encode())
 
@@ -57,14 +59,14 @@ def names_servers(response: Response, *expected: int) -> bool:
     return response.url.endswith("/cluster") and [server["id"] for server in response.json()["servers"]] == [*expected]
 
 
-async def add_servers(cluster: Cluster) -> None:
+async def add_servers(cluster: ProcessCluster) -> None:
     """Add servers 3 and 4, which the configuration doesn't name."""
     change(cluster, (1, 2), "add", *pairs(cluster, 3, 4))
     cluster.launch(3, 4)
     await eventually("all four vote", voters_are(cluster, 1, 1, 2, 3, 4))
 
 
-async def remove_servers(cluster: Cluster) -> None:
+async def remove_servers(cluster: ProcessCluster) -> None:
     """Remove servers 1 and 2, with which the cluster began."""
     cluster.expect_end(1)
     cluster.expect_end(2)

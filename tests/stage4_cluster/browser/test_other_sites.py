@@ -18,7 +18,7 @@ from playwright.sync_api import Browser, expect
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.support.clusters import Cluster
+from tests.support.clusters import ProcessCluster
 
 TAGS = {
     "image": '<img src="{url}" referrerpolicy="{policy}">',
@@ -57,7 +57,7 @@ def other_site() -> Iterator[OtherSite]:
 
 
 def test_only_people_who_type_the_address_change_files(
-    browser: Browser, cluster: Cluster, other_site: OtherSite
+    browser: Browser, cluster: ProcessCluster, other_site: OtherSite
 ) -> None:
     server = f"http://files.test:{cluster.port(1) + 100}"
     parts = {f"{server}/set?key={tag}-{policy}&val=x": (tag, policy) for tag in TAGS for policy in POLICIES}

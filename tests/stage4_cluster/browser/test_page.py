@@ -18,17 +18,17 @@ from fileserver.client.session import run
 from fileserver.model.commands import NoteStandby, RetireStandby
 from tests.support.browser import Visit
 from tests.support.clients.http import http
-from tests.support.clusters import ROOT, Cluster, noise
+from tests.support.clusters import ROOT, ProcessCluster, noise
 from tests.support.line_client import change, connected
 
 PICTURE = ROOT / "docs" / "images" / "page.png"
 
 
-def write(cluster: Cluster, name: str, text: str, client: str = "ben") -> None:
+def write(cluster: ProcessCluster, name: str, text: str, client: str = "ben") -> None:
     http(cluster, "PUT", f"/files/{name}", text.encode(), Client_Name=client)
 
 
-def test_the_overview_shows_a_healthy_cluster(cluster: Cluster, visit: Visit) -> None:
+def test_the_overview_shows_a_healthy_cluster(cluster: ProcessCluster, visit: Visit) -> None:
     page = visit()
     expect(page.get_by_role("heading", level=1)).to_have_text("All is well")
     expect(page.get_by_text("2 of 5 servers can fail")).to_be_visible()
@@ -40,7 +40,7 @@ def test_the_overview_shows_a_healthy_cluster(cluster: Cluster, visit: Visit) ->
     expect(page.locator(".chart time").nth(3)).to_have_text(re.compile(r"\d\d:\d\d:(00|15|30|45)"))
 
 
-def test_the_overview_shows_a_stopped_standby_until_it_is_retired(cluster: Cluster, visit: Visit) -> None:
+def test_the_overview_shows_a_stopped_standby_until_it_is_retired(cluster: ProcessCluster, visit: Visit) -> None:
     with Client([f"127.0.0.1:{cluster.port(1)}"]) as client:
         run(client.session.call_idempotent([NoteStandby(b"", b"far:8080", b"id", version=0, clock_us=1, date_us=1)]))
         page = visit()
@@ -51,7 +51,7 @@ def test_the_overview_shows_a_stopped_standby_until_it_is_retired(cluster: Clust
     expect(page.get_by_text("far:8080")).to_have_count(0)
 
 
-def test_unsaved_text_survives_the_death_of_the_leader(cluster: Cluster, visit: Visit) -> None:
+def test_unsaved_text_survives_the_death_of_the_leader(cluster: ProcessCluster, visit: Visit) -> None:
     """The page came from the leader, so it has to go on with another server."""
     write(cluster, "survivor", "before\n")
     leader = trio.run(cluster.leader)
@@ -71,7 +71,7 @@ def test_unsaved_text_survives_the_death_of_the_leader(cluster: Cluster, visit: 
     expect(page.get_by_role("heading", level=1)).to_have_text(f"Server {leader} is down")
 
 
-def test_two_people_edit_the_same_file(cluster: Cluster, visit: Visit) -> None:
+def test_two_people_edit_the_same_file(cluster: ProcessCluster, visit: Visit) -> None:
     write(cluster, "shared", "one\ntwo\nthree\nfour\n")
     anna = visit("#/file/shared?edit", expected=("412",), client_name="anna")
     ben = visit("#/file/shared?edit", 2, client_name="ben")
@@ -89,7 +89,7 @@ def test_two_people_edit_the_same_file(cluster: Cluster, visit: Visit) -> None:
 
 
 @pytest.mark.slow
-def test_the_editor_gets_all_of_a_text_that_was_shown_in_part(cluster: Cluster, visit: Visit) -> None:
+def test_the_editor_gets_all_of_a_text_that_was_shown_in_part(cluster: ProcessCluster, visit: Visit) -> None:
     content = (b"word " * 200 + b"\n") * 600
     http(cluster, "PUT", "/files/long", content)
     page = visit("#/file/long")
@@ -104,7 +104,7 @@ def test_the_editor_gets_all_of_a_text_that_was_shown_in_part(cluster: Cluster, 
 
 
 @pytest.mark.slow
-def test_the_editor_warns_if_only_the_beginning_of_a_file_is_text(cluster: Cluster, visit: Visit) -> None:
+def test_the_editor_warns_if_only_the_beginning_of_a_file_is_text(cluster: ProcessCluster, visit: Visit) -> None:
     http(cluster, "PUT", "/files/mixed", (b"word " * 200 + b"\n") * 600 + b"\0\n")
     page = visit("#/file/mixed")
     page.get_by_role("link", name="Edit").click()
@@ -112,7 +112,7 @@ def test_the_editor_warns_if_only_the_beginning_of_a_file_is_text(cluster: Clust
 
 
 @pytest.mark.slow
-def test_what_is_typed_during_a_save_stays_in_the_editor(cluster: Cluster, visit: Visit) -> None:
+def test_what_is_typed_during_a_save_stays_in_the_editor(cluster: ProcessCluster, visit: Visit) -> None:
     http(cluster, "PUT", "/files/slow", b"old")
     page, held = visit("#/file/slow?edit"), []
     expect(page.get_by_label("Text")).to_have_value("old")
@@ -128,7 +128,7 @@ def test_what_is_typed_during_a_save_stays_in_the_editor(cluster: Cluster, visit
     expect(page.get_by_label("Text")).to_have_value("first second")
 
 
-def test_a_new_file_exists_once_it_is_saved(cluster: Cluster, visit: Visit) -> None:
+def test_a_new_file_exists_once_it_is_saved(cluster: ProcessCluster, visit: Visit) -> None:
     page = visit("#/files/", expected=("404", "412"))
     page.get_by_role("button", name="New file").click()
     page.get_by_label("Name", exact=True).fill("new/first")
@@ -146,7 +146,7 @@ def test_a_new_file_exists_once_it_is_saved(cluster: Cluster, visit: Visit) -> N
 
 
 @pytest.mark.slow
-def test_text_is_kept_when_the_page_is_reloaded(cluster: Cluster, visit: Visit) -> None:
+def test_text_is_kept_when_the_page_is_reloaded(cluster: ProcessCluster, visit: Visit) -> None:
     write(cluster, "draft", "old\n")
     page = visit("#/file/draft?edit")
     page.get_by_label("Text").fill("not saved yet\n")
@@ -157,7 +157,7 @@ def test_text_is_kept_when_the_page_is_reloaded(cluster: Cluster, visit: Visit) 
 
 
 @pytest.mark.slow
-def test_line_ends_stay_as_they_are(cluster: Cluster, visit: Visit) -> None:
+def test_line_ends_stay_as_they_are(cluster: ProcessCluster, visit: Visit) -> None:
     write(cluster, "dos", "one\r\ntwo\r\n")
     page = visit("#/file/dos?edit")
     page.get_by_label("Text").fill("one\ntwo\nthree\n")
@@ -167,7 +167,7 @@ def test_line_ends_stay_as_they_are(cluster: Cluster, visit: Visit) -> None:
 
 
 @pytest.mark.slow
-def test_saving_keeps_the_expiry_and_it_can_be_changed_in_place(cluster: Cluster, visit: Visit) -> None:
+def test_saving_keeps_the_expiry_and_it_can_be_changed_in_place(cluster: ProcessCluster, visit: Visit) -> None:
     http(cluster, "PUT", "/files/short", b"lived", Expires_In="5000")
     page = visit("#/file/short?edit")
     page.get_by_label("Text").fill("lived longer")
@@ -183,7 +183,7 @@ def test_saving_keeps_the_expiry_and_it_can_be_changed_in_place(cluster: Cluster
 
 
 @pytest.mark.slow
-def test_uploads_20_megabytes(cluster: Cluster, visit: Visit, tmp_path: Path) -> None:
+def test_uploads_20_megabytes(cluster: ProcessCluster, visit: Visit, tmp_path: Path) -> None:
     content = noise(1, 20 << 20)
     film = tmp_path / "holiday film.mov"
     film.write_bytes(content)
@@ -206,7 +206,7 @@ def test_uploads_20_megabytes(cluster: Cluster, visit: Visit, tmp_path: Path) ->
 
 
 @pytest.mark.slow
-def test_dropped_files_ask_before_they_replace_others(cluster: Cluster, visit: Visit) -> None:
+def test_dropped_files_ask_before_they_replace_others(cluster: ProcessCluster, visit: Visit) -> None:
     write(cluster, "dropped/a.txt", "old")
     page = visit("#/files/dropped/")
     expect(page.get_by_role("row", name="a.txt")).to_be_visible()
@@ -224,7 +224,7 @@ def test_dropped_files_ask_before_they_replace_others(cluster: Cluster, visit: V
     assert http(cluster, "GET", "/files/dropped/a.txt") == b"old"
 
 
-def test_changes_appear_as_they_are_made(cluster: Cluster, visit: Visit) -> None:
+def test_changes_appear_as_they_are_made(cluster: ProcessCluster, visit: Visit) -> None:
     page = visit("#/changes")
     write(cluster, "news/first", "hello", client="carla")
     expect(page.get_by_role("row", name="carla wrote news/first")).to_be_visible()
@@ -235,7 +235,7 @@ def test_changes_appear_as_they_are_made(cluster: Cluster, visit: Visit) -> None
 
 
 @pytest.mark.slow
-def test_a_flood_of_changes_is_shown_in_part_and_no_file_is_missed(cluster: Cluster, visit: Visit) -> None:
+def test_a_flood_of_changes_is_shown_in_part_and_no_file_is_missed(cluster: ProcessCluster, visit: Visit) -> None:
     count = 4000
 
     async def write_many() -> None:
@@ -256,7 +256,7 @@ def test_a_flood_of_changes_is_shown_in_part_and_no_file_is_missed(cluster: Clus
     expect(page.get_by_text("1,000 files found")).to_be_visible()
 
 
-def test_restores_an_earlier_version_and_a_deleted_file(cluster: Cluster, visit: Visit) -> None:
+def test_restores_an_earlier_version_and_a_deleted_file(cluster: ProcessCluster, visit: Visit) -> None:
     write(cluster, "old-times", "first\n")
     write(cluster, "old-times", "second\n")
     page = visit("#/file/old-times?history")
@@ -275,7 +275,7 @@ def test_restores_an_earlier_version_and_a_deleted_file(cluster: Cluster, visit:
 
 
 @pytest.mark.slow
-def test_the_many_versions_of_a_busy_file_are_shown_in_parts(cluster: Cluster, visit: Visit) -> None:
+def test_the_many_versions_of_a_busy_file_are_shown_in_parts(cluster: ProcessCluster, visit: Visit) -> None:
     async def write_often() -> None:
         async with connected(cluster.port(1)) as client:
             await client.send(b"".join(change("write", "counter", b"%d" % number) for number in range(250)))
@@ -293,7 +293,7 @@ def test_the_many_versions_of_a_busy_file_are_shown_in_parts(cluster: Cluster, v
 
 
 @pytest.mark.slow
-def test_deleting_a_folder_leaves_similar_names_alone(cluster: Cluster, visit: Visit) -> None:
+def test_deleting_a_folder_leaves_similar_names_alone(cluster: ProcessCluster, visit: Visit) -> None:
     for name in ("test/a", "test/b/c", "test2/a", "test"):
         write(cluster, name, "x")
     page = visit("#/files/test/")
@@ -305,7 +305,9 @@ def test_deleting_a_folder_leaves_similar_names_alone(cluster: Cluster, visit: V
 
 
 @pytest.mark.slow
-def test_a_deleted_folder_is_restored_at_once_without_overwriting_newer_files(cluster: Cluster, visit: Visit) -> None:
+def test_a_deleted_folder_is_restored_at_once_without_overwriting_newer_files(
+    cluster: ProcessCluster, visit: Visit
+) -> None:
     for name in ("trip/plan", "trip/photos/a", "trip/photos/b", "trip/old"):
         write(cluster, name, f"{name} before")
     http(cluster, "DELETE", "/files/trip/old", Client_Name="ben")
@@ -332,7 +334,7 @@ def test_a_deleted_folder_is_restored_at_once_without_overwriting_newer_files(cl
 
 
 @pytest.mark.slow
-def test_everything_works_with_the_keyboard(cluster: Cluster, visit: Visit) -> None:
+def test_everything_works_with_the_keyboard(cluster: ProcessCluster, visit: Visit) -> None:
     page = visit(expected=("404",))
     keyboard = page.keyboard
     keyboard.press("/")
@@ -365,7 +367,7 @@ def test_everything_works_with_the_keyboard(cluster: Cluster, visit: Visit) -> N
 
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"viewport": {"width": 400, "height": 780}, "color_scheme": "dark"}])
-def test_every_view_fits_its_window(cluster: Cluster, visit: Visit, options: dict[str, Any]) -> None:
+def test_every_view_fits_its_window(cluster: ProcessCluster, visit: Visit, options: dict[str, Any]) -> None:
     name = f"views/{'long-' * 30}end.txt"
     write(cluster, name, "a line that is too long for a phone " * 20)
     page = visit(**options)
@@ -378,7 +380,7 @@ def test_every_view_fits_its_window(cluster: Cluster, visit: Visit, options: dic
 
 
 @pytest.mark.slow
-def test_the_picture_in_the_readme(cluster: Cluster, visit: Visit) -> None:
+def test_the_picture_in_the_readme(cluster: ProcessCluster, visit: Visit) -> None:
     """With UPDATE_PICTURE=1 in the environment, take a new one."""
     http(cluster, "PUT", "/rules?prefix=shop/&days=30&lock=true")
     prices = {"Violin strings": 18.5, "Rosin": 6.9, "Cello bow": 240, "Metronome": 32}
@@ -400,7 +402,7 @@ def test_the_picture_in_the_readme(cluster: Cluster, visit: Visit) -> None:
     assert str(PICTURE.relative_to(ROOT)) in (ROOT / "README.md").read_text()
 
 
-def test_names_and_contents_are_never_markup(cluster: Cluster, visit: Visit) -> None:
+def test_names_and_contents_are_never_markup(cluster: ProcessCluster, visit: Visit) -> None:
     name = "<img/src=x/onerror=document.title='hacked'>"
     http(cluster, "PUT", "/files/%3Cimg%2Fsrc=x%2Fonerror=document.title=%27hacked%27%3E", name.encode())
     page = visit("#/files/")

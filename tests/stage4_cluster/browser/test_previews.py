@@ -13,7 +13,7 @@ from playwright.sync_api import expect
 
 from fileserver.client import Client
 from tests.support.browser import Visit
-from tests.support.clusters import Cluster
+from tests.support.clusters import ProcessCluster
 
 PDF = b"""%PDF-1.4
 1 0 obj <</Type /Catalog /Pages 2 0 R>> endobj
@@ -43,8 +43,8 @@ RECORD_VIDEO = """async () => {
 
 
 @pytest.fixture(scope="module")
-def _lasting_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with closing(Cluster(tmp_path_factory.mktemp("previews") / "cluster", 1)) as cluster:
+def _lasting_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
+    with closing(ProcessCluster(tmp_path_factory.mktemp("previews") / "cluster", 1)) as cluster:
         config = json.loads(cluster.config_file.read_text())
         config["servers"][0]["s3"] = f"127.0.0.1:{cluster.port(1) + 300}"
         cluster.config_file.write_text(json.dumps(config))
@@ -52,7 +52,7 @@ def _lasting_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clust
 
 
 @pytest.fixture
-def client(cluster: Cluster) -> Iterator[Client]:
+def client(cluster: ProcessCluster) -> Iterator[Client]:
     with Client(f"127.0.0.1:{cluster.port(1)}") as connected:
         yield connected
 
@@ -98,7 +98,7 @@ def test_pdfs_are_shown_and_pages_never_run(visit: Visit, client: Client) -> Non
     assert page.evaluate("window.hasRun") is None
 
 
-def test_details_and_sharing(visit: Visit, cluster: Cluster, client: Client) -> None:
+def test_details_and_sharing(visit: Visit, cluster: ProcessCluster, client: Client) -> None:
     attributes = {"content-type": "text/plain", "x-amz-tagging": "team=%3Cb%3E%20a", "colour": "mauve"}
     client.write("shop/a b", "shared", attributes=attributes)
     page = visit("#/file/shop/a%20b")

@@ -13,25 +13,28 @@ from playwright.sync_api import Browser, expect
 from fileserver.client import Client
 from fileserver.lab.torture.preload import Controls, build_library
 from tests.support.browser import Visit
-from tests.support.clusters import Cluster
+from tests.support.clusters import ProcessCluster
 from tests.support.forks import NOT_FORKED
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def cluster(browser: Browser, tmp_path: Path) -> Iterator[Cluster]:
+def cluster(browser: Browser, tmp_path: Path) -> Iterator[ProcessCluster]:
     """A server whose clock has jumped by an hour."""
     if (library := build_library(tmp_path)) is None:
         pytest.skip("gcc isn't installed")
-    with closing(Controls(library, tmp_path / "clock")) as clock, closing(Cluster(tmp_path / "cluster", 1)) as cluster:
+    with (
+        closing(Controls(library, tmp_path / "clock")) as clock,
+        closing(ProcessCluster(tmp_path / "cluster", 1)) as cluster,
+    ):
         cluster.variables = NOT_FORKED | clock.environment()
         trio.run(cluster.start)
         clock.set_clock(3600 * 10**6)
         yield cluster
 
 
-def test_only_admins_see_a_wrong_clock(cluster: Cluster, visit: Visit) -> None:
+def test_only_admins_see_a_wrong_clock(cluster: ProcessCluster, visit: Visit) -> None:
     with Client(f"127.0.0.1:{cluster.port(1)}", timeout_seconds=60) as client:
         root = client.users.add("root", admin=[""])
     with Client(f"127.0.0.1:{cluster.port(1)}", timeout_seconds=60, auth=("root", root)) as client:

@@ -16,7 +16,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from fileserver.client import Client
 from fileserver.server.directory.operator_token import read_operator_token
-from tests.support.clusters import Cluster, eventually
+from tests.support.clusters import ProcessCluster, eventually
 from tests.support.effort import first
 from tests.support.proxies import configuration_of, running_proxy
 
@@ -25,13 +25,15 @@ StartProxy = Callable[[str, str], int]
 
 
 @pytest.fixture(scope="module")
-def _lasting_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with closing(Cluster(tmp_path_factory.mktemp("proxied") / "cluster", 1, http_hosts=["files.test"])) as cluster:
+def _lasting_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ProcessCluster]:
+    with closing(
+        ProcessCluster(tmp_path_factory.mktemp("proxied") / "cluster", 1, http_hosts=["files.test"])
+    ) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def start_proxy(cluster: Cluster, certificates: Path, tmp_path: Path) -> Iterator[StartProxy]:
+def start_proxy(cluster: ProcessCluster, certificates: Path, tmp_path: Path) -> Iterator[StartProxy]:
     """Run a proxy with a configuration that has the manual's addresses, and return its port."""
     port = cluster.port(1) + 109
     pem = tmp_path / "files.pem"
@@ -56,7 +58,7 @@ def edit_and_follow(page: Page, client: Client, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", PROXIES)
-def test_the_api(cluster: Cluster, start_proxy: StartProxy, certificates: Path, name: str) -> None:
+def test_the_api(cluster: ProcessCluster, start_proxy: StartProxy, certificates: Path, name: str) -> None:
     context = ssl.create_default_context(cafile=certificates / "ca.pem")
     port = start_proxy(name, configuration_of(name))
 
@@ -85,7 +87,7 @@ def test_the_api(cluster: Cluster, start_proxy: StartProxy, certificates: Path, 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", PROXIES)
-def test_the_page_with_users(browser: Browser, cluster: Cluster, start_proxy: StartProxy, name: str) -> None:
+def test_the_page_with_users(browser: Browser, cluster: ProcessCluster, start_proxy: StartProxy, name: str) -> None:
     """The proxy has its own sign-in, and passes its header on."""
     text = configuration_of(name)
     text = text.replace("proxy_http_version", 'proxy_set_header Authorization "Basic YmVuOnB3"; proxy_http_version')
@@ -114,7 +116,7 @@ def test_the_page_with_users(browser: Browser, cluster: Cluster, start_proxy: St
 @pytest.mark.slow
 @pytest.mark.parametrize(("setting", "name"), first(1, [("", ".."), ("proxy_set_header Host $host;", "a//\uffff")]))
 def test_odd_names_over_plain_http_through_a_proxy_that_hides_its_port(
-    browser: Browser, cluster: Cluster, start_proxy: StartProxy, setting: str, name: str
+    browser: Browser, cluster: ProcessCluster, start_proxy: StartProxy, setting: str, name: str
 ) -> None:
     port = start_proxy(
         "nginx", f"server {{ listen 8443; location / {{ proxy_pass http://10.0.0.1:8180/; {setting} }} }}"

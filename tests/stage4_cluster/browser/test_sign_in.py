@@ -10,11 +10,11 @@ from playwright.sync_api import expect
 from fileserver.client import Client
 from fileserver.server.directory.operator_token import read_operator_token
 from tests.support.browser import Visit
-from tests.support.clusters import Cluster
+from tests.support.clusters import ProcessCluster
 
 
 @pytest.fixture
-def token(cluster: Cluster) -> Iterator[str]:
+def token(cluster: ProcessCluster) -> Iterator[str]:
     """The token of anna, who may read what begins with ``conf/``. At the end, there are no users again."""
     operator = read_operator_token(cluster.place(1))
     assert operator is not None
@@ -28,7 +28,7 @@ def token(cluster: Cluster) -> Iterator[str]:
         admin.users.remove_all()
 
 
-def test_signing_in_and_out(cluster: Cluster, visit: Visit, token: str) -> None:
+def test_signing_in_and_out(cluster: ProcessCluster, visit: Visit, token: str) -> None:
     page = visit("#/files/", expected=("401",))
     dialog = page.get_by_role("dialog")
     expect(dialog).to_contain_text("This cluster shows its files only to its users.")
@@ -48,7 +48,9 @@ def test_signing_in_and_out(cluster: Cluster, visit: Visit, token: str) -> None:
 
 
 @pytest.mark.slow
-def test_the_user_stays_signed_in_with_a_server_on_another_host(cluster: Cluster, visit: Visit, token: str) -> None:
+def test_the_user_stays_signed_in_with_a_server_on_another_host(
+    cluster: ProcessCluster, visit: Visit, token: str
+) -> None:
     page = visit("livez", expected=("Failed to load resource", "ERR_", "Cross-Origin-Opener-Policy"))
     page.goto(f"http://files.test:{cluster.port(1) + 100}/#/file/conf/app")  # The others are at 127.0.0.1.
     page.get_by_role("dialog").get_by_label("User").fill("anna")
@@ -85,7 +87,7 @@ def test_the_views_ask_a_signed_out_visitor_to_sign_in(visit: Visit, token: str)
 
 
 @pytest.mark.full
-def test_share_tells_a_user_without_a_key_how_to_get_one(cluster: Cluster, visit: Visit, token: str) -> None:
+def test_share_tells_a_user_without_a_key_how_to_get_one(cluster: ProcessCluster, visit: Visit, token: str) -> None:
     page = visit("#/file/conf/app", expected=("401",))
     page.get_by_label("User").fill("anna")
     page.get_by_label("Token").fill(token)

@@ -8,7 +8,7 @@ import trio
 
 from fileserver.client import Address, Client, LockLostError, NotAppliedError
 from fileserver.local_cluster.registry import login_path
-from tests.support.clusters import RARE_ELECTIONS, Cluster
+from tests.support.clusters import RARE_ELECTIONS, ProcessCluster
 from tests.support.mounts import Mounted, require_mounts, until
 from tests.support.programs import invoke, one_line
 from tests.support.relay import Relay
@@ -47,7 +47,10 @@ class Network:
 @pytest.fixture(scope="module")
 def clusters(tmp_path_factory):
     directory = tmp_path_factory.mktemp("two")
-    ours, other = Cluster(directory / "ours", 2, forward=False, **RARE_ELECTIONS), Cluster(directory / "other", 1)
+    ours, other = (
+        ProcessCluster(directory / "ours", 2, forward=False, **RARE_ELECTIONS),
+        ProcessCluster(directory / "other", 1),
+    )
     with closing(ours), closing(other):
         config = json.loads(ours.config_file.read_text())
         for server in config["servers"]:

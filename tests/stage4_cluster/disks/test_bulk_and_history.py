@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster, eventually, noise
+from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, ProcessCluster, eventually, noise
 from tests.support.line_client import LineClient, change, connected, version_in
 
 MIB = 1 << 20
 HISTORY_BYTES = 2 * MIB
 
 
-async def started(make_cluster: MakeCluster) -> Cluster:
+async def started(make_cluster: MakeCluster) -> ProcessCluster:
     cluster = make_cluster(1, history_bytes=HISTORY_BYTES, snapshot_log_bytes=MIB, **QUICK_ELECTIONS)
     await cluster.start()
     return cluster

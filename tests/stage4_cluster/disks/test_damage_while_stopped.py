@@ -13,7 +13,7 @@ from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.log_end import LOG_END_NAME
 from raftnode.storage.log_recovery import find_owner
 from raftnode.storage.storage import Storage
-from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster, eventually, noise, run_program
+from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, ProcessCluster, eventually, noise, run_program
 from tests.support.disks.checks import check, expect_balance, expect_no_leader
 from tests.support.line_client import connected
 
@@ -48,7 +48,7 @@ CASES = [
 ]
 
 
-async def fill(cluster: Cluster, server_id: int) -> int:
+async def fill(cluster: ProcessCluster, server_id: int) -> int:
     """Write until a server has two snapshots, several segments and later entries. Return the balance's version."""
     directory = cluster.place(server_id)
     async with connected(cluster.port(server_id)) as client:

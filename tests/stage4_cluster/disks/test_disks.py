@@ -18,10 +18,10 @@ from tests.support.clusters import (
     QUICK_ELECTIONS,
     RARE_ELECTIONS,
     READY_SECONDS,
-    Cluster,
     Figure,
     MakeCluster,
     Mount,
+    ProcessCluster,
     configuration,
     eventually,
     noise,
@@ -56,7 +56,7 @@ def flip(segment: Path, position: int) -> None:
         file.write(bytes([byte ^ 0x10]))
 
 
-async def fill(cluster: Cluster, count: int = 60) -> dict[str, bytes]:
+async def fill(cluster: ProcessCluster, count: int = 60) -> dict[str, bytes]:
     """Write files one by one. Waiting for the slower servers keeps them from saving many in one record."""
     files = {f"file-{number}": f"content {number}".encode() * 20 for number in range(count)}
     async with connected(cluster.port(await cluster.leader())) as client:
@@ -443,7 +443,7 @@ async def test_a_leader_whose_disk_hangs_is_replaced(
 # -------------------------------------------------------------------------- servers that don't belong
 
 
-async def test_a_second_server_on_the_same_directory_is_refused(five: Cluster) -> None:
+async def test_a_second_server_on_the_same_directory_is_refused(five: ProcessCluster) -> None:
     done = await trio.to_thread.run_sync(run_program, "fileserver", "--config", five.config_file, "--id", 1)
     (line,) = done.stderr.splitlines()
     assert done.returncode == 2

@@ -6,13 +6,13 @@ from contextlib import suppress
 
 import pytest
 
-from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster, eventually, noise, run_program
+from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, ProcessCluster, eventually, noise, run_program
 from tests.support.line_client import connected
 
 SECRETS = {name: noise(number, 32) for number, name in enumerate(("small", "large", "patched", "together"), 1000)}
 
 
-def traces(cluster: Cluster, *server_ids: int) -> set[str]:
+def traces(cluster: ProcessCluster, *server_ids: int) -> set[str]:
     found = set()
     for path in (path for each in server_ids for path in cluster.place(each).rglob("*") if path.is_file()):
         with suppress(FileNotFoundError):

@@ -14,7 +14,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from fileserver.client import Client
-from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster, Mount, eventually, noise, run_program
+from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, Mount, ProcessCluster, eventually, noise, run_program
 from tests.support.disks.filling import MIB, NO_ROOM, fill, on_small_disks, until_accepted
 from tests.support.effort import first
 from tests.support.gateway import Web
@@ -29,7 +29,7 @@ def take_the_rest(directory: Path) -> None:
             file.write(bytes(MIB))
 
 
-async def until_read_only(cluster: Cluster) -> None:
+async def until_read_only(cluster: ProcessCluster) -> None:
     """Write until the cluster refuses changes for good: at first, it finds some space by itself."""
     async with connected(cluster.port(1)) as client:
 

@@ -23,8 +23,8 @@ from tests.stage4_cluster.memcached.text_client import memcached_port, set_reque
 from tests.support.clusters import (
     QUICK_ELECTIONS,
     ROOT,
-    Cluster,
     MakeCluster,
+    ProcessCluster,
     eventually,
     noise,
     program_command,
@@ -47,7 +47,7 @@ def damage(blob: Path) -> None:
         file.write(b"damaged!")
 
 
-async def write_out_of_the_log(cluster: Cluster, files: dict[str, bytes]) -> None:
+async def write_out_of_the_log(cluster: ProcessCluster, files: dict[str, bytes]) -> None:
     """Write files, and then others until the log of no server has them any more."""
     async with connected(cluster.port(1)) as client:
         for name, content in files.items():
@@ -90,7 +90,7 @@ async def test_more_content_than_memory_survives_and_deleting_frees_it(make_clus
     assert not any("damaged" in cluster.log(server_id) for server_id in cluster.ids)
 
 
-async def until_no_blobs(cluster: Cluster) -> None:
+async def until_no_blobs(cluster: ProcessCluster) -> None:
     async def are_removed() -> bool:
         return not any(blobs_of(cluster, server_id) for server_id in cluster.running)
 

@@ -17,7 +17,7 @@ import trio
 
 from fileserver.client import Client, ClientError
 from fileserver.server.directory import state_files
-from tests.support.clusters import RARE_ELECTIONS, Cluster, MakeCluster, Mount, eventually, noise, run_program
+from tests.support.clusters import RARE_ELECTIONS, MakeCluster, Mount, ProcessCluster, eventually, noise, run_program
 from tests.support.s3_clients import s3_client
 
 MIB = 1 << 20
@@ -51,7 +51,7 @@ def mount_disk(request: pytest.FixtureRequest, mount: Mount, tmp_path: Path) -> 
         subprocess.run(["umount", "--lazy", place], check=True)
 
 
-async def start_with_state(mount_disk: MountDisk, cluster: Cluster) -> Client:
+async def start_with_state(mount_disk: MountDisk, cluster: ProcessCluster) -> Client:
     for server_id in cluster.ids:
         cluster.place(server_id).mkdir()
         mount_disk(cluster.place(server_id))
@@ -65,13 +65,13 @@ async def start_with_state(mount_disk: MountDisk, cluster: Cluster) -> Client:
     return client
 
 
-def is_uploaded(cluster: Cluster, name: str) -> bool:
+def is_uploaded(cluster: ProcessCluster, name: str) -> bool:
     with Client(f"127.0.0.1:{cluster.port(1)}", retry=False) as client, suppress(ClientError):
         return bool(client.write(name, os.urandom(UPLOAD_BYTES)))
     return False
 
 
-async def fill_with_uploads(cluster: Cluster) -> None:
+async def fill_with_uploads(cluster: ProcessCluster) -> None:
     uploads = refusals = 0
     while refusals < 5:
         uploads += 1
@@ -86,7 +86,7 @@ def renew(client: Client) -> None:
         batch.touch("lock", 600)
 
 
-def turn_log_over(cluster: Cluster, client: Client, meanwhile: Callable[[], object]) -> None:
+def turn_log_over(cluster: ProcessCluster, client: Client, meanwhile: Callable[[], object]) -> None:
     """Renew the lock until every server has removed all segments that it has now."""
     segments = [path for server_id in cluster.ids for path in cluster.place(server_id).glob("log-*.seg")]
     for _ in range(1000):
@@ -180,14 +180,14 @@ async def test_another_program_takes_all_space_and_inodes(mount_disk: MountDisk,
         assert client.read("lock").content == b"holder"
 
 
-def take_free_space(cluster: Cluster) -> None:
+def take_free_space(cluster: ProcessCluster) -> None:
     for server_id in cluster.ids:
         with (cluster.place(server_id) / "other").open("ab", buffering=0) as data, suppress(OSError):
             while True:
                 data.write(bytes(1 << 16))
 
 
-async def keep_full(cluster: Cluster, client: Client) -> None:
+async def keep_full(cluster: ProcessCluster, client: Client) -> None:
     """Let another program take all space, including what two turnovers of the log free."""
     for _ in range(2):
         take_free_space(cluster)

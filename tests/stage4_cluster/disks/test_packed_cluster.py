@@ -10,7 +10,7 @@ import pytest
 
 from fileserver.store.tables.files.packed.entries import hash_of
 from fileserver.store.tables.files.packing_limits import PackingLimits
-from tests.support.clusters import Cluster, MakeCluster, eventually, noise
+from tests.support.clusters import MakeCluster, ProcessCluster, eventually, noise
 from tests.support.line_client import change, connected, version_in
 from tests.support.operations.commands import fs
 
@@ -36,7 +36,7 @@ runpy.run_module(sys.argv[0], run_name="__main__")
 """
 
 
-async def fill(cluster: Cluster) -> None:
+async def fill(cluster: ProcessCluster) -> None:
     """Write the files, and go on writing until all snapshots have pages."""
     requests = [change("write", name, content) for name, content in (LARGE | SMALL).items()]
     async with connected(cluster.port(await cluster.leader())) as client:
@@ -58,7 +58,7 @@ async def fill(cluster: Cluster) -> None:
         await client.delete("filler")
 
 
-async def check_files(cluster: Cluster, server: int) -> None:
+async def check_files(cluster: ProcessCluster, server: int) -> None:
     await cluster.same_everywhere()
     async with connected(cluster.port(server)) as client:
         assert (await client.status())["files"] == len(SMALL) + len(LARGE)

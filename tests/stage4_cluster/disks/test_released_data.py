@@ -24,8 +24,8 @@ from fileserver.store.tables.files.packing_limits import PackingLimits
 from tests.support.accounts import set_user, signed_in
 from tests.support.clusters import (
     ROOT,
-    Cluster,
     MakeCluster,
+    ProcessCluster,
     eventually,
     noise,
     program_command,
@@ -88,7 +88,7 @@ async def test_released_data_opens(make_cluster: MakeCluster, archive: Path) -> 
     await cluster.same_everywhere()
 
 
-async def use_every_feature(cluster: Cluster, when: str) -> None:
+async def use_every_feature(cluster: ProcessCluster, when: str) -> None:
     """Make changes of each kind that release 0.2.0 has."""
     async with signed_in(cluster, "operator") as client:
         await client.write(f"{when}/edited", b"first")
@@ -101,7 +101,7 @@ async def use_every_feature(cluster: Cluster, when: str) -> None:
         assert {reply.split()[0] for reply in await client.replies(7)} == {b"OK", b"QUEUED"}
 
 
-async def use_features_of_release_0_3(cluster: Cluster, when: str) -> None:
+async def use_features_of_release_0_3(cluster: ProcessCluster, when: str) -> None:
     """Make changes that need cluster version 2: attributes, long paths, shared blobs, multipart uploads and keys."""
     uploads = f"{when}/joined", f"unfinished/{when}"  # No quota counts the second, which a backup omits.
     requests = [
@@ -121,7 +121,7 @@ async def use_features_of_release_0_3(cluster: Cluster, when: str) -> None:
             assert (await client.ask(f"{request}\r\n".encode())).startswith(b"OK"), request
 
 
-async def everything_in(cluster: Cluster, *, with_past: bool) -> list[bytes]:
+async def everything_in(cluster: ProcessCluster, *, with_past: bool) -> list[bytes]:
     """Return what clients can see, without the parts that depend on the time or on the last version."""
     async with signed_in(cluster, "before") as client:
         seen = [await client.ask(request) for request in (b"list\r\n", b"users\r\n", b"quotas\r\n")]
@@ -137,7 +137,7 @@ async def everything_in(cluster: Cluster, *, with_past: bool) -> list[bytes]:
         return [*seen, *await memcached.replies(5)]
 
 
-async def details_in(cluster: Cluster, *, with_uploads: bool) -> list[bytes]:
+async def details_in(cluster: ProcessCluster, *, with_uploads: bool) -> list[bytes]:
     async with signed_in(cluster, "before") as client:
         seen = [await client.ask(f"info {name}\r\n".encode()) for name in await client.list()]
         if with_uploads:
@@ -191,7 +191,7 @@ async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
     check_partial_restore(restored, tmp_path / "backup")
 
 
-def check_partial_restore(restored: Cluster, backup: Path) -> None:
+def check_partial_restore(restored: ProcessCluster, backup: Path) -> None:
     """Check that ``restore --only`` brings back the same files as the whole restore did."""
     address = f"127.0.0.1:{restored.port(1)}"
     done = run_program("fs", "--servers", address, "restore", backup, "--only", "after/", "--into", "again/")
@@ -229,7 +229,7 @@ async def test_the_kept_versions_of_an_earlier_release_open(
     request: pytest.FixtureRequest,
     tmp_path: Path,
 ) -> None:
-    def past_of(cluster: Cluster) -> list[object]:
+    def past_of(cluster: ProcessCluster) -> list[object]:
         with Client(f"127.0.0.1:{cluster.port(1)}") as client:
             rule_set = rule_set_in(run(client.session.call(ListRules(b""))))  # `Client.rules` needs 0.9.0.
             rules = [*map(ruled, rule_set.rules)]
@@ -374,7 +374,7 @@ async def test_sealed_files_old_tokens_and_backup_directories_of_an_earlier_rele
             client.write("medium/0", b"")
 
 
-def ask_http(cluster: Cluster, method: str, target: str, headers: dict[str, str]) -> tuple[int, str]:
+def ask_http(cluster: ProcessCluster, method: str, target: str, headers: dict[str, str]) -> tuple[int, str]:
     """Send a request with a small body, and return the response's status and ETag."""
     with closing(HTTPConnection("127.0.0.1", cluster.port(1) + 100, timeout=30)) as http:
         http.request(method, target, b"once", headers)
@@ -382,11 +382,11 @@ def ask_http(cluster: Cluster, method: str, target: str, headers: dict[str, str]
         return response.status, response.getheader("ETag")
 
 
-def append_once(cluster: Cluster, name: str) -> tuple[int, str]:
+def append_once(cluster: ProcessCluster, name: str) -> tuple[int, str]:
     return ask_http(cluster, "POST", f"/files/{name}?append", {"Idempotency-Key": name})
 
 
-def lock_over_http(cluster: Cluster, name: str) -> tuple[int, str]:
+def lock_over_http(cluster: ProcessCluster, name: str) -> tuple[int, str]:
     return ask_http(cluster, "PUT", f"/files/{name}?lock", {"Expires-In": str(TTL_SECONDS)})
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.stage4_cluster.memcached.text_client import get_reply, memcached_port, text_client
-from tests.support.clusters import Cluster, MakeCluster, noise, run_program
+from tests.support.clusters import MakeCluster, ProcessCluster, noise, run_program
 from tests.support.disks.blobs import ON_DISK, blobs_of, check_files, fs, until_content
 from tests.support.line_client import change, connected
 
@@ -19,14 +19,16 @@ FILES = {f"shop/{size}": b"x" + noise(size, size - 1) for size in (131_072, 4097
 HTTP, S3 = 100, 300
 
 
-async def write_and_seal(cluster: Cluster, files: dict[str, bytes]) -> None:
+async def write_and_seal(cluster: ProcessCluster, files: dict[str, bytes]) -> None:
     async with connected(cluster.port(1)) as client:
         await client.send(b"".join(change("write", name, content) for name, content in files.items()))
         assert [reply for reply in await client.replies(len(files)) if not reply.startswith(b"OK ")] == []
     await until_content(cluster, disk_bytes=sum(map(len, files.values())), cached_bytes=0)
 
 
-def request(cluster: Cluster, api: int, path: str, headers: dict[str, str] | None = None, method: str = "GET") -> bytes:
+def request(
+    cluster: ProcessCluster, api: int, path: str, headers: dict[str, str] | None = None, method: str = "GET"
+) -> bytes:
     with closing(HTTPConnection("127.0.0.1", cluster.port(1) + api, timeout=30)) as connection:
         connection.request(method, path, headers=headers or {})
         response = connection.getresponse()

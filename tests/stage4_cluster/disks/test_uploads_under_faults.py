@@ -12,7 +12,7 @@ import trio
 
 from fileserver.client import AsyncClient
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
-from tests.support.clusters import QUICK_ELECTIONS, ROOT, Cluster, MakeCluster, eventually, noise
+from tests.support.clusters import QUICK_ELECTIONS, ROOT, MakeCluster, ProcessCluster, eventually, noise
 from tests.support.line_client import change, connected
 
 MIB = 1 << 20
@@ -63,7 +63,7 @@ async def test_erasing_one_disk_after_the_other_loses_nothing(make_cluster: Make
         assert "content is damaged" not in cluster.log(server)
 
 
-async def has_version(cluster: Cluster, server: int, version: int) -> bool:
+async def has_version(cluster: ProcessCluster, server: int, version: int) -> bool:
     status = await cluster.status(server)
     return status is not None and status["cluster_version"] == version
 

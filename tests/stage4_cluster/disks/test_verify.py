@@ -10,7 +10,7 @@ from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.storage import Storage
 from tests.support.checkpoints import make_checkpoint
-from tests.support.clusters import Cluster, MakeCluster
+from tests.support.clusters import MakeCluster, ProcessCluster
 from tests.support.dates import date_of_upgrade
 from tests.support.disks.checks import verify
 from tests.support.line_client import connected
@@ -84,7 +84,7 @@ async def test_a_server_with_another_date_is_found(make_cluster: MakeCluster) ->
     assert f"server {other} differs and has stopped" in verify(cluster, other)[1]
 
 
-async def test_no_server_believes_a_digest_that_the_others_have_not_reported(five: Cluster) -> None:
+async def test_no_server_believes_a_digest_that_the_others_have_not_reported(five: ProcessCluster) -> None:
     async with connected(five.port(1)) as client:
         await make_checkpoint(client, "forged")
         assert (await client.ask(b"compare forged 0\r\n")).startswith(b"ERR_CMD_ERR no majority")

@@ -8,7 +8,7 @@ from http.client import HTTPConnection, HTTPResponse, IncompleteRead
 
 import pytest
 
-from tests.support.clusters import Cluster, MakeCluster, eventually, noise
+from tests.support.clusters import MakeCluster, ProcessCluster, eventually, noise
 from tests.support.line_client import change, connected
 from tests.support.scraping import scrape
 
@@ -18,7 +18,7 @@ CONTENT = HEAD + BODY + TAIL
 HTTP, S3 = (100, "/files/shop/x"), (300, "/shop/x")
 
 
-async def with_file(make_cluster: MakeCluster, servers: int = 1) -> Cluster:
+async def with_file(make_cluster: MakeCluster, servers: int = 1) -> ProcessCluster:
     """Return a cluster with a file that has small content at both ends, and caches nothing."""
     cluster = make_cluster(servers, content_memory_bytes=0, history_bytes=0)
     config = json.loads(cluster.config_file.read_text())
@@ -31,7 +31,7 @@ async def with_file(make_cluster: MakeCluster, servers: int = 1) -> Cluster:
     return cluster
 
 
-def get(cluster: Cluster, api: tuple[int, str], **headers: str) -> HTTPResponse:
+def get(cluster: ProcessCluster, api: tuple[int, str], **headers: str) -> HTTPResponse:
     connection = HTTPConnection("127.0.0.1", cluster.port(1) + api[0], timeout=30)
     connection.request("GET", api[1], headers=headers | {"Connection": "close"})
     return connection.getresponse()

@@ -18,12 +18,12 @@ from fileserver.client import TlsFiles
 from fileserver.platforms.inspection import is_running
 from fileserver.server.http.fallback import CONNECTIONS_MAX
 from raftnode.network.tls.certificates import client_context
-from tests.support.clusters import ROOT, Cluster, MakeCluster, eventually
+from tests.support.clusters import ROOT, MakeCluster, ProcessCluster, eventually
 from tests.support.gateway import Answer, Web
 from tests.support.programs import children
 
 
-def web_of(cluster: Cluster) -> Web:
+def web_of(cluster: ProcessCluster) -> Web:
     """Return the HTTP port of server 1."""
     return Web(cluster.port(1) + 100, cluster.port(1))
 

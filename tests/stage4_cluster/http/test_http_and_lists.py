@@ -7,11 +7,11 @@ from pathlib import Path
 
 import trio
 
-from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster, MakeCluster, eventually
+from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, MakeCluster, ProcessCluster, eventually
 from tests.support.line_client import connected
 
 
-async def get(cluster: Cluster, server_id: int, path: str) -> tuple[int, bytes]:
+async def get(cluster: ProcessCluster, server_id: int, path: str) -> tuple[int, bytes]:
     """Send a GET request, and return the status and the body."""
     async with await trio.open_tcp_stream("127.0.0.1", cluster.port(server_id) + 100) as stream:
         await stream.send_all(f"GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".encode())

@@ -13,14 +13,16 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster
+from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, ProcessCluster
 from tests.support.line_client import connected
 
 SETTINGS = Path(__file__).with_name("schemathesis.toml")
 HOOKS = Path(__file__).with_name("schemathesis_hooks.py")
 
 
-async def request(cluster: Cluster, server_id: int, method: str, path: str, body: bytes = b"") -> tuple[int, bytes]:
+async def request(
+    cluster: ProcessCluster, server_id: int, method: str, path: str, body: bytes = b""
+) -> tuple[int, bytes]:
     """Send a request to a server, and return the status and the body."""
 
     def send() -> tuple[int, bytes]:
@@ -48,7 +50,7 @@ async def test_every_server_has_the_same_files_and_a_dying_leader_is_only_a_paus
     assert await request(cluster, other, "GET", "/files/b") == (200, b"three")
 
 
-def events(cluster: Cluster, server_id: int, last_id: int, count: int, then: Callable[[], None]) -> list[int]:
+def events(cluster: ProcessCluster, server_id: int, last_id: int, count: int, then: Callable[[], None]) -> list[int]:
     """Return the ids of the next changes that a watch of one server sends. Call ``then`` after the first."""
     connection = HTTPConnection("127.0.0.1", cluster.port(server_id) + 100, timeout=60)
     try:
@@ -79,7 +81,7 @@ async def test_a_watch_goes_on_with_another_server(make_cluster: MakeCluster) ->
 
 
 @pytest.mark.slow
-async def test_the_api_does_what_its_description_says(five: Cluster, tmp_path: Path) -> None:
+async def test_the_api_does_what_its_description_says(five: ProcessCluster, tmp_path: Path) -> None:
     """Schemathesis sends valid and invalid requests to every route in /openapi.json."""
     url = f"http://127.0.0.1:{five.port(1) + 100}/openapi.json"
     options = ["--max-examples=5", "--generation-deterministic", "--no-color"]

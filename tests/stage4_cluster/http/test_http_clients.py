@@ -13,10 +13,10 @@ import trio
 
 from fileserver.client import Client, TlsFiles
 from raftnode.network.tls.certificates import client_context
-from tests.support.clusters import Cluster, MakeCluster, eventually
+from tests.support.clusters import MakeCluster, ProcessCluster, eventually
 
 
-def add_root(cluster: Cluster, tls: TlsFiles | None = None, **anna: list[str]) -> None:
+def add_root(cluster: ProcessCluster, tls: TlsFiles | None = None, **anna: list[str]) -> None:
     """Add an admin and, with a certificate instead of a token, anna. Nobody else may do anything."""
     with Client(f"127.0.0.1:{cluster.port(1)}", tls=tls) as client:
         client.write("conf/a", "1")

@@ -11,7 +11,15 @@ from socket import SO_LINGER, SOL_SOCKET
 import pytest
 import trio
 
-from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster, Figure, MakeCluster, eventually, noise
+from tests.support.clusters import (
+    QUICK_ELECTIONS,
+    RARE_ELECTIONS,
+    Figure,
+    MakeCluster,
+    ProcessCluster,
+    eventually,
+    noise,
+)
 from tests.support.expiry import LATE_SECONDS_MAX
 from tests.support.line_client import NOT_FOUND, LineClient, change, connected, version_in
 
@@ -113,7 +121,7 @@ def many_descriptors() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("many_descriptors")
-async def test_a_thousand_idle_connections(five: Cluster, figure: Figure) -> None:
+async def test_a_thousand_idle_connections(five: ProcessCluster, figure: Figure) -> None:
     memory_bytes = five.memory_bytes(1)
     async with AsyncExitStack() as stack:
         idle = [await stack.enter_async_context(connected(five.port(1))) for _ in range(1000)]
@@ -132,7 +140,7 @@ async def test_a_thousand_idle_connections(five: Cluster, figure: Figure) -> Non
             assert file.content == b"19"
 
 
-async def test_clients_that_disconnect_in_the_middle_of_a_request(five: Cluster) -> None:
+async def test_clients_that_disconnect_in_the_middle_of_a_request(five: ProcessCluster) -> None:
     async with connected(five.port(2)) as witness:
         version = await witness.write("vanishing", b"")
         for part in (b"write vanishing 100\r\nhalf", b"wri", b"write vanishing 5\r\nhello", b"read vanishing"):
@@ -149,7 +157,7 @@ async def test_clients_that_disconnect_in_the_middle_of_a_request(five: Cluster)
         assert await witness.write("vanishing", b"") == version + 1, "no incomplete request was carried out"
 
 
-async def test_a_client_gets_its_replies_after_closing_its_side(five: Cluster) -> None:
+async def test_a_client_gets_its_replies_after_closing_its_side(five: ProcessCluster) -> None:
     """This is what ``printf ... | nc -N`` does."""
     async with connected(five.port(3)) as client:
         await client.send(b"write half-closed 2\r\nhi\r\nread half-closed\r\n")
@@ -243,7 +251,7 @@ async def test_a_server_that_does_not_forward_waits_for_a_leader(make_cluster: M
             assert reply.startswith((b"OK 1\r\n", b"CONTENTS 1 1 0\r\n", b"ERR_REDIRECT ")), reply
 
 
-async def fill(cluster: Cluster, server_id: int, prefix: str, count: int, exptime: int = 0) -> int:
+async def fill(cluster: ProcessCluster, server_id: int, prefix: str, count: int, exptime: int = 0) -> int:
     """Write small files, and return the last version."""
     version = 0
     async with connected(cluster.port(server_id)) as client:

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import trio
 
-from tests.support.clusters import Cluster, MakeCluster, eventually
+from tests.support.clusters import MakeCluster, ProcessCluster, eventually
 from tests.support.line_client import connected
 
 
-async def ask(cluster: Cluster, server_id: int, said: bytes) -> bytes:
+async def ask(cluster: ProcessCluster, server_id: int, said: bytes) -> bytes:
     """Return everything that a server replies until it closes the connection."""
     async with await trio.open_tcp_stream("127.0.0.1", cluster.port(server_id) + 200) as stream:
         await stream.send_all(said + b"quit\r\n")
         return b"".join([data async for data in stream])
 
 
-async def test_all_servers_have_the_same_values_and_flags(five: Cluster) -> None:
+async def test_all_servers_have_the_same_values_and_flags(five: ProcessCluster) -> None:
     value = bytes(range(256)) * 2000
     said = b"set mc-a 7 0 1\r\n5\r\nset mc-b 4294967295 0 %d\r\n%b\r\n" % (len(value), value)
     assert await ask(five, 1, said) == b"STORED\r\n" * 2
@@ -26,7 +26,7 @@ async def test_all_servers_have_the_same_values_and_flags(five: Cluster) -> None
         assert await ask(five, server_id, b"get mc-a mc-b\r\n") == expected
 
 
-async def test_counters_of_many_clients_count_everything(five: Cluster) -> None:
+async def test_counters_of_many_clients_count_everything(five: ProcessCluster) -> None:
     await ask(five, 1, b"set mc-n 0 0 1\r\n0\r\n")
     replies: list[bytes] = []
 
@@ -39,7 +39,7 @@ async def test_counters_of_many_clients_count_everything(five: Cluster) -> None:
     assert sorted(map(int, replies)) == [*range(1, 251)]
 
 
-async def test_other_protocols_see_the_same_files(five: Cluster) -> None:
+async def test_other_protocols_see_the_same_files(five: ProcessCluster) -> None:
     async with connected(five.port(1)) as client:
         await ask(five, 2, b"set mc-c 9 0 2\r\nhi\r\n")
         assert (await client.ask(b"read mc-c\r\n")).endswith(b" 2 0\r\nhi\r\n")
@@ -56,7 +56,7 @@ async def test_values_outlive_a_restart_and_flush_all_needs_permission(make_clus
     assert await ask(cluster, 1, b"get a\r\nflush_all\r\nget a\r\n") == b"VALUE a 3 1\r\nx\r\nEND\r\nOK\r\nEND\r\n"
 
 
-async def test_the_log_says_when_a_client_tries_the_binary_protocol(five: Cluster) -> None:
+async def test_the_log_says_when_a_client_tries_the_binary_protocol(five: ProcessCluster) -> None:
     assert (await ask(five, 1, b"\x80\x0b" + bytes(22))).startswith(b"CLIENT_ERROR")
 
     async def is_logged() -> bool:

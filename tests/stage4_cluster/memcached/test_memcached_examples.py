@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from tests.stage4_cluster.memcached.text_client import memcached_port, operator, started
-from tests.support.clusters import ROOT, Cluster, MakeCluster
+from tests.support.clusters import ROOT, MakeCluster, ProcessCluster
 
 VISITORS = 12
 DJANGO_SITE = """
@@ -32,13 +32,13 @@ for visitor in sys.stdin:
 PHP_PAGE = "$_COOKIE['PHPSESSID'] = $argv[1]; %s echo $_SESSION['visits'] = ($_SESSION['visits'] ?? 0) + 1;"
 
 
-def example(language: str, cluster: Cluster, number: int = 1) -> str:
+def example(language: str, cluster: ProcessCluster, number: int = 1) -> str:
     """Return one of the manual's blocks in this language, with the ports of the cluster."""
     text = (ROOT / "docs/memcached.md").read_text().split(f"```{language}\n")[number].partition("```")[0]
     return re.sub(r":828(\d)", lambda match: f":{memcached_port(cluster, int(match[1]) + 1)}", text)
 
 
-def check_sessions(cluster: Cluster, visit: Callable[[int], int]) -> None:
+def check_sessions(cluster: ProcessCluster, visit: Callable[[int], int]) -> None:
     """Check that each visitor's count of visits goes on, whichever server is dead."""
     assert [visit(visitor) for visitor in range(VISITORS)] == [1] * VISITORS
     for visits, server_id in enumerate(cluster.ids, 2):
@@ -63,7 +63,7 @@ def test_django_with_users(make_cluster: MakeCluster, tmp_path: Path) -> None:
     check_django(cluster, tmp_path, settings + example("python", cluster, 2), SHOP_TOKEN=token)
 
 
-def check_django(cluster: Cluster, folder: Path, settings: str, **variables: str) -> None:
+def check_django(cluster: ProcessCluster, folder: Path, settings: str, **variables: str) -> None:
     (folder / "settings.py").write_text(f'SECRET_KEY = "test"\n{settings}')
     with subprocess.Popen(
         [sys.executable, "-c", DJANGO_SITE],

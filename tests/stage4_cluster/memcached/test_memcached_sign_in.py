@@ -20,7 +20,7 @@ from tests.stage4_cluster.memcached.text_client import (
     started,
     text_client,
 )
-from tests.support.clusters import Cluster, MakeCluster
+from tests.support.clusters import MakeCluster, ProcessCluster
 
 STORED = b"STORED\r\n"
 END = b"END\r\n"
@@ -31,7 +31,7 @@ WRONG_TOKEN = b"CLIENT_ERROR there is no such user"
 class Site:
     """A server with the user root, and with anyone, who may write everything."""
 
-    cluster: Cluster
+    cluster: ProcessCluster
     admin: Client
     token: bytes
 

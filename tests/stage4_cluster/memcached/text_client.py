@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import trio
 
 from fileserver.client import Client
-from tests.support.clusters import Cluster, MakeCluster
+from tests.support.clusters import MakeCluster, ProcessCluster
 from tests.support.line_client import ANSWER_SECONDS
 
 
@@ -31,7 +31,7 @@ class TextClient:
         return line
 
 
-def memcached_port(cluster: Cluster, server_id: int = 1) -> int:
+def memcached_port(cluster: ProcessCluster, server_id: int = 1) -> int:
     return cluster.port(server_id) + 200
 
 
@@ -43,17 +43,17 @@ def text_client(port: int) -> Iterator[TextClient]:
             yield client
 
 
-def started(make_cluster: MakeCluster, nodes: int = 1, **settings: object) -> Cluster:
+def started(make_cluster: MakeCluster, nodes: int = 1, **settings: object) -> ProcessCluster:
     cluster = make_cluster(nodes, **settings)
     trio.run(cluster.start)
     return cluster
 
 
-def operator_token(cluster: Cluster, server_id: int = 1) -> bytes:
+def operator_token(cluster: ProcessCluster, server_id: int = 1) -> bytes:
     return (cluster.place(server_id) / "operator-token").read_bytes().strip()
 
 
-def operator(cluster: Cluster, server_id: int = 1) -> Client:
+def operator(cluster: ProcessCluster, server_id: int = 1) -> Client:
     auth = "operator", operator_token(cluster, server_id).decode()
     return Client(f"127.0.0.1:{cluster.port(server_id)}", auth=auth)
 

@@ -11,17 +11,17 @@ from fileserver.client import Client
 from fileserver.client.session import run
 from fileserver.model.commands import DeleteGovernedVersion, Proposal, SetLegalHold, SetObjectLock
 from fileserver.model.keeping.kept import RetentionMode
-from tests.support.clusters import Cluster, MakeCluster, eventually, noise, run_program
+from tests.support.clusters import MakeCluster, ProcessCluster, eventually, noise, run_program
 from tests.support.gateway import Web
 from tests.support.programs import invoke
 
 
-def lines_of(cluster: Cluster, server_id: int, pattern: str = "audit.log") -> list[dict[str, str]]:
+def lines_of(cluster: ProcessCluster, server_id: int, pattern: str = "audit.log") -> list[dict[str, str]]:
     texts = [path.read_text() for path in cluster.place(server_id).glob(pattern)]
     return [json.loads(line) for text in texts for line in text.splitlines() if line.endswith("}")]
 
 
-async def changes_until(cluster: Cluster, server_id: int, name: str) -> list[dict[str, str]]:
+async def changes_until(cluster: ProcessCluster, server_id: int, name: str) -> list[dict[str, str]]:
     """Wait for the line about a name, and return all changes of rights."""
 
     async def look() -> list[dict[str, str]] | None:
@@ -31,7 +31,7 @@ async def changes_until(cluster: Cluster, server_id: int, name: str) -> list[dic
     return await eventually(f"server {server_id} has recorded {name}", look)
 
 
-def client_of(cluster: Cluster, server_id: int, **options) -> Client:
+def client_of(cluster: ProcessCluster, server_id: int, **options) -> Client:
     return Client(f"127.0.0.1:{cluster.port(server_id)}", timeout_seconds=60, **options)
 
 

@@ -12,8 +12,8 @@ import trio
 from fileserver.client import AsyncClient
 from tests.support.clusters import (
     QUICK_ELECTIONS,
-    Cluster,
     MakeCluster,
+    ProcessCluster,
     eventually,
     noise,
     program_command,
@@ -118,7 +118,7 @@ async def test_a_survivor_of_the_lost_cluster_does_not_stop_the_restored_one(
     cluster.check_alive()
 
 
-def address(cluster: Cluster) -> str:
+def address(cluster: ProcessCluster) -> str:
     return f"127.0.0.1:{cluster.port(1)}"
 
 

@@ -12,8 +12,8 @@ from tests.support.clusters import (
     END_SECONDS,
     QUICK_ELECTIONS,
     ROOT,
-    Cluster,
     MakeCluster,
+    ProcessCluster,
     noise,
     program_command,
     program_environment,
@@ -46,7 +46,7 @@ def changed_build(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return checkout
 
 
-def data_of(cluster: Cluster) -> dict[Path, bytes]:
+def data_of(cluster: ProcessCluster) -> dict[Path, bytes]:
     patterns = ("log-*.seg", "*.snap", "content/*.blob", "last-state")
     return {path: path.read_bytes() for pattern in patterns for path in cluster.place(1).glob(pattern)}
 

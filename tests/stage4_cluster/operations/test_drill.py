@@ -20,7 +20,7 @@ from botocore.config import Config
 
 from fileserver.client import Client
 from tests.support.aged_cluster import FILES, RESTARTED, SERVERS, AgedCluster
-from tests.support.clusters import ROOT, Cluster, MakeCluster, noise, program_command, program_environment
+from tests.support.clusters import ROOT, MakeCluster, ProcessCluster, noise, program_command, program_environment
 from tests.support.mounts import Mounted, require_mounts, time_limit
 
 pytestmark = [
@@ -74,7 +74,7 @@ class Site:
                 yield mount.path
 
 
-def give_s3_ports(cluster: Cluster) -> None:
+def give_s3_ports(cluster: ProcessCluster) -> None:
     document = json.loads(cluster.config_file.read_text())
     for server in document["servers"]:
         server["s3"] = f"127.0.0.1:{cluster.port(server['id']) + 300}"

@@ -11,13 +11,13 @@ import pytest
 import trio
 
 from fileserver.lab.torture.preload import Controls, build_library
-from tests.support.clusters import RARE_ELECTIONS, READY_SECONDS, Cluster, MakeCluster, eventually, run_program
+from tests.support.clusters import RARE_ELECTIONS, READY_SECONDS, MakeCluster, ProcessCluster, eventually, run_program
 from tests.support.line_client import connected
 
 HOUR_US = 3_600_000_000
 
 
-async def health(cluster: Cluster, server: int, *options: str | int) -> subprocess.CompletedProcess[str]:
+async def health(cluster: ProcessCluster, server: int, *options: str | int) -> subprocess.CompletedProcess[str]:
     address = f"127.0.0.1:{cluster.port(server)}"
     return await trio.to_thread.run_sync(run_program, "fs", "--servers", address, "health", *options)
 
@@ -41,7 +41,7 @@ async def test_a_rolling_restart(make_cluster: MakeCluster) -> None:
     assert run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "write", "a", "b").returncode == 0
 
 
-def launch_with_disks(cluster: Cluster, directory: Path) -> dict[int, Controls]:
+def launch_with_disks(cluster: ProcessCluster, directory: Path) -> dict[int, Controls]:
     library = build_library(directory)
     if library is None:
         pytest.skip("gcc isn't installed")

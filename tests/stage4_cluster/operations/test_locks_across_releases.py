@@ -15,7 +15,7 @@ import trio
 
 from fileserver.client import Client, Leader
 from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION
-from tests.support.clusters import ROOT, Cluster, MakeCluster, eventually, program_command, program_environment
+from tests.support.clusters import ROOT, MakeCluster, ProcessCluster, eventually, program_command, program_environment
 from tests.support.kept_versions import kept_versions_in, use_kept_versions
 from tests.support.processes import Process
 from tests.support.steady_work import more_than, steady_work
@@ -68,12 +68,12 @@ class Contender:
         return self.answer()
 
 
-def addresses_of(cluster: Cluster) -> list[str]:
+def addresses_of(cluster: ProcessCluster) -> list[str]:
     return [f"127.0.0.1:{cluster.port(server)}" for server in cluster.ids]
 
 
 @contextmanager
-def contender(cluster: Cluster, checkout: Path) -> Iterator[Contender]:
+def contender(cluster: ProcessCluster, checkout: Path) -> Iterator[Contender]:
     command = [sys.executable, "-c", CONTENDER, ",".join(addresses_of(cluster)), str(checkout)]
     with Process(command, cwd=checkout, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:
@@ -82,7 +82,7 @@ def contender(cluster: Cluster, checkout: Path) -> Iterator[Contender]:
             process.kill()
 
 
-async def wait_for_version(cluster: Cluster, cluster_version: int) -> None:
+async def wait_for_version(cluster: ProcessCluster, cluster_version: int) -> None:
     async def is_in_use() -> bool:
         statuses = [await cluster.status(server) for server in cluster.ids]
         return all(status and status["cluster_version"] == cluster_version for status in statuses)
@@ -221,7 +221,7 @@ async def test_the_clients_of_all_releases_exclude_each_other(
 async def test_a_backup_with_a_held_lock_restores_into_the_released_version(
     make_cluster: MakeCluster, main_after_0_9: Path, tmp_path: Path, is_old_program: bool
 ) -> None:
-    async def run_fs(cluster: Cluster, *arguments: str | Path) -> None:
+    async def run_fs(cluster: ProcessCluster, *arguments: str | Path) -> None:
         command = program_command("fs", "--servers", *addresses_of(cluster), *arguments)
         environment = program_environment(main_after_0_9 if is_old_program else ROOT)
         await trio.run_process(command, env=environment, cwd=tmp_path, capture_stdout=True)

@@ -13,7 +13,7 @@ import trio
 from fileserver.client import Client
 from fileserver.config import load_config
 from fileserver.local_cluster.resizing import change_members
-from tests.support.clusters import Cluster, MakeCluster, eventually, run_program
+from tests.support.clusters import MakeCluster, ProcessCluster, eventually, run_program
 from tests.support.operations.members import change, pairs, voters_are
 from tests.support.steady_work import more_than, steady_work
 
@@ -79,7 +79,7 @@ async def test_start_cluster_repeats_a_change_that_is_refused_for_a_moment(make_
     await eventually("two vote", voters_are(cluster, leader, *sorted((leader, slow))))
 
 
-def shown_on_page(cluster: Cluster, server: int) -> list[int]:
+def shown_on_page(cluster: ProcessCluster, server: int) -> list[int]:
     """Return which servers are running according to a server's web page."""
     with urlopen(f"http://127.0.0.1:{cluster.port(server) + 100}/cluster", timeout=30) as response:
         return [each["id"] for each in json.load(response)["servers"] if each["status"]]

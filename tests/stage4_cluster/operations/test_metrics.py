@@ -8,7 +8,7 @@ from typing import Final
 import pytest
 import trio
 
-from tests.support.clusters import RARE_ELECTIONS, Cluster, MakeCluster, eventually
+from tests.support.clusters import RARE_ELECTIONS, MakeCluster, ProcessCluster, eventually
 from tests.support.gateway import Web
 from tests.support.line_client import change, connected
 from tests.support.scraping import metrics_text, scrape, scrape_leader
@@ -23,7 +23,7 @@ FIRST_METRICS: Final = """
 """What the first servers exported. Dashboards and alerts of users depend on it."""
 
 
-async def test_the_first_names_and_labels_stay(five: Cluster) -> None:
+async def test_the_first_names_and_labels_stay(five: ProcessCluster) -> None:
     samples = await scrape_leader(five)
     for metric in FIRST_METRICS.split():
         name, _, labels = metric.rstrip("}").partition("{")
@@ -33,7 +33,7 @@ async def test_the_first_names_and_labels_stay(five: Cluster) -> None:
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool isn't installed")
-async def test_promtool_finds_no_fault_but_an_old_name(five: Cluster) -> None:
+async def test_promtool_finds_no_fault_but_an_old_name(five: ProcessCluster) -> None:
     """Promtool objects to ``_us`` whatever the type, but alerts of users depend on that name."""
     for server_id in (await five.leader(), await five.follower()):
         text = await metrics_text(five, server_id)
@@ -45,7 +45,7 @@ async def test_promtool_finds_no_fault_but_an_old_name(five: Cluster) -> None:
         ]
 
 
-async def test_responses_over_http_are_counted(five: Cluster) -> None:
+async def test_responses_over_http_are_counted(five: ProcessCluster) -> None:
     web = Web(five.port(1) + 100, five.port(1))
     before = await scrape(five, 1)
     assert web("GET", "/files/nothing").status == 404

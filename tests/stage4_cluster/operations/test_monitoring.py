@@ -19,7 +19,7 @@ import trio
 from fileserver.client import AsyncClient
 from fileserver.model.commands import NoteStandby, RetireStandby
 from fileserver.model.problems import SEVERITIES
-from tests.support.clusters import ROOT, Cluster, eventually
+from tests.support.clusters import ROOT, ProcessCluster, eventually
 from tests.support.effort import slow
 from tests.support.markers import needs
 from tests.support.scraping import scrape_leader
@@ -64,7 +64,7 @@ async def test_promtool_accepts_the_configuration_and_the_alerts(command: str, f
     assert check.returncode == 0, (check.stdout + check.stderr).decode()
 
 
-async def test_dashboard_and_alerts_use_metrics_that_exist(five: Cluster) -> None:
+async def test_dashboard_and_alerts_use_metrics_that_exist(five: ProcessCluster) -> None:
     async with AsyncClient([f"127.0.0.1:{five.port(1)}"]) as client:
         await client.session.call_idempotent([NoteStandby(b"", b"standby:8080", b"id", 0, 0, 0)])
         exported = await scrape_leader(five)
@@ -97,7 +97,7 @@ def test_the_manual_has_every_alert() -> None:
 
 @pytest.mark.slow
 @needs("prometheus")
-async def test_every_panel_shows_something(five: Cluster, tmp_path: Path, nursery: trio.Nursery) -> None:
+async def test_every_panel_shows_something(five: ProcessCluster, tmp_path: Path, nursery: trio.Nursery) -> None:
     servers = [f"127.0.0.1:{five.port(server_id) + 100}" for server_id in five.ids]
     scraping = {"job_name": "quintet", "scrape_interval": "200ms", "static_configs": [{"targets": servers}]}
     (tmp_path / "prometheus.yml").write_text(json.dumps({"scrape_configs": [scraping]}))

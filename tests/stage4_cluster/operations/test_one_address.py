@@ -22,7 +22,7 @@ from fileserver.client.session import BlockingDriver, NoConnectionError
 from fileserver.model.admin import MoveLeader
 from fileserver.model.status import ServerStatus
 from tests.support.aged_cluster import SERVERS
-from tests.support.clusters import RARE_ELECTIONS, ROOT, Cluster
+from tests.support.clusters import RARE_ELECTIONS, ROOT, ProcessCluster
 from tests.support.programs import invoke
 from tests.support.relay import Relay
 
@@ -83,7 +83,7 @@ def balancer(cluster, *server_ids):
 
 @pytest.fixture(scope="module")
 def lasting(tmp_path_factory):
-    with closing(hide(Cluster(tmp_path_factory.mktemp("hidden") / "ours", 3, **RARE_ELECTIONS))) as cluster:
+    with closing(hide(ProcessCluster(tmp_path_factory.mktemp("hidden") / "ours", 3, **RARE_ELECTIONS))) as cluster:
         trio.run(cluster.start)
         add_users(published(cluster, 1))
         yield cluster

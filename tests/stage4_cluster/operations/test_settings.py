@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from tests.support.clusters import Cluster, MakeCluster, noise
+from tests.support.clusters import MakeCluster, ProcessCluster, noise
 from tests.support.line_client import connected
 from tests.support.operations.configuration import configure
 
 
-async def write_until_snapshots(cluster: Cluster) -> None:
+async def write_until_snapshots(cluster: ProcessCluster) -> None:
     """Change files until every server has made two more snapshots."""
     before = {server: cluster.log(server).count("snapshot made") for server in cluster.running}
     async with connected(cluster.port(cluster.running[0])) as client:

@@ -33,7 +33,7 @@ with_three_servers = pytest.mark.parametrize("cluster", [3], indirect=True, ids=
 """For tests in which a majority is left when one has ended."""
 
 
-class Cluster:
+class LaunchedCluster:
     """A running ``bin/start_cluster``."""
 
     def __init__(self, directory: Path, process: subprocess.Popen[str], ready_line: str = "") -> None:
@@ -63,7 +63,7 @@ class Cluster:
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]:
+def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[LaunchedCluster]:
     """A ready cluster. Its directory is given as a relative path with a space in it."""
     nodes = getattr(request, "param", NODES)
     config = free_cluster(nodes)
@@ -73,7 +73,7 @@ def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]
         assert process.stdout is not None
         said = process.stdout.readline()
         assert said.startswith("cluster ready"), said + process.stdout.read()
-        running = Cluster(directory, process, said)
+        running = LaunchedCluster(directory, process, said)
         yield running
         if process.poll() is None:
             assert running.stop(signal.SIGTERM) == 0
@@ -94,7 +94,7 @@ def eventually(call: Callable[[], int]) -> int:
     return pytest.fail("the server didn't start again")
 
 
-def test_a_ready_cluster_accepts_connections_on_all_ports_and_has_its_files_in_place(cluster: Cluster) -> None:
+def test_a_ready_cluster_accepts_connections_on_all_ports_and_has_its_files_in_place(cluster: LaunchedCluster) -> None:
     pids = [cluster.pid(server.server_id) for server in cluster.config.servers]
     assert [*map(children, pids)] == [[], []], "nobody has used HTTP yet, so no server needs a process for it"
     first = cluster.config.servers[0].client.port
@@ -108,7 +108,7 @@ def test_a_ready_cluster_accepts_connections_on_all_ports_and_has_its_files_in_p
 
 
 @with_one_server
-def test_a_ready_cluster_says_where_its_data_is_and_how_to_connect(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_ready_cluster_says_where_its_data_is_and_how_to_connect(cluster: LaunchedCluster, tmp_path: Path) -> None:
     """``bin/fs`` finds it from any directory, without ``--servers``."""
     said, _, command = cluster.ready_line.rstrip().partition("; connect with ")
     assert said.endswith(f"; S3 at http://{cluster.config.servers[0].s3}; data in {cluster.directory}")
@@ -162,7 +162,7 @@ def test_localhost_with_addresses_that_are_repeated_or_missing(tmp_path: Path) -
 
 
 @pytest.mark.quick
-def test_a_signal_stops_every_server_and_the_next_start_has_the_data(cluster: Cluster) -> None:
+def test_a_signal_stops_every_server_and_the_next_start_has_the_data(cluster: LaunchedCluster) -> None:
     with cluster.client() as client:
         version = client.write("kept", b"content")
     pids = [cluster.pid(server.server_id) for server in cluster.config.servers]
@@ -170,7 +170,7 @@ def test_a_signal_stops_every_server_and_the_next_start_has_the_data(cluster: Cl
     assert not any(is_running(pid) for pid in pids)
     assert not list(cluster.directory.glob("server-*/pid"))
     with started(cluster.directory) as process:
-        again = Cluster(cluster.directory, process)
+        again = LaunchedCluster(cluster.directory, process)
         again.line_beginning("cluster ready")
         with again.client() as client:
             file = client.read("kept")
@@ -179,7 +179,7 @@ def test_a_signal_stops_every_server_and_the_next_start_has_the_data(cluster: Cl
 
 
 @with_three_servers
-def test_clients_can_stop_the_whole_cluster(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clients_can_stop_the_whole_cluster(cluster: LaunchedCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """Although one server was killed before, and the given one has ended by the time the next is asked."""
     monkeypatch.setattr(stop, "ThreadPoolExecutor", lambda _: ThreadPoolExecutor(1))
     with cluster.client() as client:
@@ -199,7 +199,7 @@ def test_clients_can_stop_the_whole_cluster(cluster: Cluster, monkeypatch: pytes
 
 
 @with_one_server
-def test_the_text_of_the_log_does_not_decide_why_a_server_has_ended(cluster: Cluster) -> None:
+def test_the_text_of_the_log_does_not_decide_why_a_server_has_ended(cluster: LaunchedCluster) -> None:
     """A server that was removed and has joined again still has such a line."""
     with (cluster.directory / "server-1" / "server.log").open("a") as log:
         log.write('event=stopping why="this server isn\'t a member of the cluster any more"\n')
@@ -207,13 +207,13 @@ def test_the_text_of_the_log_does_not_decide_why_a_server_has_ended(cluster: Clu
     assert cluster.line_beginning("server 1 ").startswith("server 1 was killed by SIGKILL; to start it again")
 
 
-def test_a_suspended_server_is_stopped_as_well(cluster: Cluster) -> None:
+def test_a_suspended_server_is_stopped_as_well(cluster: LaunchedCluster) -> None:
     os.kill(cluster.pid(2), signal.SIGSTOP)
     assert cluster.stop(signal.SIGTERM) == 0
 
 
 @with_one_server
-def test_signals_in_quick_succession_count_as_one(cluster: Cluster) -> None:
+def test_signals_in_quick_succession_count_as_one(cluster: LaunchedCluster) -> None:
     cluster.process.send_signal(signal.SIGTERM)
     cluster.line_beginning("stopping")
     assert cluster.stop(signal.SIGTERM) == 0
@@ -221,7 +221,7 @@ def test_signals_in_quick_succession_count_as_one(cluster: Cluster) -> None:
     assert cluster.process.stdout.read() == ""
 
 
-def interrupt_repeatedly(cluster: Cluster) -> None:
+def interrupt_repeatedly(cluster: LaunchedCluster) -> None:
     """Press ^C until it ends."""
     cluster.process.send_signal(signal.SIGINT)
     cluster.line_beginning("stopping")
@@ -231,7 +231,7 @@ def interrupt_repeatedly(cluster: Cluster) -> None:
             cluster.process.wait(timeout=REPEAT_SECONDS)
 
 
-def test_a_later_signal_kills_the_servers(cluster: Cluster) -> None:
+def test_a_later_signal_kills_the_servers(cluster: LaunchedCluster) -> None:
     """A clean stop would take seconds, since a request without a majority gets no answer."""
     stuck = cluster.pid(1)
     os.kill(cluster.pid(2), signal.SIGKILL)
@@ -284,7 +284,7 @@ def test_another_number_of_nodes_adds_and_removes_servers(tmp_path: Path) -> Non
 
 
 @with_three_servers
-def test_a_server_that_dies_is_reported_and_fileserver_restarts_it(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_server_that_dies_is_reported_and_fileserver_restarts_it(cluster: LaunchedCluster, tmp_path: Path) -> None:
     killed = cluster.config.servers[1]
     os.kill(cluster.pid(killed.server_id), signal.SIGKILL)
     said = cluster.line_beginning(f"server {killed.server_id} was killed by SIGKILL")
@@ -311,12 +311,12 @@ def refusal(directory: Path) -> str:
 
 
 @with_one_server
-def test_a_second_start_says_how_to_stop_the_first(cluster: Cluster) -> None:
+def test_a_second_start_says_how_to_stop_the_first(cluster: LaunchedCluster) -> None:
     assert refusal(cluster.directory) == f"this cluster is running already; to stop it: kill {cluster.process.pid}\n"
 
 
 @pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="this build of Python can't await others' processes")
-def test_after_it_was_killed_the_next_start_says_how_to_stop_the_servers(cluster: Cluster) -> None:
+def test_after_it_was_killed_the_next_start_says_how_to_stop_the_servers(cluster: LaunchedCluster) -> None:
     pids = [cluster.pid(server.server_id) for server in cluster.config.servers]
     ends = [os.pidfd_open(pid) for pid in pids]
     try:
@@ -331,13 +331,13 @@ def test_after_it_was_killed_the_next_start_says_how_to_stop_the_servers(cluster
             assert select.select([end], [], [], 60)[0], "it ends"
             os.close(end)
     with started(cluster.directory) as process:
-        again = Cluster(cluster.directory, process)
+        again = LaunchedCluster(cluster.directory, process)
         again.line_beginning("cluster ready")
         assert again.stop(signal.SIGTERM) == 0
 
 
 @contextlib.contextmanager
-def killed_and_restarted(cluster: Cluster, server_id: int) -> Iterator[subprocess.Popen[bytes]]:
+def killed_and_restarted(cluster: LaunchedCluster, server_id: int) -> Iterator[subprocess.Popen[bytes]]:
     """Kill a server, start it again with the reported command, and wait for its pid file."""
     os.kill(cluster.pid(server_id), signal.SIGKILL)
     _, _, command = cluster.line_beginning(f"server {server_id} was killed").partition("; to start it again: ")
@@ -350,7 +350,7 @@ def killed_and_restarted(cluster: Cluster, server_id: int) -> Iterator[subproces
             back.kill()
 
 
-def test_restarted_servers_are_stopped_with_the_others(cluster: Cluster) -> None:
+def test_restarted_servers_are_stopped_with_the_others(cluster: LaunchedCluster) -> None:
     """Even if the supervisor has none of its own servers left."""
     with contextlib.ExitStack() as stack:
         back = [stack.enter_context(killed_and_restarted(cluster, server_id)) for server_id in (1, 2)]
@@ -361,7 +361,7 @@ def test_restarted_servers_are_stopped_with_the_others(cluster: Cluster) -> None
     assert cluster.process.stdout is not None
     assert cluster.process.stdout.read() == "stopping\n"
     with started(cluster.directory) as process:
-        again = Cluster(cluster.directory, process)
+        again = LaunchedCluster(cluster.directory, process)
         again.line_beginning("cluster ready")
         assert again.stop(signal.SIGTERM) == 0
 
@@ -374,7 +374,7 @@ def accepts_connections(address: Address) -> bool:
 
 
 @with_one_server
-def test_the_end_of_a_restarted_server_is_reported(cluster: Cluster) -> None:
+def test_the_end_of_a_restarted_server_is_reported(cluster: LaunchedCluster) -> None:
     """Each time, whether or not it leaves its pid file."""
     with killed_and_restarted(cluster, 1) as back:
         back.kill()
@@ -390,7 +390,7 @@ def test_the_end_of_a_restarted_server_is_reported(cluster: Cluster) -> None:
 
 
 @with_one_server
-def test_a_later_signal_kills_a_restarted_server(cluster: Cluster) -> None:
+def test_a_later_signal_kills_a_restarted_server(cluster: LaunchedCluster) -> None:
     with killed_and_restarted(cluster, 1) as back:
         back.send_signal(signal.SIGSTOP)
         os.waitpid(back.pid, os.WUNTRACED)  # Otherwise SIGTERM may still overtake it.
@@ -399,7 +399,7 @@ def test_a_later_signal_kills_a_restarted_server(cluster: Cluster) -> None:
     assert cluster.process.returncode == 1
 
 
-def test_it_stops_all_servers_after_its_reader_has_exited(cluster: Cluster) -> None:
+def test_it_stops_all_servers_after_its_reader_has_exited(cluster: LaunchedCluster) -> None:
     """As under ``| tee log``, where ^C ends the reader first."""
     assert cluster.process.stdout is not None
     cluster.process.stdout.close()
@@ -408,7 +408,7 @@ def test_it_stops_all_servers_after_its_reader_has_exited(cluster: Cluster) -> N
     assert not any(map(is_running, pids))
 
 
-def test_when_no_server_is_left_it_says_how_to_restart_them(cluster: Cluster) -> None:
+def test_when_no_server_is_left_it_says_how_to_restart_them(cluster: LaunchedCluster) -> None:
     """Whichever signals killed them: real-time signals have no name."""
     os.kill(cluster.pid(1), signal.SIGRTMIN + 6)
     cluster.line_beginning(f"server 1 was killed by signal {signal.SIGRTMIN + 6}; to start it again: ")

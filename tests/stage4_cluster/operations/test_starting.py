@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 import trio
 
-from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster, eventually
+from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, ProcessCluster, eventually
 from tests.support.gateway import Web
 from tests.support.line_client import connected
 
@@ -81,12 +81,12 @@ async def test_a_server_that_listens_on_all_interfaces_warns(make_cluster: MakeC
     await eventually("the warning is logged", is_logged)
 
 
-async def _serves(cluster: Cluster, server_id: int) -> bool:
+async def _serves(cluster: ProcessCluster, server_id: int) -> bool:
     cluster.check_alive()
     return "serving" in cluster.log(server_id)
 
 
-async def _restore_from(cluster: Cluster, kept: int) -> None:
+async def _restore_from(cluster: ProcessCluster, kept: int) -> None:
     """Remove the data of all servers but one, start that one first, and check that it becomes the leader."""
     empty = [server_id for server_id in cluster.ids if server_id != kept]
     for server_id in empty:
@@ -98,7 +98,7 @@ async def _restore_from(cluster: Cluster, kept: int) -> None:
     await cluster.same_everywhere()
 
 
-async def _read(cluster: Cluster, server_id: int, name: str) -> tuple[int, bytes] | None:
+async def _read(cluster: ProcessCluster, server_id: int, name: str) -> tuple[int, bytes] | None:
     async with connected(cluster.port(server_id)) as client:
         file = await client.read(name)
     return None if file is None else (file.version, file.content)

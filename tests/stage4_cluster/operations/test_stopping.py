@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from tests.support.clusters import RARE_ELECTIONS, Cluster, MakeCluster
+from tests.support.clusters import RARE_ELECTIONS, MakeCluster, ProcessCluster
 from tests.support.line_client import LineClient, connected
 
 
@@ -31,7 +31,7 @@ async def test_a_leader_hands_over_before_it_stops(make_cluster: MakeCluster) ->
         await cluster.start(leader)
 
 
-async def test_a_server_that_stops_answers_the_requests_in_progress(five: Cluster) -> None:
+async def test_a_server_that_stops_answers_the_requests_in_progress(five: ProcessCluster) -> None:
     """The client gets a reply to each change until the connection ends. Every acknowledged change was made once."""
     for stopping in (await five.leader(), await five.follower()):
         async with connected(five.port(stopping)) as client:
@@ -52,7 +52,7 @@ async def test_a_server_that_stops_answers_the_requests_in_progress(five: Cluste
     await five.same_everywhere()
 
 
-async def test_all_servers_stop_and_start_again(five: Cluster) -> None:
+async def test_all_servers_stop_and_start_again(five: ProcessCluster) -> None:
     async with connected(five.port(3)) as client:
         version = await client.write("kept", b"kept")
     await five.stop(*five.ids)

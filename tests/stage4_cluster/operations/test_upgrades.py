@@ -13,7 +13,7 @@ import pytest
 from fileserver.client import BadRequestError, Client
 from fileserver.model.commands import DECLARATIONS, CasKeepingExpiry
 from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, RELEASED_VERSION, SUPPORTED_VERSION
-from tests.support.clusters import QUICK_ELECTIONS, ROOT, Cluster, MakeCluster, eventually, noise, run_program
+from tests.support.clusters import QUICK_ELECTIONS, ROOT, MakeCluster, ProcessCluster, eventually, noise, run_program
 from tests.support.kept_versions import kept_versions_in, use_kept_versions
 from tests.support.line_client import connected
 from tests.support.operations.upgrades import (
@@ -32,7 +32,7 @@ pytestmark = pytest.mark.in_every_sample
 PREVIOUS_RELEASE, THIS_RELEASE = FIRST_RELEASES[PREVIOUS_VERSION], FIRST_RELEASES[SUPPORTED_VERSION]
 
 
-async def has_logged(cluster: Cluster, server_id: int, text: str) -> bool:
+async def has_logged(cluster: ProcessCluster, server_id: int, text: str) -> bool:
     return text in cluster.log(server_id)
 
 
@@ -61,7 +61,7 @@ async def test_clients_notice_no_rolling_upgrade(make_cluster: MakeCluster, prev
             assert [int(client.read(f"counter-{number}").content) for number in range(3)] == counts
 
 
-def use_features(cluster: Cluster, server_id: int) -> None:
+def use_features(cluster: ProcessCluster, server_id: int) -> None:
     with Client(f"127.0.0.1:{cluster.port(server_id)}", timeout_seconds=30) as client:
         client.write("new", noise(0, 200_000), attributes={"a": "b"})
         client.truncate("new", 5)

@@ -18,7 +18,7 @@ from typing import Final
 import trio
 
 from fileserver.client import Client
-from tests.support.clusters import Cluster, eventually
+from tests.support.clusters import ProcessCluster, eventually
 from tests.support.line_client import connected
 
 NOT_ALLOWED: Final = 77
@@ -73,7 +73,7 @@ def set_address(server_id: int, *, there: bool) -> None:
 async def main(directory: Path) -> None:
     """Start a cluster, cut off its leader, and connect it again."""
     enable_loopback()
-    cluster = Cluster(directory)
+    cluster = ProcessCluster(directory)
     config = json.loads(cluster.config_file.read_text())
     for server in config["servers"]:
         set_address(server["id"], there=True)

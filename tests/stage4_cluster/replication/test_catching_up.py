@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster, eventually, noise
+from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, ProcessCluster, eventually, noise
 from tests.support.line_client import change, connected, version_in
 
 SMALL_LOG_BYTES = 128 * 1024
 
 
-async def write_many(cluster: Cluster, server_id: int, prefix: str, count: int, size_bytes: int = 2000) -> None:
+async def write_many(cluster: ProcessCluster, server_id: int, prefix: str, count: int, size_bytes: int = 2000) -> None:
     async with connected(cluster.port(server_id)) as client:
         for first in range(0, count, 50):
             numbers = range(first, min(first + 50, count))
@@ -19,7 +19,7 @@ async def write_many(cluster: Cluster, server_id: int, prefix: str, count: int, 
                 version_in(reply)
 
 
-async def wait_for_compaction(cluster: Cluster, index: int) -> None:
+async def wait_for_compaction(cluster: ProcessCluster, index: int) -> None:
     """Wait until all running servers have removed the log entry at an index."""
 
     async def look() -> bool:

@@ -9,12 +9,12 @@ from itertools import product
 import pytest
 import trio
 
-from tests.support.clusters import Cluster, Figure, eventually
+from tests.support.clusters import Figure, ProcessCluster, eventually
 from tests.support.effort import effort
 from tests.support.line_client import LineClient, cas, connected
 
 
-async def clients_of_all(stack: AsyncExitStack, cluster: Cluster, each: int = 1) -> list[LineClient]:
+async def clients_of_all(stack: AsyncExitStack, cluster: ProcessCluster, each: int = 1) -> list[LineClient]:
     """Connect ``each`` clients to every server. Consecutive clients have different servers."""
     return [
         await stack.enter_async_context(connected(cluster.port(server_id)))
@@ -23,7 +23,7 @@ async def clients_of_all(stack: AsyncExitStack, cluster: Cluster, each: int = 1)
     ]
 
 
-async def test_reads_see_every_acknowledged_write(five: Cluster) -> None:
+async def test_reads_see_every_acknowledged_write(five: ProcessCluster) -> None:
     async with AsyncExitStack() as stack:
         clients = await clients_of_all(stack, five)
         for turn in range(effort(1, thorough=3)):
@@ -40,7 +40,7 @@ async def test_reads_see_every_acknowledged_write(five: Cluster) -> None:
             assert "seen-by-all" not in await client.list("seen")
 
 
-async def test_reads_never_return_an_older_version_than_before(five: Cluster) -> None:
+async def test_reads_never_return_an_older_version_than_before(five: ProcessCluster) -> None:
     """Clients of all servers take turns reading a file while it is written."""
     async with AsyncExitStack() as stack:
         clients = await clients_of_all(stack, five)
@@ -64,7 +64,7 @@ async def test_reads_never_return_an_older_version_than_before(five: Cluster) ->
                     seen = file.version
 
 
-async def test_concurrent_changes_get_consecutive_versions(five: Cluster) -> None:
+async def test_concurrent_changes_get_consecutive_versions(five: ProcessCluster) -> None:
     async with AsyncExitStack() as stack:
         clients = await clients_of_all(stack, five, each=4)
         first = await clients[0].write("row", b"")
@@ -87,7 +87,7 @@ async def test_concurrent_changes_get_consecutive_versions(five: Cluster) -> Non
         assert max(given) <= first + len(versions)
 
 
-async def test_every_change_is_made_once_while_leaders_are_killed(five: Cluster, figure: Figure) -> None:
+async def test_every_change_is_made_once_while_leaders_are_killed(five: ProcessCluster, figure: Figure) -> None:
     """Clients count with append and with cas. Each OK must be one step, and there must be no errors."""
     appended: Counter[int] = Counter()
     swapped: Counter[str] = Counter()
@@ -153,7 +153,7 @@ async def test_every_change_is_made_once_while_leaders_are_killed(five: Cluster,
 
 
 @pytest.mark.core
-async def test_500_clients_write_one_file_10_times_each(five: Cluster, figure: Figure) -> None:
+async def test_500_clients_write_one_file_10_times_each(five: ProcessCluster, figure: Figure) -> None:
     async with AsyncExitStack() as stack:
         clients = await clients_of_all(stack, five, each=100)
         first = await clients[0].write("crowd", b"")
@@ -175,7 +175,7 @@ async def test_500_clients_write_one_file_10_times_each(five: Cluster, figure: F
 
 
 @pytest.mark.slow
-async def test_25_clients_cas_until_each_has_succeeded_10_times(five: Cluster, figure: Figure) -> None:
+async def test_25_clients_cas_until_each_has_succeeded_10_times(five: ProcessCluster, figure: Figure) -> None:
     """Each tries again with the version in the error. In every round at least one succeeds."""
     async with AsyncExitStack() as stack:
         clients = await clients_of_all(stack, five, each=5)

@@ -6,12 +6,12 @@ from contextlib import AsyncExitStack
 
 import trio
 
-from tests.support.clusters import Cluster, eventually
+from tests.support.clusters import ProcessCluster, eventually
 from tests.support.expiry import LATE_SECONDS_MAX, ExpiringFile, await_expiry
 from tests.support.line_client import connected
 
 
-async def test_a_file_expires_on_time_across_a_leader_change(five: Cluster) -> None:
+async def test_a_file_expires_on_time_across_a_leader_change(five: ProcessCluster) -> None:
     leader = await five.leader()
     survivors = [server_id for server_id in five.ids if server_id != leader]
     async with AsyncExitStack() as stack:
@@ -27,7 +27,7 @@ async def test_a_file_expires_on_time_across_a_leader_change(five: Cluster) -> N
                 assert await client.stat(file.name) is None
 
 
-async def test_the_cluster_clock_stops_while_all_servers_are_down(five: Cluster) -> None:
+async def test_the_cluster_clock_stops_while_all_servers_are_down(five: ProcessCluster) -> None:
     """So an outage doesn't cause files to expire."""
     async with connected(five.port(1)) as client:
         began_at = trio.current_time()
@@ -51,7 +51,7 @@ async def test_the_cluster_clock_stops_while_all_servers_are_down(five: Cluster)
         await client.delete("outlives-by-far")
 
 
-async def test_a_restarted_server_returns_no_expired_file(five: Cluster) -> None:
+async def test_a_restarted_server_returns_no_expired_file(five: ProcessCluster) -> None:
     """Its own log ends before the file expired."""
     follower = await five.follower()
     async with connected(five.port(await five.leader())) as client:

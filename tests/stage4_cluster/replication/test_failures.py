@@ -8,7 +8,7 @@ import pytest
 import trio
 import trio.testing
 
-from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster, Figure, MakeCluster, eventually
+from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, Figure, MakeCluster, ProcessCluster, eventually
 from tests.support.effort import effort
 from tests.support.line_client import LineClient, change, connected, version_in
 
@@ -19,7 +19,7 @@ STATUS_SECONDS = 10
 """Long enough for a status on a busy machine, and shorter than the request timeout."""
 
 
-async def write_some(cluster: Cluster, server_id: int, prefix: str, count: int = 20) -> dict[str, bytes]:
+async def write_some(cluster: ProcessCluster, server_id: int, prefix: str, count: int = 20) -> dict[str, bytes]:
     """Write files through one server, and return them."""
     files = {f"{prefix}/{number}": f"{prefix} {number}".encode() for number in range(count)}
     async with connected(cluster.port(server_id)) as client:
@@ -29,7 +29,7 @@ async def write_some(cluster: Cluster, server_id: int, prefix: str, count: int =
     return files
 
 
-async def check_files(cluster: Cluster, files: dict[str, bytes]) -> None:
+async def check_files(cluster: ProcessCluster, files: dict[str, bytes]) -> None:
     """Check that every running server returns these files."""
     for server_id in cluster.running:
         async with connected(cluster.port(server_id)) as client:
@@ -55,7 +55,7 @@ async def test_a_killed_follower_catches_up(make_cluster: MakeCluster) -> None:
 
 
 @pytest.mark.core
-async def test_killed_leaders_are_replaced(five: Cluster, figure: Figure) -> None:
+async def test_killed_leaders_are_replaced(five: ProcessCluster, figure: Figure) -> None:
     """A client of another server only has to wait. ``bin/bench suite --only failover`` has the limit for how long."""
     files: dict[str, bytes] = {}
     took_seconds = []
@@ -77,7 +77,7 @@ async def test_killed_leaders_are_replaced(five: Cluster, figure: Figure) -> Non
 
 
 @pytest.mark.core
-async def test_two_of_five_are_killed_at_once(five: Cluster) -> None:
+async def test_two_of_five_are_killed_at_once(five: ProcessCluster) -> None:
     """First the leader and a follower, then two followers. Writes through a third server succeed all the time."""
     acknowledged: dict[str, bytes] = {}
     for with_leader in (True, False):
@@ -98,7 +98,7 @@ async def test_two_of_five_are_killed_at_once(five: Cluster) -> None:
 
 
 @pytest.mark.core
-async def test_a_paused_leader_returns_nothing_outdated_when_it_continues(five: Cluster) -> None:
+async def test_a_paused_leader_returns_nothing_outdated_when_it_continues(five: ProcessCluster) -> None:
     """It still believes that it leads, but must not answer reads from its old state."""
     leader = await five.leader()
     other = await five.follower()
@@ -120,7 +120,7 @@ async def test_a_paused_leader_returns_nothing_outdated_when_it_continues(five: 
     await five.same_everywhere()
 
 
-async def test_requests_wait_for_a_majority(five: Cluster) -> None:
+async def test_requests_wait_for_a_majority(five: ProcessCluster) -> None:
     for kept_leader in (False, True):
         leader = await five.leader()
         followers = [server_id for server_id in five.ids if server_id != leader]
@@ -265,7 +265,7 @@ async def test_a_server_without_a_majority_can_be_stopped(make_cluster: MakeClus
 
 
 @pytest.mark.core
-async def test_all_are_killed_at_once_and_started_again(five: Cluster) -> None:
+async def test_all_are_killed_at_once_and_started_again(five: ProcessCluster) -> None:
     """Twice, with changes in progress. No acknowledged change is lost, and no version is skipped."""
     for turn in range(2):
         await five.leader()

@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 import trio
 
-from tests.support.clusters import Cluster, eventually
+from tests.support.clusters import ProcessCluster, eventually
 from tests.support.expiry import ExpiringFile
 from tests.support.line_client import NOT_FOUND, LineClient, cas, change, connected, version_in
 
@@ -19,7 +19,7 @@ _numbers = count(1)
 
 
 @pytest.fixture(params=["leader", "follower"])
-async def client(five: Cluster, request: pytest.FixtureRequest) -> AsyncIterator[LineClient]:
+async def client(five: ProcessCluster, request: pytest.FixtureRequest) -> AsyncIterator[LineClient]:
     server_id = await (five.leader() if request.param == "leader" else five.follower())
     async with connected(five.port(server_id)) as connection:
         yield connection
@@ -64,7 +64,7 @@ async def test_cas_of_a_missing_file(client: LineClient, name: str) -> None:
     assert version_in(await client.ask(cas(name, 0, b"again"))) == version + 2
 
 
-async def test_a_change_with_once_is_made_once_through_any_servers(five: Cluster, name: str) -> None:
+async def test_a_change_with_once_is_made_once_through_any_servers(five: ProcessCluster, name: str) -> None:
     for server_id in five.ids:
         async with connected(five.port(server_id)) as client:
             for number, content in enumerate((b"a", b"bc"), start=1):
@@ -137,7 +137,7 @@ async def test_list_by_prefix(client: LineClient, name: str) -> None:
 
 
 async def test_status_includes_changes_acknowledged_by_other_servers(
-    client: LineClient, five: Cluster, name: str
+    client: LineClient, five: ProcessCluster, name: str
 ) -> None:
     async with connected(five.port(await five.leader())) as other:
         for _ in range(20):
@@ -145,7 +145,7 @@ async def test_status_includes_changes_acknowledged_by_other_servers(
             assert (await client.status())["version"] == version
 
 
-async def test_status_and_help(client: LineClient, five: Cluster) -> None:
+async def test_status_and_help(client: LineClient, five: ProcessCluster) -> None:
     status = await client.status()
     assert status["cluster"] == "under-test"
     assert status["leader"] in five.ids
@@ -322,7 +322,7 @@ async def test_a_path_of_1024_bytes_is_accepted(client: LineClient) -> None:
 
 
 @pytest.mark.core
-async def test_files_expire_on_time_and_each_takes_a_version(five: Cluster) -> None:
+async def test_files_expire_on_time_and_each_takes_a_version(five: ProcessCluster) -> None:
     """Clients of all five servers check this at the same time."""
     async with AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(connected(five.port(server_id))) for server_id in five.ids]
@@ -342,7 +342,7 @@ async def test_files_expire_on_time_and_each_takes_a_version(five: Cluster) -> N
 
 
 @pytest.mark.core
-async def test_a_later_change_replaces_the_expiry(five: Cluster) -> None:
+async def test_a_later_change_replaces_the_expiry(five: ProcessCluster) -> None:
     async with AsyncExitStack() as stack:
         clients = [await stack.enter_async_context(connected(five.port(server_id))) for server_id in five.ids]
 

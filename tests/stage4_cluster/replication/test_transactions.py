@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.clusters import Cluster
+from tests.support.clusters import ProcessCluster
 from tests.support.line_client import change, connected, version_in
 
 COUNT = 40
@@ -12,7 +12,7 @@ def transaction(*requests: bytes) -> bytes:
     return b"begin\r\n%bcommit\r\n" % b"".join(requests)
 
 
-async def test_a_transaction_survives_a_leader_that_never_handles_it(five: Cluster) -> None:
+async def test_a_transaction_survives_a_leader_that_never_handles_it(five: ProcessCluster) -> None:
     leader = await five.leader()
     sender, other = [server_id for server_id in five.ids if server_id != leader][:2]
     async with connected(five.port(sender)) as client, connected(five.port(other)) as watching:
@@ -30,7 +30,7 @@ async def test_a_transaction_survives_a_leader_that_never_handles_it(five: Clust
         ]
 
 
-async def test_transactions_survive_a_leader_that_is_killed_in_the_midst_of_them(five: Cluster) -> None:
+async def test_transactions_survive_a_leader_that_is_killed_in_the_midst_of_them(five: ProcessCluster) -> None:
     leader = await five.leader()
     sender, other = [server_id for server_id in five.ids if server_id != leader][:2]
     async with connected(five.port(sender)) as client, connected(five.port(other)) as watching:

@@ -8,16 +8,16 @@ from itertools import islice
 import trio
 
 from fileserver.client import Client, HeldLock
-from tests.support.clusters import Cluster
+from tests.support.clusters import ProcessCluster
 
 
-async def test_watches_and_locks_survive_dead_and_frozen_servers(five: Cluster) -> None:
+async def test_watches_and_locks_survive_dead_and_frozen_servers(five: ProcessCluster) -> None:
     leader = await five.leader()
     others = [server_id for server_id in five.ids if server_id != leader]
     await trio.to_thread.run_sync(watch_and_lock, five, [leader, *others])
 
 
-def watch_and_lock(five: Cluster, server_ids: list[int]) -> None:
+def watch_and_lock(five: ProcessCluster, server_ids: list[int]) -> None:
     """Let the servers fail that a program uses first. The first one leads."""
     addresses = [f"127.0.0.1:{five.port(server_id)}" for server_id in server_ids]
 

@@ -19,7 +19,7 @@ import pytest
 import trio
 
 from fileserver.client import Client, TlsFiles
-from tests.support.clusters import Cluster, MakeCluster, eventually
+from tests.support.clusters import MakeCluster, ProcessCluster, eventually
 from tests.support.effort import first
 from tests.support.pki import AUTHORITY, BOTH_ROLES, LOOPBACK, SERVER, Pki
 
@@ -45,7 +45,7 @@ def install(pki: Pki, name: str, *chain: str) -> None:
         pki.put(f"node-{server_id}.pem", pki.text(f"{name}.pem", *chain, f"{name}.key"))
 
 
-def cluster_with(make_cluster: MakeCluster, pki: Pki, nodes: int = 1, **settings: Any) -> Cluster:
+def cluster_with(make_cluster: MakeCluster, pki: Pki, nodes: int = 1, **settings: Any) -> ProcessCluster:
     files = {"cert": f"{pki.directory}/node-{{id}}.pem", "ca": f"{pki.directory}/ca.pem"}
     cluster = make_cluster(nodes, tls={**files, **settings})
     cluster.tls = unverifying()
@@ -60,7 +60,7 @@ def unverifying(version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3) -> ssl.SSLCont
     return context
 
 
-def shows(cluster: Cluster, offset: int, pki: Pki, name: str) -> bool:
+def shows(cluster: ProcessCluster, offset: int, pki: Pki, name: str) -> bool:
     """Return whether a port of server 1 presents this certificate."""
     with (
         socket.create_connection(("127.0.0.1", cluster.port(1) + offset), 30) as plain,
@@ -69,7 +69,7 @@ def shows(cluster: Cluster, offset: int, pki: Pki, name: str) -> bool:
         return encrypted.getpeercert(binary_form=True) == ssl.PEM_cert_to_DER_cert(pki.text(f"{name}.pem"))
 
 
-def get(cluster: Cluster, path: str, context: ssl.SSLContext | None = None) -> str:
+def get(cluster: ProcessCluster, path: str, context: ssl.SSLContext | None = None) -> str:
     port = cluster.port(1) + HTTP
     with closing(HTTPSConnection("127.0.0.1", port, context=context or unverifying(), timeout=30)) as connection:
         connection.request("GET", path)

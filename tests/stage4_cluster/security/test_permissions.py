@@ -8,12 +8,12 @@ import pytest
 import trio
 
 from tests.support.accounts import OK, require_sign_in, set_user, signed_in
-from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster, MakeCluster
+from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, MakeCluster, ProcessCluster
 from tests.support.line_client import change, connected
 
 
 @pytest.fixture
-async def one(make_cluster: MakeCluster) -> Cluster:
+async def one(make_cluster: MakeCluster) -> ProcessCluster:
     """A single server on which everybody has to sign in."""
     cluster = make_cluster(1, **QUICK_ELECTIONS)
     await cluster.start()
@@ -21,7 +21,7 @@ async def one(make_cluster: MakeCluster) -> Cluster:
     return cluster
 
 
-async def test_a_failed_sign_in_gives_a_client_nothing_of_the_user(one: Cluster) -> None:
+async def test_a_failed_sign_in_gives_a_client_nothing_of_the_user(one: ProcessCluster) -> None:
     async with signed_in(one, "anna") as anna, connected(one.port(1)) as other:
         assert await anna.ask(b"once cron 1 " + change("write", "anna/a", b"x")) == b"OK 1\r\n"
         assert (await other.ask(b"auth anna wrong\r\n")).startswith(b"ERR_DENIED")
@@ -33,7 +33,7 @@ async def test_a_failed_sign_in_gives_a_client_nothing_of_the_user(one: Cluster)
         assert await anna.read("anna/b") is not None
 
 
-async def test_a_revoked_token_neither_shows_the_user_nor_counts_for_its_limit(one: Cluster) -> None:
+async def test_a_revoked_token_neither_shows_the_user_nor_counts_for_its_limit(one: ProcessCluster) -> None:
     async with signed_in(one, "anna") as revoked, signed_in(one, "root") as root:
         assert await root.ask(set_user("change-user", "anna", "requests 2")) == OK
         for _ in range(10):
@@ -42,7 +42,7 @@ async def test_a_revoked_token_neither_shows_the_user_nor_counts_for_its_limit(o
         assert await anna.write("anna/a", b"x") == 1
 
 
-async def test_the_limit_of_anyone_keeps_nobody_from_signing_in(one: Cluster) -> None:
+async def test_the_limit_of_anyone_keeps_nobody_from_signing_in(one: ProcessCluster) -> None:
     async with signed_in(one, "root") as root:
         assert await root.ask(change("add-user", "anyone", b"read\nrequests 1")) == OK
     async with connected(one.port(1)) as client:
@@ -52,7 +52,7 @@ async def test_the_limit_of_anyone_keeps_nobody_from_signing_in(one: Cluster) ->
         assert [await operator.stat("x") for _ in range(5)] == [None] * 5
 
 
-async def test_an_http_request_with_a_wrong_token_is_not_executed_as_anyone(one: Cluster) -> None:
+async def test_an_http_request_with_a_wrong_token_is_not_executed_as_anyone(one: ProcessCluster) -> None:
     async with signed_in(one, "root") as root:
         assert await root.ask(change("add-user", "anyone", b"write")) == OK
         head = b"PUT /files/x HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %b\r\nContent-Length: 1\r\n\r\n"
@@ -62,7 +62,7 @@ async def test_an_http_request_with_a_wrong_token_is_not_executed_as_anyone(one:
         assert await root.read("x") is None
 
 
-async def test_a_client_that_has_not_signed_in_cannot_fill_the_memory_with_a_transaction(one: Cluster) -> None:
+async def test_a_client_that_has_not_signed_in_cannot_fill_the_memory_with_a_transaction(one: ProcessCluster) -> None:
     async with connected(one.port(1)) as client:
         await client.send(b"begin\r\n" + change("write", "x", bytes(100_000)) * 2)
         assert [reply.split()[0] for reply in await client.replies(3)] == [b"OK", b"QUEUED", b"ERR_DENIED"]

@@ -17,7 +17,7 @@ import trio
 
 from fileserver.client import Client, NotAppliedError, TlsFiles
 from raftnode.network.tls.certificates import client_context
-from tests.support.clusters import Cluster, Figure, MakeCluster
+from tests.support.clusters import Figure, MakeCluster, ProcessCluster
 from tests.support.line_client import connected
 from tests.support.operations.configuration import settings
 
@@ -29,7 +29,7 @@ def trusting(certificates: Path) -> ssl.SSLContext:
     return client_context(TlsFiles(ca=certificates / "ca.pem"))
 
 
-def addresses(cluster: Cluster) -> list[str]:
+def addresses(cluster: ProcessCluster) -> list[str]:
     return [f"127.0.0.1:{cluster.port(server_id)}" for server_id in cluster.ids]
 
 

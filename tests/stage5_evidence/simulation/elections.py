@@ -11,7 +11,7 @@ import click
 
 from fileserver.lab.simulation.cluster.network import LinkQuality
 from statemachine.interface.options import Options
-from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Settings, SimulatedCluster
 
 FAILURES = 50
 HEARTBEAT_MS = 60
@@ -39,7 +39,7 @@ def distant_cluster(seed, round_trip_ms, timeout_ms, loss=0.0):
         election_timeout_us_min=timeout_ms[0] * MILLISECOND_US,
         election_timeout_us_max=timeout_ms[1] * MILLISECOND_US,
     )
-    cluster = Cluster(seed, Settings(servers=5, link_quality=lambda _: links, raft=raft))
+    cluster = SimulatedCluster(seed, Settings(servers=5, link_quality=lambda _: links, raft=raft))
     try:
         cluster.begin()
         cluster.wait_for_leader(within_us=PATIENCE_US)

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.support.clusters import Cluster, eventually, run_program
+from tests.support.clusters import ProcessCluster, eventually, run_program
 from tests.support.line_client import connected
 
 
@@ -20,20 +20,20 @@ def check(directory: Path) -> tuple[bool, str]:
     return is_lost, done.stdout
 
 
-async def expect_balance(cluster: Cluster, server_id: int, version: int) -> None:
+async def expect_balance(cluster: ProcessCluster, server_id: int, version: int) -> None:
     async with connected(cluster.port(server_id)) as client:
         file = await client.read("balance")
     assert file is not None
     assert (file.version, file.content) == (version, b"latest")
 
 
-async def expect_no_leader(cluster: Cluster) -> None:
+async def expect_no_leader(cluster: ProcessCluster) -> None:
     await eventually("all servers answer", cluster.statuses)
     with trio.move_on_after(1.5):
         pytest.fail(f"server {await cluster.leader()} became the leader")
 
 
-def verify(cluster: Cluster, server: int) -> tuple[int, str]:
+def verify(cluster: ProcessCluster, server: int) -> tuple[int, str]:
     """Return the exit status and what the program says."""
     done = run_program("fs", "--servers", f"127.0.0.1:{cluster.port(server)}", "--timeout", 5, "verify")
     return done.returncode, done.stdout + done.stderr

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from tests.support.clusters import Cluster, Mount, eventually, noise
+from tests.support.clusters import Mount, ProcessCluster, eventually, noise
 from tests.support.line_client import change, connected
 
 MIB = 1 << 20
 NO_ROOM = b"ERR_INTERNAL not applied: no room on the disk"
 
 
-def on_small_disks(mount: Mount, cluster: Cluster, size_bytes: int) -> Cluster:
+def on_small_disks(mount: Mount, cluster: ProcessCluster, size_bytes: int) -> ProcessCluster:
     for server_id in cluster.ids:
         cluster.place(server_id).mkdir()
         mount(cluster.place(server_id), size_bytes)
     return cluster
 
 
-async def fill(cluster: Cluster, file_bytes: int) -> list[str]:
+async def fill(cluster: ProcessCluster, file_bytes: int) -> list[str]:
     """Write files until every server refuses changes, and return their names."""
     names: list[str] = []
     async with connected(cluster.port(1)) as client:
@@ -30,7 +30,7 @@ async def fill(cluster: Cluster, file_bytes: int) -> list[str]:
                 return names
 
 
-async def until_accepted(cluster: Cluster, content: bytes) -> None:
+async def until_accepted(cluster: ProcessCluster, content: bytes) -> None:
     async with connected(cluster.port(2)) as client:
 
         async def is_accepted() -> bool:

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import trio
 
-from tests.support.clusters import Cluster, program_command, program_environment
+from tests.support.clusters import ProcessCluster, program_command, program_environment
 
 
-async def fs(cluster: Cluster, *arguments: str | Path) -> bytes:
+async def fs(cluster: ProcessCluster, *arguments: str | Path) -> bytes:
     """Run ``bin/fs`` with all servers of a cluster and return its output."""
     servers = ",".join(f"127.0.0.1:{cluster.port(server_id)}" for server_id in cluster.ids)
     command = program_command("fs", "--servers", servers, *arguments)

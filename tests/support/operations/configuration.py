@@ -6,10 +6,10 @@ import json
 from pathlib import Path
 from typing import Any
 
-from tests.support.clusters import Cluster
+from tests.support.clusters import ProcessCluster
 
 
-def configure(cluster: Cluster, **settings: Any) -> None:
+def configure(cluster: ProcessCluster, **settings: Any) -> None:
     cluster.config_file.write_text(json.dumps(json.loads(cluster.config_file.read_text()) | settings))
 
 

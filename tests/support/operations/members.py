@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from tests.support.clusters import Cluster, run_program
+from tests.support.clusters import ProcessCluster, run_program
 
 
-def change(cluster: Cluster, servers: tuple[int, ...], *arguments: str) -> str:
+def change(cluster: ProcessCluster, servers: tuple[int, ...], *arguments: str) -> str:
     """Run ``bin/fs members`` and return what it says."""
     addresses = ",".join(f"127.0.0.1:{cluster.port(server)}" for server in servers)
     done = run_program("fs", "--servers", addresses, "members", *arguments)
@@ -15,7 +15,7 @@ def change(cluster: Cluster, servers: tuple[int, ...], *arguments: str) -> str:
     return done.stdout + done.stderr
 
 
-def voters_are(cluster: Cluster, server: int, *voters: int) -> Callable[[], Awaitable[bool]]:
+def voters_are(cluster: ProcessCluster, server: int, *voters: int) -> Callable[[], Awaitable[bool]]:
     async def look() -> bool:
         cluster.check_alive()
         status = await cluster.status(server)
@@ -26,5 +26,5 @@ def voters_are(cluster: Cluster, server: int, *voters: int) -> Callable[[], Awai
     return look
 
 
-def pairs(cluster: Cluster, *servers: int) -> list[str]:
+def pairs(cluster: ProcessCluster, *servers: int) -> list[str]:
     return [word for server in servers for word in (str(server), f"127.0.0.1:{cluster.port(server)}")]

@@ -5,22 +5,22 @@ from __future__ import annotations
 import sys
 
 from fileserver.model.versions import SUPPORTED_VERSION
-from tests.support.clusters import Cluster, eventually
+from tests.support.clusters import ProcessCluster, eventually
 
 NEW_REQUEST = b"touch new 0\r\n"
 """Needs the newest cluster version on servers that run `WITH_A_NEW_COMMAND`."""
 
 
-async def versions(cluster: Cluster, server_id: int) -> tuple[int, int]:
+async def versions(cluster: ProcessCluster, server_id: int) -> tuple[int, int]:
     status = await eventually("a status", lambda: cluster.status(server_id))
     return status["cluster_version"], status["supported_version"]
 
 
-async def has_risen(cluster: Cluster) -> bool:
+async def has_risen(cluster: ProcessCluster) -> bool:
     return all([await versions(cluster, each) == (SUPPORTED_VERSION,) * 2 for each in cluster.running])
 
 
-async def uses_version(cluster: Cluster, server_id: int, cluster_version: int) -> bool:
+async def uses_version(cluster: ProcessCluster, server_id: int, cluster_version: int) -> bool:
     return (await versions(cluster, server_id))[0] == cluster_version
 
 

@@ -8,7 +8,7 @@ from itertools import combinations, pairwise
 import attrs
 
 from statemachine.interface.options import Options
-from tests.stage2_statemachine.harness import MS, Cluster, Weather
+from tests.stage2_statemachine.harness import MS, RaftCluster, Weather
 
 OPTIONS = Options(
     heartbeat_us=75 * MS,
@@ -51,7 +51,7 @@ def links_of(dice: random.Random, members: list[int]) -> list[list[int]]:
     return dice.choice(shapes)
 
 
-def disturb(cluster: Cluster, dice: random.Random) -> None:
+def disturb(cluster: RaftCluster, dice: random.Random) -> None:
     """One step of the first phase."""
     members = list(cluster.disks)
     leader = cluster.leader
@@ -81,7 +81,7 @@ def disturb(cluster: Cluster, dice: random.Random) -> None:
         cluster.limit_memory(server, dice.choice([0, 0, 30, 300]))
 
 
-def work(cluster: Cluster, dice: random.Random, number: int) -> None:
+def work(cluster: RaftCluster, dice: random.Random, number: int) -> None:
     """Some submissions and reads, anywhere."""
     for server in cluster.disks:
         if dice.random() < (0.7 if cluster.servers.get(server) is cluster.leader else 0.1):
@@ -92,7 +92,7 @@ def work(cluster: Cluster, dice: random.Random, number: int) -> None:
             cluster.read(server)
 
 
-def recover(cluster: Cluster) -> None:
+def recover(cluster: RaftCluster) -> None:
     """The faults end, and everything goes well again."""
     cluster.weather = attrs.evolve(cluster.weather, delay_us=(1 * MS, 2 * MS), save_us=(0, 1 * MS), loss=0, repeats=0)
     cluster.weather = attrs.evolve(cluster.weather, damaged_snapshots=0, crashes_before_save=0)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from tests.stage3_raftnode.node.clusters import Cluster, Server, numbered
+from tests.stage3_raftnode.node.clusters import NodeCluster, Server, numbered
 
 LOG_BYTES = 2700
 
@@ -19,7 +19,9 @@ async def append_in_tens(server: Server, count: int, name: bytes) -> None:
         await server.append(*numbered(10, name, start))
 
 
-async def behind(cluster: Cluster, append: Callable[[Server, int, bytes], Awaitable[None]] = append_in_tens) -> Server:
+async def behind(
+    cluster: NodeCluster, append: Callable[[Server, int, bytes], Awaitable[None]] = append_in_tens
+) -> Server:
     """Return a disconnected follower that needs a snapshot, because the others have removed the entries."""
     leader = await cluster.wait_leader()
     follower = cluster.others(leader)[0]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fileserver.lab.torture.network.shapes import Link, Links
-from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster
+from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, SimulatedCluster
 
 SERVED_WITHIN_US = 6 * SECOND_US
 """A leader that can't lead any more steps down after 0.8 s, and an election or two take as long each."""
@@ -11,7 +11,7 @@ STAYS_US = REFUSES_US = 1_600 * MILLISECOND_US
 """Twice the longest election timeout."""
 
 
-def check_serves(cluster: Cluster) -> None:
+def check_serves(cluster: SimulatedCluster) -> None:
     """A leader acknowledges changes within a while; from then on there is no other, and no other term."""
     leader = cluster.wait_for_leader(within_us=SERVED_WITHIN_US)
     cluster.change(leader, within_us=SERVED_WITHIN_US)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tests.stage5_evidence.simulation.scenarios.cluster import Cluster
+from tests.stage5_evidence.simulation.scenarios.cluster import SimulatedCluster
 
 
-def log_bytes(cluster: Cluster, server: int) -> int:
+def log_bytes(cluster: SimulatedCluster, server: int) -> int:
     """The size of the entries that a server keeps, in memory and on disk alone."""
     log, storage = cluster.raft(server).log, cluster.simulation.servers[server].storage
     index, size = log.first_index, log.memory_bytes

@@ -13,7 +13,7 @@ import pytest
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.programs.mounts import CheckedProcess, Mount
 from fileserver.mount import interface
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, SimulatedCluster
 
 Work: TypeAlias = Callable[[], Awaitable[object]]
 NEW = os.O_RDWR | os.O_CREAT | os.O_TRUNC
@@ -253,7 +253,11 @@ class Situations:
 
 
 def play(
-    name: str, cluster: Cluster, situations: Callable[[Mount, Mount], object] = Situations, *, is_cached: bool = False
+    name: str,
+    cluster: SimulatedCluster,
+    situations: Callable[[Mount, Mount], object] = Situations,
+    *,
+    is_cached: bool = False,
 ) -> None:
     simulation = cluster.simulation
     cluster.wait_for_leader()

@@ -6,14 +6,14 @@ import attrs
 
 from fileserver.server.blobs.messages import AHEAD, Kind
 from raftnode.attachments import ApplicationMessage
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings, near
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster, near
 from tests.stage5_evidence.simulation.scenarios.requests import write
 
 SIZE = 140_000
 NEAR = Settings(link_quality=near, history_bytes=2_000)
 
 
-def roles(cluster: Cluster) -> list[int]:
+def roles(cluster: SimulatedCluster) -> list[int]:
     """Return the leader, and then the followers."""
     leader = cluster.wait_for_leader()
     for server in cluster.ids:
@@ -22,7 +22,7 @@ def roles(cluster: Cluster) -> list[int]:
     return [leader, *cluster.rng.sample(cluster.others(leader), len(cluster.ids) - 1)]
 
 
-def upload(cluster: Cluster, name: bytes = b"large"):
+def upload(cluster: SimulatedCluster, name: bytes = b"large"):
     return write(name, cluster.rng.randbytes(SIZE))
 
 
@@ -30,11 +30,11 @@ def is_content(message) -> bool:
     return isinstance(message, ApplicationMessage) and message.kind in (Kind.BLOCKS, Kind.PUSH, Kind.PUSHED, AHEAD)
 
 
-def blobs_of(cluster: Cluster, server: int) -> list[str]:
+def blobs_of(cluster: SimulatedCluster, server: int) -> list[str]:
     return cluster.server(server).blob_files.names()
 
 
-def fill_disk(cluster: Cluster, full: int) -> None:
+def fill_disk(cluster: SimulatedCluster, full: int) -> None:
     """Leave a server room for its log, but not for a blob. It keeps only one such blob in memory."""
     server = cluster.server(full)
     cluster.crash(full)
@@ -47,7 +47,7 @@ def fill_disk(cluster: Cluster, full: int) -> None:
 class Trickle:
     """Holds back all content, while the receivers see its first bytes arrive."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: SimulatedCluster) -> None:
         self.cluster = cluster
         self.held = []
         cluster.network.lets_pass = self.lets_pass

@@ -5,7 +5,7 @@ from __future__ import annotations
 from fileserver.lab.linearizability.checker import check
 from fileserver.lab.linearizability.search import Verdict
 from tests.stage5_evidence.simulation.scenarios.churn import clients
-from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, Cluster
+from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.histories import operations_of
 from tests.stage5_evidence.simulation.scenarios.requests import cas
 
@@ -15,7 +15,7 @@ SPEED_US = 33 * MILLISECOND_US
 """What a change may take on average, as the course has it: a third of a heartbeat's interval."""
 
 
-def puts_in_a_row(cluster: Cluster, count: int) -> None:
+def puts_in_a_row(cluster: SimulatedCluster, count: int) -> None:
     """Changes one after the other, each of the version that the one before it led to, at a server that doesn't lead."""
     leader = cluster.wait_for_leader()
     follower = cluster.rng.choice(cluster.others(leader))
@@ -27,7 +27,7 @@ def puts_in_a_row(cluster: Cluster, count: int) -> None:
     assert version == count + 1
 
 
-def check_history(cluster: Cluster) -> None:
+def check_history(cluster: SimulatedCluster) -> None:
     """What clients saw until all was over was linearizable, as the checker has it that knows of nothing else."""
     cluster.finish()
     assert (

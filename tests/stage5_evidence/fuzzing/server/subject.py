@@ -17,7 +17,7 @@ from tests.stage5_evidence.fuzzing.server import s3_grammar, s3_signing
 from tests.stage5_evidence.fuzzing.server.conversations import signed_in
 from tests.stage5_evidence.fuzzing.server.line_grammar import token_setting
 from tests.stage5_evidence.fuzzing.server.templates import KEYS, MAX_FILE_BYTES
-from tests.support.clusters import READY_SECONDS, Cluster, eventually
+from tests.support.clusters import READY_SECONDS, ProcessCluster, eventually
 from tests.support.programs import children
 
 SERVER: Final = 1
@@ -38,7 +38,7 @@ class Subject:
     """A server. Methods raise AssertionError if it doesn't work."""
 
     def __init__(self, directory: Path, *, has_users: bool) -> None:
-        self.cluster: Final = Cluster(
+        self.cluster: Final = ProcessCluster(
             directory,
             nodes=1,
             max_file_bytes=MAX_FILE_BYTES,

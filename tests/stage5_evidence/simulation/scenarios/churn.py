@@ -10,7 +10,7 @@ from tests.stage5_evidence.simulation.scenarios.cluster import (
     MILLISECOND_US,
     RAFT,
     SECOND_US,
-    Cluster,
+    SimulatedCluster,
 )
 from tests.stage5_evidence.simulation.scenarios.requests import append
 
@@ -36,7 +36,7 @@ SCARCE = attrs.evolve(RAFT, append_bytes_max=1, inflight_messages_max=1)
 """One entry in a message, and the next only when that was answered: leaders that crash leave logs of all kinds."""
 
 
-def ask_leaders(cluster: Cluster) -> int | None:
+def ask_leaders(cluster: SimulatedCluster) -> int | None:
     """Wait a moment for a leader, submit a change at every server that believes it leads, and return one of them."""
     limit_us = cluster.loop.now_us + SECOND_US
     while not any(cluster.server(server).is_leader for server in cluster.present) and cluster.loop.now_us < limit_us:
@@ -49,13 +49,13 @@ def ask_leaders(cluster: Cluster) -> int | None:
     return found
 
 
-def pause_a_moment(cluster: Cluster) -> None:
+def pause_a_moment(cluster: SimulatedCluster) -> None:
     """Let some time pass: mostly very little, sometimes more (as in the course's Figure 8 test)."""
     longest_us = 500 * MILLISECOND_US if cluster.rng.random() < 0.1 else 50 * MILLISECOND_US
     cluster.run_for(cluster.rng.randrange(longest_us))
 
 
-def churn(cluster: Cluster, rounds: int) -> None:
+def churn(cluster: SimulatedCluster, rounds: int) -> None:
     """Disconnect, connect, restart and crash random servers, but keep a majority or restore it soon."""
     rng = cluster.rng
     for _ in range(rounds):
@@ -71,7 +71,7 @@ def churn(cluster: Cluster, rounds: int) -> None:
         cluster.run_for(rng.randrange(100, 400) * MILLISECOND_US)
 
 
-def repartition(cluster: Cluster, rounds: int) -> None:
+def repartition(cluster: SimulatedCluster, rounds: int) -> None:
     """Split the servers at random into two groups, again and again."""
     for _ in range(rounds):
         first = {server for server in cluster.ids if cluster.rng.random() < 0.5}
@@ -80,7 +80,7 @@ def repartition(cluster: Cluster, rounds: int) -> None:
 
 
 def generic(
-    cluster: Cluster,
+    cluster: SimulatedCluster,
     *,
     crashes: bool = False,
     partitions: bool = False,
@@ -108,7 +108,7 @@ def generic(
     cluster.wait(lambda: consistency.changes_acknowledged > rounds, LEADER_WITHIN_US, "the clients served as well")
 
 
-def change_until_acknowledged(cluster: Cluster) -> None:
+def change_until_acknowledged(cluster: SimulatedCluster) -> None:
     """Make a change at any server. On a lossy network this may take several attempts."""
     for _ in range(10):
         ask = cluster.ask(cluster.rng.choice(cluster.up), append(b"rounds"), patience_us=5 * SECOND_US)

@@ -1,15 +1,15 @@
 """A simulated cluster that is controlled by a script: only its faults and its requests happen.
 
 Theory of operation
-    :class:`Cluster` wraps a :class:`~fileserver.lab.simulation.simulation.Simulation`: real servers on a simulated
-    network, disks and clocks. A scenario lets time pass (`run_for`, `wait`), cuts and repairs links, crashes, restarts
-    and pauses servers, sends requests, and looks at the state of servers. The simulation checks Raft's properties at
-    every step, and every reply, so a scenario asserts only what is particular to it.
+    :class:`SimulatedCluster` wraps a :class:`~fileserver.lab.simulation.simulation.Simulation`: real servers on a
+    simulated network, disks and clocks. A scenario lets time pass (`run_for`, `wait`), cuts and repairs links, crashes,
+    restarts and pauses servers, sends requests, and looks at the state of servers. The simulation checks Raft's
+    properties at every step, and every reply, so a scenario asserts only what is particular to it.
 
     `finish` ends all faults and checks that the cluster recovers (:mod:`fileserver.lab.simulation.recovery`).
 
 Invariants
-    The same seed and script give the same run, so scripts must draw all random numbers from `Cluster.rng`.
+    The same seed and script give the same run, so scripts must draw all random numbers from `SimulatedCluster.rng`.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ PATIENCE_US = 30 * SECOND_US
 LEADER_WITHIN_US = 10 * SECOND_US
 REPLY_WITHIN_US = 10 * SECOND_US
 LOOKS_EVERY_US = 5 * MILLISECOND_US
-"""How often `Cluster.wait` checks its condition."""
+"""How often `SimulatedCluster.wait` checks its condition."""
 
 RAFT = Options(heartbeat_us=100_000, election_timeout_us_min=400_000, election_timeout_us_max=800_000)
 NO_LOAD = Load(
@@ -114,7 +114,7 @@ class Settings:
 
 @attrs.define(slots=True)
 class Traffic:
-    """The messages between servers since `Cluster.count` was called."""
+    """The messages between servers since `SimulatedCluster.count` was called."""
 
     messages: Counter[type] = attrs.field(factory=Counter)
     """By kind."""
@@ -158,7 +158,7 @@ class ScriptedSimulation(Simulation):
     faults_class = _Hands
 
 
-class Cluster:
+class SimulatedCluster:
     """See the module's docstring. Servers are named by their ids, 1 to n."""
 
     def __init__(self, seed: int, settings: Settings, watcher: Watcher | None = None) -> None:

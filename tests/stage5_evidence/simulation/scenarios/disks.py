@@ -8,10 +8,10 @@ from raftnode.sessions.entries import encode_tick
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState, Stretch
-from tests.stage5_evidence.simulation.scenarios.cluster import Cluster
+from tests.stage5_evidence.simulation.scenarios.cluster import SimulatedCluster
 
 
-def lay_log(cluster: Cluster, server: int, terms: tuple[int, ...], current_term: int) -> None:
+def lay_log(cluster: SimulatedCluster, server: int, terms: tuple[int, ...], current_term: int) -> None:
     """Give a server that has never run entries of these terms, from index 1 on, saved by the product's own storage.
 
     The entries do nothing but tell the time; those of one index and term are the same on all servers.

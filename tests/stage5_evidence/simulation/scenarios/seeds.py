@@ -20,11 +20,11 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 from fileserver.lab.simulation.trace import Trace
-from tests.stage5_evidence.simulation.scenarios.cluster import Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import Settings, SimulatedCluster
 
 SEEDS = 2
 
-Script: TypeAlias = Callable[[Cluster], None]
+Script: TypeAlias = Callable[[SimulatedCluster], None]
 
 
 def seeds() -> range:
@@ -54,7 +54,7 @@ def _run(script: Script, settings: Settings, seed: int) -> int:
     # The previous simulation is full of reference cycles, and its disks hold many megabytes in a few objects. Python
     # schedules collections by the number of objects, so hundreds of finished simulations would pile up.
     gc.collect()
-    cluster = Cluster(seed, settings, Trace(_tell) if "SCENARIO_TRACE" in os.environ else None)
+    cluster = SimulatedCluster(seed, settings, Trace(_tell) if "SCENARIO_TRACE" in os.environ else None)
     try:
         cluster.begin()
         script(cluster)

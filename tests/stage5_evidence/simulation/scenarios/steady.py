@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import Ask, Want
 
 PATIENCE_US = SECOND_US
@@ -18,7 +18,7 @@ class Steady:
     """
 
     def __init__(
-        self, cluster: Cluster, servers: Sequence[int], want: Want, pause_us: int, *, reconnects: bool = False
+        self, cluster: SimulatedCluster, servers: Sequence[int], want: Want, pause_us: int, *, reconnects: bool = False
     ) -> None:
         """With ``reconnects``, each request comes on a new connection."""
         self.replies = 0

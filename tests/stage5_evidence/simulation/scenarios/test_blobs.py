@@ -1,4 +1,7 @@
-"""Catching up on large content, and repairing it. `Cluster.finish` checks that exactly the needed files are left."""
+"""Catching up on large content, and repairing it.
+
+`SimulatedCluster.finish` checks that exactly the needed files are left.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ import errno
 
 from raftnode.attachments import ApplicationMessage
 from raftnode.storage.simulated_disk import Call
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import delete, read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 
@@ -14,7 +17,7 @@ SIZE = 140_000
 SNAPSHOTS = Settings(snapshot_log_bytes=100_000, history_bytes=2_000)
 
 
-def write_large_files(cluster: Cluster, server: int) -> bytes:
+def write_large_files(cluster: SimulatedCluster, server: int) -> bytes:
     """Write so much that the file "0" is only in a blob, and return its content."""
     contents = [cluster.rng.randbytes(SIZE) for _ in range(5)]
     for number, content in enumerate(contents):
@@ -23,7 +26,7 @@ def write_large_files(cluster: Cluster, server: int) -> bytes:
     return contents[0]
 
 
-def leave_behind(cluster: Cluster) -> tuple[int, int]:
+def leave_behind(cluster: SimulatedCluster) -> tuple[int, int]:
     """Return the leader, and a server that is down and will need a snapshot."""
     leader = cluster.wait_for_leader()
     cluster.change(leader)
@@ -34,7 +37,7 @@ def leave_behind(cluster: Cluster) -> tuple[int, int]:
 
 
 @scenario(SNAPSHOTS)
-def test_a_leader_that_has_yet_to_apply_a_delete_again_reports_no_damage(cluster: Cluster) -> None:
+def test_a_leader_that_has_yet_to_apply_a_delete_again_reports_no_damage(cluster: SimulatedCluster) -> None:
     """In most seeds its snapshot names the deleted content, and it commits nothing before that is installed."""
     leader, behind = leave_behind(cluster)
     files = cluster.server(leader).blob_files
@@ -47,7 +50,7 @@ def test_a_leader_that_has_yet_to_apply_a_delete_again_reports_no_damage(cluster
 
 
 @scenario(SNAPSHOTS)
-def test_catching_up_goes_on_soon_after_many_lost_requests(cluster: Cluster) -> None:
+def test_catching_up_goes_on_soon_after_many_lost_requests(cluster: SimulatedCluster) -> None:
     _, behind = leave_behind(cluster)
     cluster.network.lets_pass = lambda _sender, _to, message: not isinstance(message, ApplicationMessage)
     cluster.restart(behind)
@@ -58,7 +61,7 @@ def test_catching_up_goes_on_soon_after_many_lost_requests(cluster: Cluster) -> 
 
 
 @scenario(Settings(servers=1, snapshot_log_bytes=100_000))
-def test_a_single_server_gets_over_a_failed_read(cluster: Cluster) -> None:
+def test_a_single_server_gets_over_a_failed_read(cluster: SimulatedCluster) -> None:
     server = cluster.server(only := cluster.wait_for_leader())
     content = write_large_files(cluster, only)
     server.blob_files.note_harm(min(server.store.sealer.table.ids()))
@@ -70,7 +73,9 @@ def test_a_single_server_gets_over_a_failed_read(cluster: Cluster) -> None:
 
 
 @scenario(SNAPSHOTS)
-def test_what_was_fetched_for_an_earlier_snapshot_is_removed_if_it_is_deleted_meanwhile(cluster: Cluster) -> None:
+def test_what_was_fetched_for_an_earlier_snapshot_is_removed_if_it_is_deleted_meanwhile(
+    cluster: SimulatedCluster,
+) -> None:
     leader, behind = leave_behind(cluster)
     files = cluster.server(behind).blob_files
     cluster.restart(behind)

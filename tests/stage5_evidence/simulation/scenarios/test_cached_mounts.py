@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from fileserver.lab.simulation.programs.mounts import PROMPT_SECONDS, TRUST_SECONDS, Mount
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings, near
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster, near
 from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds
 from tests.support.simulation.mounts import FLOCK, NEW, Process, Work, play
 
@@ -19,7 +19,7 @@ EDIT = os.O_RDWR | os.O_CREAT
 class Caches:
     """Each public method is a situation. It runs in the process `me`."""
 
-    def __init__(self, cluster: Cluster, here: Mount, there: Mount) -> None:
+    def __init__(self, cluster: SimulatedCluster, here: Mount, there: Mount) -> None:
         self.cluster = cluster
         self.me, self.neighbour, self.remote = Process(here, 1), Process(here, 2), Process(there, 1)
 

@@ -7,7 +7,7 @@ make a file expire early, whoever is killed or leads next.
 from __future__ import annotations
 
 from statemachine.interface.messages import AppendEntries, RequestVote
-from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 
@@ -17,7 +17,7 @@ EXPTIME = 30
 SOON_US = SECOND_US
 
 
-def set_clocks_apart(cluster: Cluster, ahead_count: int) -> list[int]:
+def set_clocks_apart(cluster: SimulatedCluster, ahead_count: int) -> list[int]:
     """So many servers have counted on for a minute, in which the others were down; gives them.
 
     The others run again by now, and don't hear them.
@@ -35,14 +35,14 @@ def set_clocks_apart(cluster: Cluster, ahead_count: int) -> list[int]:
     return ahead
 
 
-def check_file(cluster: Cluster, server: int) -> None:
+def check_file(cluster: SimulatedCluster, server: int) -> None:
     """It has just been written, and is there for half a minute."""
     (reply,) = cluster.get(server, read(b"f"))
     assert reply.word == b"CONTENTS", f"expired early: {reply.line!r}"
 
 
 @scenario(FIVE)
-def test_a_clock_that_was_ahead_isnt_taken_up_again_by_who_is_killed(cluster: Cluster) -> None:
+def test_a_clock_that_was_ahead_isnt_taken_up_again_by_who_is_killed(cluster: SimulatedCluster) -> None:
     """It was corrected in memory, and the reading on disk was the earlier one still."""
     ahead = set_clocks_apart(cluster, 2)
     second = cluster.wait_for_leader(cluster.others(*ahead))
@@ -62,7 +62,7 @@ def test_a_clock_that_was_ahead_isnt_taken_up_again_by_who_is_killed(cluster: Cl
 
 
 @scenario(FIVE)
-def test_who_lags_doesnt_pass_on_a_clock_that_is_ahead(cluster: Cluster) -> None:
+def test_who_lags_doesnt_pass_on_a_clock_that_is_ahead(cluster: SimulatedCluster) -> None:
     """It has heard of the new leader and has none of its entries, asks for votes, and then others do."""
     (ahead,) = set_clocks_apart(cluster, 1)
     majority = cluster.others(ahead)

@@ -7,7 +7,13 @@ from __future__ import annotations
 
 import attrs
 
-from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings, contents_of
+from tests.stage5_evidence.simulation.scenarios.cluster import (
+    MILLISECOND_US,
+    SECOND_US,
+    Settings,
+    SimulatedCluster,
+    contents_of,
+)
 from tests.stage5_evidence.simulation.scenarios.requests import Ask, Want, append, cas, delete, read, stat, touch, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 
@@ -17,7 +23,7 @@ BACKS_OFF_US = 1_600 * MILLISECOND_US
 
 
 @scenario(FIVE)
-def test_basic_sequence(cluster: Cluster) -> None:
+def test_basic_sequence(cluster: SimulatedCluster) -> None:
     """Read, write, read, cas with right and wrong versions, delete: each through any server."""
     cluster.wait_for_leader()
 
@@ -43,7 +49,7 @@ def test_basic_sequence(cluster: Cluster) -> None:
 
 
 @scenario(FIVE)
-def test_binary_contents(cluster: Cluster) -> None:
+def test_binary_contents(cluster: SimulatedCluster) -> None:
     """A content is any bytes: ends of lines, other requests, zeros."""
     cluster.wait_for_leader()
     contents = [
@@ -61,7 +67,7 @@ def test_binary_contents(cluster: Cluster) -> None:
 
 
 @scenario(FIVE)
-def test_chunks(cluster: Cluster) -> None:
+def test_chunks(cluster: SimulatedCluster) -> None:
     """Requests come in many pieces, cut anywhere, down to single bytes; other clients are served meanwhile."""
     cluster.wait_for_leader()
     server = cluster.rng.choice(cluster.ids)
@@ -76,7 +82,7 @@ def test_chunks(cluster: Cluster) -> None:
 
 
 @scenario(FIVE)
-def test_batch(cluster: Cluster) -> None:
+def test_batch(cluster: SimulatedCluster) -> None:
     """Many requests in one piece are answered in order, each seeing what those before it did."""
     cluster.wait_for_leader()
     count = 20
@@ -89,7 +95,7 @@ def test_batch(cluster: Cluster) -> None:
 
 
 @scenario(FIVE)
-def test_timers(cluster: Cluster) -> None:
+def test_timers(cluster: SimulatedCluster) -> None:
     """Files expire when they should; a later write, a touch or a delete changes that; each expiry has a version."""
     cluster.wait_for_leader()
     one, other = cluster.rng.sample(cluster.ids, 2)
@@ -111,7 +117,7 @@ def test_timers(cluster: Cluster) -> None:
 
 
 @scenario(FIVE)
-def test_500_clients_write_10_times_each(cluster: Cluster) -> None:
+def test_500_clients_write_10_times_each(cluster: SimulatedCluster) -> None:
     """500 clients of all servers write one file, 10 times each, in one stream each: 5,000 versions without a gap."""
     cluster.wait_for_leader()
     asks = [cluster.ask(cluster.ids[number % 5], *[write(b"crowd")] * 10) for number in range(500)]
@@ -132,7 +138,7 @@ class Swapper:
     is left of its ten in a row, each from the version that the one before it should lead to.
     """
 
-    cluster: Cluster
+    cluster: SimulatedCluster
     server: int
     version: int
     won: list[int] = attrs.field(factory=list)
@@ -160,7 +166,7 @@ class Swapper:
 
 
 @scenario()
-def test_100_clients_cas_until_each_has_succeeded_10_times(cluster: Cluster) -> None:
+def test_100_clients_cas_until_each_has_succeeded_10_times(cluster: SimulatedCluster) -> None:
     """Every success has a version of its own; of what was refused nothing was carried out."""
     cluster.wait_for_leader()
     start = cluster.change(cluster.ids[0], write(b"contended"))
@@ -174,7 +180,7 @@ def test_100_clients_cas_until_each_has_succeeded_10_times(cluster: Cluster) -> 
 
 
 @scenario(FIVE)
-def test_the_leader_is_killed_and_the_file_is_still_there(cluster: Cluster) -> None:
+def test_the_leader_is_killed_and_the_file_is_still_there(cluster: SimulatedCluster) -> None:
     """Through every server that is left, and with the next leader killed as well; the killed ones have it, too."""
     version = cluster.change(cluster.wait_for_leader(), write(b"still-there", b"yes"))
     killed = []

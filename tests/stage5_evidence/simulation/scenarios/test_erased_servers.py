@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from fileserver.model.commands import Truncate
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings, near
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster, near
 from tests.stage5_evidence.simulation.scenarios.requests import write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 
 PATIENT = Settings(link_quality=near, request_timeout_us=15 * SECOND_US)
 
 
-def erase_and_cut_off(cluster: Cluster) -> int:
+def erase_and_cut_off(cluster: SimulatedCluster) -> int:
     """Write the file ``old``, and return a follower that has lost its disk since."""
     erased = cluster.others(cluster.wait_for_leader())[0]
     cluster.run_for(SECOND_US)
@@ -24,13 +24,13 @@ def erase_and_cut_off(cluster: Cluster) -> int:
 
 
 @scenario(PATIENT)
-def test_a_newer_command_is_not_called_malformed(cluster: Cluster) -> None:
+def test_a_newer_command_is_not_called_malformed(cluster: SimulatedCluster) -> None:
     (reply,) = cluster.get(erase_and_cut_off(cluster), Truncate(b"old", 1, 1000), within_us=20 * SECOND_US)
     assert reply.line.startswith(b"ERR_INTERNAL not applied")
 
 
 @scenario(PATIENT)
-def test_a_write_that_has_waited_gets_a_date_of_its_own(cluster: Cluster) -> None:
+def test_a_write_that_has_waited_gets_a_date_of_its_own(cluster: SimulatedCluster) -> None:
     erased = erase_and_cut_off(cluster)
     ask = cluster.ask(erased, write(b"new"))
     cluster.run_for(SECOND_US)

@@ -7,7 +7,7 @@ from random import Random
 from fileserver.host.http.probes import why_unhealthy
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.status import ServerStatus
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 
@@ -17,7 +17,7 @@ CONTENT_BYTES = PIECE_BYTES
 
 
 @scenario(Settings(request_timeout_us=15 * SECOND_US))
-def test_a_server_that_was_left_behind_says_so_at_once(cluster: Cluster) -> None:
+def test_a_server_that_was_left_behind_says_so_at_once(cluster: SimulatedCluster) -> None:
     """Its clients would get no answer, and an outcome that nobody knows, each time after a long wait."""
     leader = cluster.wait_for_leader()
     full = cluster.rng.choice(cluster.others(leader))

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 
 
-def another_server_leads_within_seconds(cluster: Cluster) -> None:
+def another_server_leads_within_seconds(cluster: SimulatedCluster) -> None:
     hanging = cluster.wait_for_leader()
     other = cluster.rng.choice(cluster.others(hanging))
     disk = cluster.server(hanging).disk
@@ -22,10 +22,10 @@ def another_server_leads_within_seconds(cluster: Cluster) -> None:
 
 
 @scenario(Settings(servers=5, request_timeout_us=60 * SECOND_US))
-def test_another_server_leads_while_the_whole_server_waits(cluster: Cluster) -> None:
+def test_another_server_leads_while_the_whole_server_waits(cluster: SimulatedCluster) -> None:
     another_server_leads_within_seconds(cluster)
 
 
 @scenario(Settings(servers=5, request_timeout_us=60 * SECOND_US, in_place_bytes_max=0))
-def test_another_server_leads_though_heartbeats_would_go_on(cluster: Cluster) -> None:
+def test_another_server_leads_though_heartbeats_would_go_on(cluster: SimulatedCluster) -> None:
     another_server_leads_within_seconds(cluster)

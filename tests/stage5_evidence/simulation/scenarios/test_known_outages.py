@@ -12,7 +12,7 @@
 from __future__ import annotations
 
 from fileserver.lab.torture.network.shapes import Shape, cut_links
-from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 from tests.support.simulation.availability import SERVED_WITHIN_US, check_serves, renamed
@@ -20,7 +20,7 @@ from tests.support.simulation.availability import SERVED_WITHIN_US, check_serves
 FIVE = Settings(servers=5)
 
 
-def set_up(cluster: Cluster) -> int:
+def set_up(cluster: SimulatedCluster) -> int:
     """A leader, and a change that all have; gives the leader."""
     leader = cluster.wait_for_leader()
     cluster.change(leader)
@@ -29,7 +29,7 @@ def set_up(cluster: Cluster) -> int:
 
 
 @scenario()
-def test_cloudflare_2020_a_half_broken_switch(cluster: Cluster) -> None:
+def test_cloudflare_2020_a_half_broken_switch(cluster: SimulatedCluster) -> None:
     """The server that doesn't hear the leader deposes nobody, and the other two serve on.
 
     If the leader relied on the deaf server, changes wait for the next heartbeat, which goes to everyone.
@@ -50,7 +50,7 @@ def test_cloudflare_2020_a_half_broken_switch(cluster: Cluster) -> None:
 
 
 @scenario()
-def test_cloudflare_2020_a_switch_that_comes_and_goes(cluster: Cluster) -> None:
+def test_cloudflare_2020_a_switch_that_comes_and_goes(cluster: SimulatedCluster) -> None:
     """So it is when the links come and go, at times about as long as election timeouts."""
     leader = set_up(cluster)
     term = cluster.raft(leader).current_term
@@ -63,7 +63,7 @@ def test_cloudflare_2020_a_switch_that_comes_and_goes(cluster: Cluster) -> None:
 
 
 @scenario(FIVE)
-def test_quorum_loss(cluster: Cluster) -> None:
+def test_quorum_loss(cluster: SimulatedCluster) -> None:
     """Everybody hears one server only, which isn't the leader: that one takes over, though it heard the old leader."""
     leader = set_up(cluster)
     hub, *leaves = cluster.rng.sample(cluster.others(leader), 4)
@@ -73,7 +73,7 @@ def test_quorum_loss(cluster: Cluster) -> None:
 
 
 @scenario(FIVE)
-def test_constrained_election(cluster: Cluster) -> None:
+def test_constrained_election(cluster: SimulatedCluster) -> None:
     """As quorum-loss, but the hub's log is behind: Raft can't elect it (and doesn't), and nothing is lost.
 
     What is acknowledged is on a majority; of that majority nobody hears one any more. When one more link is mended,
@@ -98,7 +98,7 @@ def test_constrained_election(cluster: Cluster) -> None:
 
 
 @scenario()
-def test_chained(cluster: Cluster) -> None:
+def test_chained(cluster: SimulatedCluster) -> None:
     """Three servers in a chain, the leader at its end: the other end doesn't take turns with it."""
     leader = set_up(cluster)
     middle, end = cluster.rng.sample(cluster.others(leader), 2)
@@ -112,7 +112,7 @@ def test_chained(cluster: Cluster) -> None:
 
 
 @scenario(FIVE)
-def test_a_deaf_leader(cluster: Cluster) -> None:
+def test_a_deaf_leader(cluster: SimulatedCluster) -> None:
     """A leader that hears nobody steps down, though all hear it: they elect another within a few seconds."""
     leader = set_up(cluster)
     cluster.cut_exactly((server, leader) for server in cluster.others(leader))
@@ -124,7 +124,7 @@ def test_a_deaf_leader(cluster: Cluster) -> None:
 
 
 @scenario(FIVE)
-def test_a_mute_leader(cluster: Cluster) -> None:
+def test_a_mute_leader(cluster: SimulatedCluster) -> None:
     """A leader that nobody hears is replaced, and follows the next one that it hears."""
     leader = set_up(cluster)
     cluster.cut_exactly((leader, server) for server in cluster.others(leader))
@@ -139,7 +139,7 @@ def test_a_mute_leader(cluster: Cluster) -> None:
 
 
 @scenario(FIVE)
-def test_a_cut_off_server_brings_no_new_term_back(cluster: Cluster) -> None:
+def test_a_cut_off_server_brings_no_new_term_back(cluster: SimulatedCluster) -> None:
     """A server that was cut off for long doesn't disturb the cluster when it returns."""
     leader = set_up(cluster)
     term = cluster.raft(leader).current_term
@@ -154,7 +154,7 @@ def test_a_cut_off_server_brings_no_new_term_back(cluster: Cluster) -> None:
 
 
 @scenario(FIVE)
-def test_a_paused_leader_shows_nothing_old(cluster: Cluster) -> None:
+def test_a_paused_leader_shows_nothing_old(cluster: SimulatedCluster) -> None:
     """What it is asked while it stands still it answers with what its successor has changed meanwhile."""
     leader = set_up(cluster)
     cluster.pause(leader, 3 * SECOND_US)

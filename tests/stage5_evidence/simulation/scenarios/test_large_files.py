@@ -7,7 +7,14 @@ from collections.abc import Callable
 import pytest
 
 from fileserver.lab.simulation.cluster.network import LinkQuality
-from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, RAFT, SECOND_US, Cluster, Settings, near
+from tests.stage5_evidence.simulation.scenarios.cluster import (
+    MILLISECOND_US,
+    RAFT,
+    SECOND_US,
+    Settings,
+    SimulatedCluster,
+    near,
+)
 from tests.stage5_evidence.simulation.scenarios.requests import Want, read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 from tests.stage5_evidence.simulation.scenarios.steady import Steady
@@ -17,7 +24,7 @@ PIPELINED = 600
 DISTANCE_US = 50 * MILLISECOND_US
 
 
-def upload_us(cluster: Cluster, server: int, meanwhile: Callable[[], object] = lambda: None) -> int:
+def upload_us(cluster: SimulatedCluster, server: int, meanwhile: Callable[[], object] = lambda: None) -> int:
     """Write a large file; return how long that takes."""
     begun_us = cluster.loop.now_us
     content = b"%d" % begun_us + bytes((PIECES - 1) * 128 * 1024)
@@ -28,13 +35,13 @@ def upload_us(cluster: Cluster, server: int, meanwhile: Callable[[], object] = l
     return cluster.loop.now_us - begun_us
 
 
-def throttled(cluster: Cluster) -> int:
+def throttled(cluster: SimulatedCluster) -> int:
     """Return how often a server has had to wait with a throttled client."""
     return cluster.simulation.environment.events["throttled"]
 
 
 @scenario(Settings(link_quality=near))
-def test_a_client_that_is_alone_is_never_throttled(cluster: Cluster) -> None:
+def test_a_client_that_is_alone_is_never_throttled(cluster: SimulatedCluster) -> None:
     server = cluster.rng.choice((leader := cluster.wait_for_leader(), *cluster.others(leader)))
     cluster.change(server)
     upload_us(cluster, server)
@@ -46,7 +53,7 @@ def test_a_client_that_is_alone_is_never_throttled(cluster: Cluster) -> None:
 @pytest.mark.parametrize("reconnects", [False, True], ids=["lasting connections", "a connection for each request"])
 def test_a_large_file_and_small_requests_take_turns(want: Want, reconnects: bool) -> None:
     @scenario(Settings(link_quality=near))
-    def run(cluster: Cluster) -> None:
+    def run(cluster: SimulatedCluster) -> None:
         server = cluster.wait_for_leader()
         cluster.change(server, write(b"small"))
         others = Steady(cluster, [server] * 5, want, MILLISECOND_US, reconnects=reconnects)
@@ -64,7 +71,7 @@ def test_a_large_file_and_small_requests_take_turns(want: Want, reconnects: bool
 
 
 @scenario(Settings(link_quality=near))
-def test_a_long_pipeline_and_small_requests_take_turns(cluster: Cluster) -> None:
+def test_a_long_pipeline_and_small_requests_take_turns(cluster: SimulatedCluster) -> None:
     server = cluster.wait_for_leader()
     others = Steady(cluster, [server] * 10, write(b"small"), MILLISECOND_US)
     cluster.wait(lambda: others.replies > 30, SECOND_US, "the others are served")
@@ -75,7 +82,7 @@ def test_a_long_pipeline_and_small_requests_take_turns(cluster: Cluster) -> None
 
 
 @scenario(Settings(link_quality=near))
-def test_a_single_request_hardly_delays_a_large_file(cluster: Cluster) -> None:
+def test_a_single_request_hardly_delays_a_large_file(cluster: SimulatedCluster) -> None:
     """In particular, the file doesn't wait for the next heartbeat."""
     leader = cluster.wait_for_leader()
     server = cluster.rng.choice((leader, *cluster.others(leader)))
@@ -84,7 +91,7 @@ def test_a_single_request_hardly_delays_a_large_file(cluster: Cluster) -> None:
 
 
 @scenario(Settings(link_quality=lambda _rng: LinkQuality(delay_us_min=DISTANCE_US, delay_us_max=DISTANCE_US)))
-def test_pieces_for_a_distant_leader_do_not_wait_for_each_other(cluster: Cluster) -> None:
+def test_pieces_for_a_distant_leader_do_not_wait_for_each_other(cluster: SimulatedCluster) -> None:
     """A promise and the proposal take two round trips each, and bringing a blob to a majority takes four."""
     server = cluster.others(cluster.wait_for_leader())[0]
     cluster.change(server)

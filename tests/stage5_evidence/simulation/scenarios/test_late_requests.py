@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftnode.network.proposals import Proposals, Propose
 from raftnode.sessions.proposer import OPENS_SESSION
-from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import Ask, append, read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 
@@ -12,7 +12,7 @@ PIECE_BYTES = 128 << 10
 """Big contents go into the log by pieces of this size."""
 
 
-def restarted_follower(cluster: Cluster) -> tuple[int, int, Proposals]:
+def restarted_follower(cluster: SimulatedCluster) -> tuple[int, int, Proposals]:
     """The leader, a follower that has been restarted, and how its run before that asked for a session."""
     leader = cluster.wait_for_leader()
     follower = cluster.rng.choice(cluster.others(leader))
@@ -27,7 +27,7 @@ def restarted_follower(cluster: Cluster) -> tuple[int, int, Proposals]:
 
 
 @scenario(Settings(servers=3))
-def test_a_big_write_is_whole_though_an_old_request_for_a_session_comes(cluster: Cluster) -> None:
+def test_a_big_write_is_whole_though_an_old_request_for_a_session_comes(cluster: SimulatedCluster) -> None:
     leader, follower, request = restarted_follower(cluster)
     content = b"".join(b"%015d\n" % number for number in range(40 * PIECE_BYTES // 16))
     writing = cluster.ask(follower, write(b"big", content))
@@ -40,7 +40,7 @@ def test_a_big_write_is_whole_though_an_old_request_for_a_session_comes(cluster:
 
 
 @scenario(Settings(servers=3, snapshot_log_bytes=20_000))
-def test_a_change_is_made_once_though_an_old_request_for_a_session_comes(cluster: Cluster) -> None:
+def test_a_change_is_made_once_though_an_old_request_for_a_session_comes(cluster: SimulatedCluster) -> None:
     """Its server doesn't see it applied, but a snapshot that has it."""
     leader, follower, request = restarted_follower(cluster)
     cluster.network.lets_pass = lambda _sender, receiver, _message: receiver != follower
@@ -56,7 +56,7 @@ def test_a_change_is_made_once_though_an_old_request_for_a_session_comes(cluster
 
 
 @scenario(Settings(servers=3, request_timeout_us=2 * SECOND_US))
-def test_what_was_given_up_long_ago_replaces_nothing_new(cluster: Cluster) -> None:
+def test_what_was_given_up_long_ago_replaces_nothing_new(cluster: SimulatedCluster) -> None:
     """Its server was cut off as it proposed it, and finds the others again much later."""
     follower = cluster.rng.choice(cluster.others(cluster.wait_for_leader()))
     cluster.change(follower, write(b"f"))
@@ -73,7 +73,7 @@ def test_what_was_given_up_long_ago_replaces_nothing_new(cluster: Cluster) -> No
 
 
 @scenario(Settings(servers=3, request_timeout_us=2 * SECOND_US))
-def test_nor_does_a_big_content_or_what_an_earlier_leader_kept_to_itself(cluster: Cluster) -> None:
+def test_nor_does_a_big_content_or_what_an_earlier_leader_kept_to_itself(cluster: SimulatedCluster) -> None:
     leader = cluster.wait_for_leader()
     cluster.change(leader, write(b"f"))
     cluster.disconnect(leader)
@@ -94,7 +94,7 @@ def test_nor_does_a_big_content_or_what_an_earlier_leader_kept_to_itself(cluster
     assert b"old" * 100 not in kept, "pieces are kept for nothing"
 
 
-def stand_still(cluster: Cluster, *, with_clock: bool) -> None:
+def stand_still(cluster: SimulatedCluster, *, with_clock: bool) -> None:
     """Pause a server that has requests. Their clients give up and write elsewhere, which must last."""
     server = cluster.rng.choice(cluster.ids)
     cluster.wait_for_leader()
@@ -121,17 +121,17 @@ def stand_still(cluster: Cluster, *, with_clock: bool) -> None:
 
 
 @scenario(Settings(servers=3, request_timeout_us=2 * SECOND_US))
-def test_a_server_that_stood_still_does_not_come_out_with_what_was_asked_of_it(cluster: Cluster) -> None:
+def test_a_server_that_stood_still_does_not_come_out_with_what_was_asked_of_it(cluster: SimulatedCluster) -> None:
     stand_still(cluster, with_clock=False)
 
 
 @scenario(Settings(servers=3, request_timeout_us=2 * SECOND_US))
-def test_nor_does_one_whose_clock_stood_still_too(cluster: Cluster) -> None:
+def test_nor_does_one_whose_clock_stood_still_too(cluster: SimulatedCluster) -> None:
     """As in a virtual machine that was paused."""
     stand_still(cluster, with_clock=True)
 
 
 @scenario(Settings(servers=3))
-def test_nor_does_one_that_would_propose_them_again_before_they_time_out(cluster: Cluster) -> None:
+def test_nor_does_one_that_would_propose_them_again_before_they_time_out(cluster: SimulatedCluster) -> None:
     """The heartbeats that have waited for it tell it the time in small steps."""
     stand_still(cluster, with_clock=True)

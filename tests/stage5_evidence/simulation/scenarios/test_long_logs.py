@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from fileserver.host.http.probes import why_unhealthy
 from fileserver.model.status import ServerStatus
-from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.disks import lay_log
 from tests.stage5_evidence.simulation.scenarios.requests import read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
@@ -14,7 +14,7 @@ WHY = "this server is still catching up with the log"
 
 
 @scenario(Settings(request_timeout_us=3 * SECOND_US, starts=False))
-def test_a_server_that_applies_a_long_log_says_so(cluster: Cluster) -> None:
+def test_a_server_that_applies_a_long_log_says_so(cluster: SimulatedCluster) -> None:
     """Clients and health checks are told the reason, rather than that there is no majority."""
     cluster.run_for(SECOND_US)  # No log is from the future.
     for server in cluster.ids:

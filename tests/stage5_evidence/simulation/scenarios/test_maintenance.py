@@ -10,7 +10,7 @@ from fileserver.config import Address
 from fileserver.model.problems import HUNG_DISK_SECONDS, problems_of
 from fileserver.model.status import MemberStatus, ServerStatus
 from raftnode.disk_tasks.disk_timer import DiskTimer
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import write
 from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds
 
@@ -19,7 +19,7 @@ ROUNDS = 3
 IN_THREADS = Settings(in_place_bytes_max=0)
 
 
-def survey(cluster: Cluster) -> list[Row]:
+def survey(cluster: SimulatedCluster) -> list[Row]:
     rows = []
     for server_id in cluster.ids:
         server = cluster.server(server_id)
@@ -29,7 +29,7 @@ def survey(cluster: Cluster) -> list[Row]:
     return rows
 
 
-def is_approved(cluster: Cluster, *without: int) -> bool:
+def is_approved(cluster: SimulatedCluster, *without: int) -> bool:
     goal_index = verdict.goal_index_of(survey(cluster))
     # Clients keep writing. New entries tell even a follower with a hung disk what is committed.
     cluster.ask(cluster.leader() or cluster.up[0], write(b"file"))
@@ -37,13 +37,13 @@ def is_approved(cluster: Cluster, *without: int) -> bool:
     return not verdict.judge(survey(cluster), goal_index, without).obstacles
 
 
-def set_flush_time(cluster: Cluster, servers: list[int], duration_us: int) -> None:
+def set_flush_time(cluster: SimulatedCluster, servers: list[int], duration_us: int) -> None:
     for server in servers:
         disk = cluster.server(server).disk
         disk.flush_us_min = disk.flush_us_max = duration_us
 
 
-def check_reports(cluster: Cluster, hung: list[int]) -> None:
+def check_reports(cluster: SimulatedCluster, hung: list[int]) -> None:
     for row in survey(cluster):
         if row.answers:
             raft = cluster.raft(row.server_id)
@@ -54,7 +54,7 @@ def check_reports(cluster: Cluster, hung: list[int]) -> None:
                 assert is_reported, "a hung disk isn't reported"
 
 
-def stop_dispensable_servers(cluster: Cluster, hung: list[int]) -> None:
+def stop_dispensable_servers(cluster: SimulatedCluster, hung: list[int]) -> None:
     candidates = cluster.rng.sample(cluster.up, len(cluster.up))
     candidates.sort(key=lambda server: server in hung)  # Stopping a hung server first would hide a wrong verdict.
     for server in candidates:
@@ -66,7 +66,7 @@ def stop_dispensable_servers(cluster: Cluster, hung: list[int]) -> None:
             assert ask.replies[0].word == b"OK", "a write after an approved stop"
 
 
-def maintain(cluster: Cluster) -> None:
+def maintain(cluster: SimulatedCluster) -> None:
     rng = cluster.rng
     for _ in range(ROUNDS):
         cluster.run_for(3 * SECOND_US)

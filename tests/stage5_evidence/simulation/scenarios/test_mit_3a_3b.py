@@ -8,7 +8,7 @@ from __future__ import annotations
 from random import Random
 
 from statemachine.interface.messages import AppendEntries, AppendEntriesResult, InstallSnapshot, ReadIndex, RequestVote
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 
@@ -24,7 +24,7 @@ CALLS = (AppendEntries, RequestVote, InstallSnapshot, ReadIndex)
 
 
 @scenario(THREE, mit="TestInitialElection3A")
-def test_initial_election_3a(cluster: Cluster) -> None:
+def test_initial_election_3a(cluster: SimulatedCluster) -> None:
     """One leader; terms agree; nothing changes for two seconds without failures."""
     leader = cluster.wait_for_leader()
     terms = {cluster.raft(server).current_term for server in cluster.ids}
@@ -36,7 +36,7 @@ def test_initial_election_3a(cluster: Cluster) -> None:
 
 
 @scenario(THREE, mit="TestReElection3A")
-def test_re_election_3a(cluster: Cluster) -> None:
+def test_re_election_3a(cluster: SimulatedCluster) -> None:
     """A new leader after the old one is cut off, which comes back quietly; none without a quorum, one with it."""
     first = cluster.wait_for_leader()
     cluster.disconnect(first)
@@ -63,7 +63,7 @@ def test_re_election_3a(cluster: Cluster) -> None:
 
 
 @scenario(SEVEN, mit="TestManyElections3A")
-def test_many_elections_3a(cluster: Cluster) -> None:
+def test_many_elections_3a(cluster: SimulatedCluster) -> None:
     """Ten rounds in which three random servers are cut off: the other four always have a leader."""
     cluster.wait_for_leader()
     for _ in range(10):
@@ -78,7 +78,7 @@ def test_many_elections_3a(cluster: Cluster) -> None:
 
 
 @scenario(THREE, mit="TestBasicAgree3B")
-def test_basic_agree_3b(cluster: Cluster) -> None:
+def test_basic_agree_3b(cluster: SimulatedCluster) -> None:
     """Three changes get the versions 1 to 3 on all servers, and nothing is there before they were asked for."""
     leader = cluster.wait_for_leader()
     for version in (1, 2, 3):
@@ -88,7 +88,7 @@ def test_basic_agree_3b(cluster: Cluster) -> None:
 
 
 @scenario(THREE, mit="TestRPCBytes3B")
-def test_rpc_bytes_3b(cluster: Cluster) -> None:
+def test_rpc_bytes_3b(cluster: SimulatedCluster) -> None:
     """Each command of 5 kB goes to each follower once, and little else goes."""
     leader = cluster.wait_for_leader()
     cluster.change(leader)
@@ -114,7 +114,7 @@ def test_rpc_bytes_3b(cluster: Cluster) -> None:
 
 
 @scenario(THREE, mit="TestFollowerFailure3B")
-def test_follower_failure_3b(cluster: Cluster) -> None:
+def test_follower_failure_3b(cluster: SimulatedCluster) -> None:
     """With one follower lost changes go on; with both lost none is made."""
     leader = cluster.wait_for_leader()
     cluster.change(leader)
@@ -130,7 +130,7 @@ def test_follower_failure_3b(cluster: Cluster) -> None:
 
 
 @scenario(THREE, mit="TestLeaderFailure3B")
-def test_leader_failure_3b(cluster: Cluster) -> None:
+def test_leader_failure_3b(cluster: SimulatedCluster) -> None:
     """With the leader lost the others go on; with the next one lost too nothing is changed anywhere."""
     first = cluster.wait_for_leader()
     assert cluster.change(first) == 1
@@ -146,7 +146,7 @@ def test_leader_failure_3b(cluster: Cluster) -> None:
 
 
 @scenario(THREE, mit="TestFailAgree3B")
-def test_fail_agree_3b(cluster: Cluster) -> None:
+def test_fail_agree_3b(cluster: SimulatedCluster) -> None:
     """A follower that was cut off has everything when it is back."""
     leader = cluster.wait_for_leader()
     cluster.change(leader)
@@ -163,7 +163,7 @@ def test_fail_agree_3b(cluster: Cluster) -> None:
 
 
 @scenario(FIVE, mit="TestFailNoAgree3B")
-def test_fail_no_agree_3b(cluster: Cluster) -> None:
+def test_fail_no_agree_3b(cluster: SimulatedCluster) -> None:
     """Nothing is changed with three of five lost; when they are back, the next change is the second or third."""
     leader = cluster.wait_for_leader()
     assert cluster.change(leader) == 1
@@ -180,7 +180,7 @@ def test_fail_no_agree_3b(cluster: Cluster) -> None:
 
 
 @scenario(THREE, mit="TestConcurrentStarts3B")
-def test_concurrent_starts_3b(cluster: Cluster) -> None:
+def test_concurrent_starts_3b(cluster: SimulatedCluster) -> None:
     """Five changes proposed at once in one term are all made, each once."""
     leader = cluster.wait_for_leader()
     term = cluster.raft(leader).current_term
@@ -192,7 +192,7 @@ def test_concurrent_starts_3b(cluster: Cluster) -> None:
 
 
 @scenario(THREE, mit="TestRejoin3B")
-def test_rejoin_3b(cluster: Cluster) -> None:
+def test_rejoin_3b(cluster: SimulatedCluster) -> None:
     """The entries of a leader that was cut off give way to those that were committed meanwhile."""
     first = cluster.wait_for_leader()
     cluster.change(first)
@@ -219,7 +219,7 @@ def test_rejoin_3b(cluster: Cluster) -> None:
 
 
 @scenario(FIVE, mit="TestBackup3B")
-def test_backup_3b(cluster: Cluster) -> None:
+def test_backup_3b(cluster: SimulatedCluster) -> None:
     """Followers with 50 wrong entries, of two terms, are brought to the leader's log in a few steps."""
     first = cluster.wait_for_leader()
     for server in cluster.ids:
@@ -250,7 +250,7 @@ def test_backup_3b(cluster: Cluster) -> None:
 
 
 @scenario(THREE, mit="TestCount3B")
-def test_count_3b(cluster: Cluster) -> None:
+def test_count_3b(cluster: SimulatedCluster) -> None:
     """Few messages: at most 30 for an election, few for a batch of changes, at most 60 in an idle second."""
     traffic = cluster.count()
 

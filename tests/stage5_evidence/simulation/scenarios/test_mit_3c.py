@@ -10,8 +10,8 @@ from tests.stage5_evidence.simulation.scenarios.churn import SCARCE, ask_leaders
 from tests.stage5_evidence.simulation.scenarios.cluster import (
     MILLISECOND_US,
     SECOND_US,
-    Cluster,
     Settings,
+    SimulatedCluster,
     far_apart,
     reordering,
     unreliable,
@@ -26,7 +26,7 @@ CHURN_ROUNDS = 8
 
 
 @scenario(mit="TestPersist13C")
-def test_persist_1_3c(cluster: Cluster) -> None:
+def test_persist_1_3c(cluster: SimulatedCluster) -> None:
     """All restart; then the leader does, then a follower while the others go on: nothing is lost."""
     cluster.change(cluster.wait_for_leader(), append(b"kept", b"1"))
     cluster.crash(*cluster.ids)
@@ -50,7 +50,7 @@ def test_persist_1_3c(cluster: Cluster) -> None:
 
 
 @scenario(FIVE, mit="TestPersist23C")
-def test_persist_2_3c(cluster: Cluster) -> None:
+def test_persist_2_3c(cluster: SimulatedCluster) -> None:
     """Rotating majorities of crashed servers, five rounds."""
     content = b""
     for number in range(5):
@@ -71,7 +71,7 @@ def test_persist_2_3c(cluster: Cluster) -> None:
 
 
 @scenario(mit="TestPersist33C")
-def test_persist_3_3c(cluster: Cluster) -> None:
+def test_persist_3_3c(cluster: SimulatedCluster) -> None:
     """The leader and one follower crash; the leader comes back together with the follower that was cut off."""
     leader = cluster.wait_for_leader()
     cluster.change(leader, append(b"kept", b"1"))
@@ -88,7 +88,7 @@ def test_persist_3_3c(cluster: Cluster) -> None:
 
 
 @scenario(Settings(servers=5, raft=SCARCE, link_quality=far_apart), mit="TestFigure83C")
-def test_figure_8_3c(cluster: Cluster) -> None:
+def test_figure_8_3c(cluster: SimulatedCluster) -> None:
     """Leaders crash before they get much done, so that entries of several terms are left on a few servers."""
     for _ in range(FIGURE_8_ROUNDS):
         leader = ask_leaders(cluster)
@@ -102,7 +102,7 @@ def test_figure_8_3c(cluster: Cluster) -> None:
 
 
 @scenario(FIVE_UNRELIABLE, mit="TestUnreliableAgree3C")
-def test_unreliable_agree_3c(cluster: Cluster) -> None:
+def test_unreliable_agree_3c(cluster: SimulatedCluster) -> None:
     """Rounds of five concurrent changes on a lossy network, all of which are made, each once."""
     cluster.wait_for_leader()
     asks = []
@@ -114,7 +114,7 @@ def test_unreliable_agree_3c(cluster: Cluster) -> None:
 
 
 @scenario(Settings(servers=5, raft=SCARCE, link_quality=unreliable), mit="TestFigure8Unreliable3C")
-def test_figure_8_unreliable_3c(cluster: Cluster) -> None:
+def test_figure_8_unreliable_3c(cluster: SimulatedCluster) -> None:
     """As Figure 8, with leaders that are cut off, losses, and from a fifth of the rounds on messages that come late."""
     for number in range(FIGURE_8_ROUNDS):
         if number == FIGURE_8_ROUNDS // 5:
@@ -131,12 +131,12 @@ def test_figure_8_unreliable_3c(cluster: Cluster) -> None:
 
 
 @scenario(Settings(servers=5, load=clients(3)), mit="TestReliableChurn3C")
-def test_reliable_churn_3c(cluster: Cluster) -> None:
+def test_reliable_churn_3c(cluster: SimulatedCluster) -> None:
     """Three clients while servers crash, restart, and are cut off: every acknowledged change is in the log."""
     churn(cluster, CHURN_ROUNDS)
 
 
 @scenario(Settings(servers=5, load=clients(3), link_quality=unreliable), mit="TestUnreliableChurn3C")
-def test_unreliable_churn_3c(cluster: Cluster) -> None:
+def test_unreliable_churn_3c(cluster: SimulatedCluster) -> None:
     """The same on a lossy network."""
     churn(cluster, CHURN_ROUNDS)

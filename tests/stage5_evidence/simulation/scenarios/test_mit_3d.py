@@ -10,7 +10,7 @@ import enum
 import attrs
 
 from statemachine.interface.messages import InstallSnapshot
-from tests.stage5_evidence.simulation.scenarios.cluster import RAFT, SECOND_US, Cluster, Settings, unreliable
+from tests.stage5_evidence.simulation.scenarios.cluster import RAFT, SECOND_US, Settings, SimulatedCluster, unreliable
 from tests.stage5_evidence.simulation.scenarios.requests import append, read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 from tests.support.simulation.log_size import log_bytes
@@ -32,13 +32,13 @@ class Absence(enum.Enum):
     CRASHED = enum.auto()
 
 
-def change_in_a_row(cluster: Cluster, server: int, count: int) -> None:
+def change_in_a_row(cluster: SimulatedCluster, server: int, count: int) -> None:
     """Changes one after the other, so that each is an entry of its own."""
     for _ in range(count):
         cluster.change(server, write(b"file"))
 
 
-def snapshots(cluster: Cluster, absence: Absence) -> None:
+def snapshots(cluster: SimulatedCluster, absence: Absence) -> None:
     """Rounds of changes that lead to snapshots; in each, one server is away until no log reaches back to it."""
     installed = 0
     for number in range(ROUNDS):
@@ -77,37 +77,37 @@ def snapshots(cluster: Cluster, absence: Absence) -> None:
 
 
 @scenario(RELIABLE, mit="TestSnapshotBasic3D")
-def test_snapshot_basic_3d(cluster: Cluster) -> None:
+def test_snapshot_basic_3d(cluster: SimulatedCluster) -> None:
     """Snapshots keep the log short."""
     snapshots(cluster, Absence.NONE)
 
 
 @scenario(RELIABLE, mit="TestSnapshotInstall3D")
-def test_snapshot_install_3d(cluster: Cluster) -> None:
+def test_snapshot_install_3d(cluster: SimulatedCluster) -> None:
     """A server that was cut off comes back by a snapshot."""
     snapshots(cluster, Absence.CUT_OFF)
 
 
 @scenario(UNRELIABLE, mit="TestSnapshotInstallUnreliable3D")
-def test_snapshot_install_unreliable_3d(cluster: Cluster) -> None:
+def test_snapshot_install_unreliable_3d(cluster: SimulatedCluster) -> None:
     """So it does on a lossy network."""
     snapshots(cluster, Absence.CUT_OFF)
 
 
 @scenario(RELIABLE, mit="TestSnapshotInstallCrash3D")
-def test_snapshot_install_crash_3d(cluster: Cluster) -> None:
+def test_snapshot_install_crash_3d(cluster: SimulatedCluster) -> None:
     """A server that had crashed comes back by a snapshot."""
     snapshots(cluster, Absence.CRASHED)
 
 
 @scenario(UNRELIABLE, mit="TestSnapshotInstallUnCrash3D")
-def test_snapshot_install_un_crash_3d(cluster: Cluster) -> None:
+def test_snapshot_install_un_crash_3d(cluster: SimulatedCluster) -> None:
     """So it does on a lossy network."""
     snapshots(cluster, Absence.CRASHED)
 
 
 @scenario(RELIABLE, mit="TestSnapshotAllCrash3D")
-def test_snapshot_all_crash_3d(cluster: Cluster) -> None:
+def test_snapshot_all_crash_3d(cluster: SimulatedCluster) -> None:
     """All crash with a snapshot and entries behind it: no server's applied index is lower when they are back."""
     for _ in range(ROUNDS):
         leader = cluster.wait_for_leader()
@@ -124,7 +124,7 @@ def test_snapshot_all_crash_3d(cluster: Cluster) -> None:
 
 
 @scenario(RELIABLE, mit="TestSnapshotInit3D")
-def test_snapshot_init_3d(cluster: Cluster) -> None:
+def test_snapshot_init_3d(cluster: SimulatedCluster) -> None:
     """A snapshot that a server started from is still there after it has crashed again, with little done in between."""
     leader = cluster.wait_for_leader()
     change_in_a_row(cluster, leader, 15)

@@ -6,19 +6,19 @@ consistency sees to it that none is there twice. A waiter's outcome is the versi
 
 from __future__ import annotations
 
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import Ask, append, read
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 
 COUNTER = b"counter"
 
 
-def increment(cluster: Cluster, server: int) -> Ask:
+def increment(cluster: SimulatedCluster, server: int) -> Ask:
     """Increment, without waiting."""
     return cluster.ask(server, append(COUNTER))
 
 
-def increment_now(cluster: Cluster, server: int) -> int:
+def increment_now(cluster: SimulatedCluster, server: int) -> int:
     """Increment, and wait; gives the version."""
     ask = increment(cluster, server)
     cluster.finish_asks(ask)
@@ -26,25 +26,25 @@ def increment_now(cluster: Cluster, server: int) -> int:
     return ask.reply.version
 
 
-def value(cluster: Cluster, server: int) -> int:
+def value(cluster: SimulatedCluster, server: int) -> int:
     """The counter, read through a server."""
     return cluster.get(server, read(COUNTER))[0].content.count(b";")
 
 
-def check_value(cluster: Cluster, expected: int) -> None:
+def check_value(cluster: SimulatedCluster, expected: int) -> None:
     """All servers come to that value; so does a read through any of them."""
     cluster.wait_until_equal()
     assert value(cluster, cluster.rng.choice(cluster.ids)) == expected
     assert {cluster.store(server).version for server in cluster.ids} == {expected}
 
 
-def all_at_once(cluster: Cluster, server: int, count: int) -> list[Ask]:
+def all_at_once(cluster: SimulatedCluster, server: int, count: int) -> list[Ask]:
     """Let this many clients of one server increment a counter at the same time."""
     return [increment(cluster, server) for _ in range(count)]
 
 
 @scenario(mit="TestBasic4A")
-def test_basic_4a(cluster: Cluster) -> None:
+def test_basic_4a(cluster: SimulatedCluster) -> None:
     """Ten increments, through any server: each has the version that it should have, and all servers agree."""
     cluster.wait_for_leader()
     for version in range(1, 11):
@@ -53,7 +53,7 @@ def test_basic_4a(cluster: Cluster) -> None:
 
 
 @scenario(mit="TestConcurrent4A")
-def test_concurrent_4a(cluster: Cluster) -> None:
+def test_concurrent_4a(cluster: SimulatedCluster) -> None:
     """Fifty concurrent increments get fifty versions."""
     cluster.wait_for_leader()
     asks = [increment(cluster, cluster.ids[number % len(cluster.ids)]) for number in range(50)]
@@ -63,7 +63,7 @@ def test_concurrent_4a(cluster: Cluster) -> None:
 
 
 @scenario(mit="TestLeaderFailure4A")
-def test_leader_failure_4a(cluster: Cluster) -> None:
+def test_leader_failure_4a(cluster: SimulatedCluster) -> None:
     """Increments go on without the leader, which has them all when it is back."""
     leader = cluster.wait_for_leader()
     assert increment_now(cluster, leader) == 1
@@ -76,7 +76,7 @@ def test_leader_failure_4a(cluster: Cluster) -> None:
 
 
 @scenario(mit="TestLeaderPartition4A")
-def test_leader_partition_4a(cluster: Cluster) -> None:
+def test_leader_partition_4a(cluster: SimulatedCluster) -> None:
     """Of a hundred increments at a leader that is cut off none is acknowledged; all end when it is back, each once."""
     leader = cluster.wait_for_leader()
     assert increment_now(cluster, leader) == 1
@@ -95,7 +95,7 @@ def test_leader_partition_4a(cluster: Cluster) -> None:
 
 
 @scenario(mit="TestRestartReplay4A")
-def test_restart_replay_4a(cluster: Cluster) -> None:
+def test_restart_replay_4a(cluster: SimulatedCluster) -> None:
     """All servers restart and replay their logs: the counter is exactly what it was."""
     cluster.wait_for_leader()
     count = 40
@@ -110,7 +110,7 @@ def test_restart_replay_4a(cluster: Cluster) -> None:
 
 
 @scenario(mit="TestShutdown4A")
-def test_shutdown_4a(cluster: Cluster) -> None:
+def test_shutdown_4a(cluster: SimulatedCluster) -> None:
     """Clients of a server that ends stop waiting, and acknowledged changes survive."""
     cluster.wait_for_leader()
     asks = [ask for server in cluster.ids for ask in all_at_once(cluster, server, 20)]
@@ -124,7 +124,7 @@ def test_shutdown_4a(cluster: Cluster) -> None:
 
 
 @scenario(mit="TestRestartSubmit4A")
-def test_restart_submit_4a(cluster: Cluster) -> None:
+def test_restart_submit_4a(cluster: SimulatedCluster) -> None:
     """After a restart, clients of a cut-off leader don't get the results of other entries at the same indexes."""
     leader = cluster.wait_for_leader()
     cluster.finish_asks(*all_at_once(cluster, leader, 20))

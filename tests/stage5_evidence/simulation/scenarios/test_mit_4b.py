@@ -7,38 +7,38 @@ flag in some copies of the course says. The clients are the simulator's own, who
 from __future__ import annotations
 
 from tests.stage5_evidence.simulation.scenarios.churn import clients, generic, repartition
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings, unreliable
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster, unreliable
 from tests.stage5_evidence.simulation.scenarios.requests import cas, read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 from tests.support.simulation.workloads import MANY, ONE, check_history, puts_in_a_row
 
 
 @scenario(Settings(servers=5, load=ONE), mit="TestBasic4B")
-def test_basic_4b(cluster: Cluster) -> None:
+def test_basic_4b(cluster: SimulatedCluster) -> None:
     """One client."""
     generic(cluster, rounds=1)
 
 
 @scenario(mit="TestSpeed4B")
-def test_speed_4b(cluster: Cluster) -> None:
+def test_speed_4b(cluster: SimulatedCluster) -> None:
     """Changes in a row take less than 33 ms each."""
     puts_in_a_row(cluster, 40)
 
 
 @scenario(Settings(servers=5, load=MANY), mit="TestConcurrent4B")
-def test_concurrent_4b(cluster: Cluster) -> None:
+def test_concurrent_4b(cluster: SimulatedCluster) -> None:
     """Five clients."""
     generic(cluster, rounds=1)
 
 
 @scenario(Settings(servers=5, load=MANY, link_quality=unreliable), mit="TestUnreliable4B")
-def test_unreliable_4b(cluster: Cluster) -> None:
+def test_unreliable_4b(cluster: SimulatedCluster) -> None:
     """Five clients on a lossy network."""
     generic(cluster, rounds=1)
 
 
 @scenario(Settings(servers=5), mit="TestOnePartition4B")
-def test_one_partition_4b(cluster: Cluster) -> None:
+def test_one_partition_4b(cluster: SimulatedCluster) -> None:
     """Requests to a minority, the old leader in it, aren't completed until the network is well again."""
     leader = cluster.wait_for_leader()
     version = cluster.change(leader, write(b"key"))
@@ -59,45 +59,45 @@ def test_one_partition_4b(cluster: Cluster) -> None:
 
 
 @scenario(Settings(servers=5, load=ONE), mit="TestManyPartitionsOneClient4B")
-def test_many_partitions_one_client_4b(cluster: Cluster) -> None:
+def test_many_partitions_one_client_4b(cluster: SimulatedCluster) -> None:
     """One client, while the servers are split again and again."""
     repartition(cluster, 3)
     generic(cluster, partitions=True, rounds=1)
 
 
 @scenario(Settings(servers=5, load=MANY), mit="TestManyPartitionsManyClients4B")
-def test_many_partitions_many_clients_4b(cluster: Cluster) -> None:
+def test_many_partitions_many_clients_4b(cluster: SimulatedCluster) -> None:
     """Five clients, likewise."""
     repartition(cluster, 3)
     generic(cluster, partitions=True, rounds=1)
 
 
 @scenario(Settings(servers=5, load=ONE), mit="TestPersistOneClient4B")
-def test_persist_one_client_4b(cluster: Cluster) -> None:
+def test_persist_one_client_4b(cluster: SimulatedCluster) -> None:
     """One client, and all servers crash and restart."""
     generic(cluster, crashes=True)
 
 
 @scenario(Settings(servers=5, load=MANY), mit="TestPersistConcurrent4B")
-def test_persist_concurrent_4b(cluster: Cluster) -> None:
+def test_persist_concurrent_4b(cluster: SimulatedCluster) -> None:
     """Five clients, and all servers crash and restart."""
     generic(cluster, crashes=True)
 
 
 @scenario(Settings(servers=5, load=MANY, link_quality=unreliable), mit="TestPersistConcurrentUnreliable4B")
-def test_persist_concurrent_unreliable_4b(cluster: Cluster) -> None:
+def test_persist_concurrent_unreliable_4b(cluster: SimulatedCluster) -> None:
     """The same on a lossy network."""
     generic(cluster, crashes=True)
 
 
 @scenario(Settings(servers=5, load=MANY), mit="TestPersistPartition4B")
-def test_persist_partition_4b(cluster: Cluster) -> None:
+def test_persist_partition_4b(cluster: SimulatedCluster) -> None:
     """Five clients and partitions, and all servers crash and restart."""
     generic(cluster, crashes=True, partitions=True)
 
 
 @scenario(Settings(servers=5, load=MANY, link_quality=unreliable), mit="TestPersistPartitionUnreliable4B")
-def test_persist_partition_unreliable_4b(cluster: Cluster) -> None:
+def test_persist_partition_unreliable_4b(cluster: SimulatedCluster) -> None:
     """The same on a lossy network."""
     generic(cluster, crashes=True, partitions=True)
 
@@ -106,7 +106,7 @@ def test_persist_partition_unreliable_4b(cluster: Cluster) -> None:
     Settings(servers=7, load=clients(15, files=100, think_us=2 * SECOND_US), link_quality=unreliable),
     mit="TestPersistPartitionUnreliableLinearizable4B",
 )
-def test_persist_partition_unreliable_linearizable_4b(cluster: Cluster) -> None:
+def test_persist_partition_unreliable_linearizable_4b(cluster: SimulatedCluster) -> None:
     """The same with seven servers and 15 clients on 100 files, and the history is given to the checker."""
     generic(cluster, crashes=True, partitions=True)
     check_history(cluster)

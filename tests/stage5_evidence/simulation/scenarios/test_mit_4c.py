@@ -8,9 +8,9 @@ from statemachine.interface.messages import InstallSnapshot
 from tests.stage5_evidence.simulation.scenarios.churn import clients, generic
 from tests.stage5_evidence.simulation.scenarios.cluster import (
     SECOND_US,
-    Cluster,
     DrawQuality,
     Settings,
+    SimulatedCluster,
     reliable,
     unreliable,
 )
@@ -35,14 +35,14 @@ def with_load(count: int, link_quality: DrawQuality = reliable) -> Settings:
     return Settings(servers=5, load=load, snapshot_log_bytes=SNAPSHOT_LOG_BYTES, link_quality=link_quality)
 
 
-def check_logs(cluster: Cluster) -> None:
+def check_logs(cluster: SimulatedCluster) -> None:
     """No log is over eight times the limit."""
     for server in cluster.up:
         assert log_bytes(cluster, server) <= 8 * LIMIT_BYTES
 
 
 @scenario(THREE, mit="TestSnapshot4C")
-def test_snapshot_4c(cluster: Cluster) -> None:
+def test_snapshot_4c(cluster: SimulatedCluster) -> None:
     """A replicated counter with snapshots: the logs stay short, and all restart with the same value."""
     cluster.wait_for_leader()
     for number in range(40):
@@ -57,7 +57,7 @@ def test_snapshot_4c(cluster: Cluster) -> None:
 
 
 @scenario(THREE, mit="TestSnapshotRPC4C")
-def test_snapshot_rpc_4c(cluster: Cluster) -> None:
+def test_snapshot_rpc_4c(cluster: SimulatedCluster) -> None:
     """A server that was cut off while the others dropped their logs' beginning joins by a snapshot, and serves."""
     leader = cluster.wait_for_leader()
     cluster.change(leader, write(b"a", b"A"))
@@ -79,7 +79,7 @@ def test_snapshot_rpc_4c(cluster: Cluster) -> None:
 
 
 @scenario(attrs.evolve(THREE, history_bytes=0), mit="TestSnapshotSize4C")
-def test_snapshot_size_4c(cluster: Cluster) -> None:
+def test_snapshot_size_4c(cluster: SimulatedCluster) -> None:
     """Without a history, snapshots hold only the state: few files, however often they were changed, make small ones."""
     cluster.wait_for_leader()
     for number in range(30):
@@ -94,42 +94,42 @@ def test_snapshot_size_4c(cluster: Cluster) -> None:
 
 
 @scenario(THREE, mit="TestSpeed4C")
-def test_speed_4c(cluster: Cluster) -> None:
+def test_speed_4c(cluster: SimulatedCluster) -> None:
     """Snapshots don't make changes slower than 33 ms each."""
     puts_in_a_row(cluster, 40)
     check_logs(cluster)
 
 
 @scenario(with_load(1), mit="TestSnapshotRecover4C")
-def test_snapshot_recover_4c(cluster: Cluster) -> None:
+def test_snapshot_recover_4c(cluster: SimulatedCluster) -> None:
     """One client, and all servers crash and restart from their snapshots."""
     generic(cluster, crashes=True)
     check_logs(cluster)
 
 
 @scenario(with_load(20), mit="TestSnapshotRecoverManyClients4C")
-def test_snapshot_recover_many_clients_4c(cluster: Cluster) -> None:
+def test_snapshot_recover_many_clients_4c(cluster: SimulatedCluster) -> None:
     """Twenty clients, likewise."""
     generic(cluster, crashes=True)
     check_logs(cluster)
 
 
 @scenario(with_load(5, unreliable), mit="TestSnapshotUnreliable4C")
-def test_snapshot_unreliable_4c(cluster: Cluster) -> None:
+def test_snapshot_unreliable_4c(cluster: SimulatedCluster) -> None:
     """Five clients on a lossy network."""
     generic(cluster, rounds=1)
     check_logs(cluster)
 
 
 @scenario(with_load(5, unreliable), mit="TestSnapshotUnreliableRecover4C")
-def test_snapshot_unreliable_recover_4c(cluster: Cluster) -> None:
+def test_snapshot_unreliable_recover_4c(cluster: SimulatedCluster) -> None:
     """Five clients on a lossy network, and all servers crash and restart."""
     generic(cluster, crashes=True)
     check_logs(cluster)
 
 
 @scenario(with_load(5, unreliable), mit="TestSnapshotUnreliableRecoverConcurrentPartition4C")
-def test_snapshot_unreliable_recover_concurrent_partition_4c(cluster: Cluster) -> None:
+def test_snapshot_unreliable_recover_concurrent_partition_4c(cluster: SimulatedCluster) -> None:
     """The same with partitions."""
     generic(cluster, crashes=True, partitions=True)
     check_logs(cluster)
@@ -144,7 +144,7 @@ def test_snapshot_unreliable_recover_concurrent_partition_4c(cluster: Cluster) -
     ),
     mit="TestSnapshotUnreliableRecoverConcurrentPartitionLinearizable4C",
 )
-def test_snapshot_unreliable_recover_concurrent_partition_linearizable_4c(cluster: Cluster) -> None:
+def test_snapshot_unreliable_recover_concurrent_partition_linearizable_4c(cluster: SimulatedCluster) -> None:
     """The same with seven servers and 15 clients on 100 files, and the history is given to the checker."""
     generic(cluster, crashes=True, partitions=True)
     check_logs(cluster)

@@ -11,7 +11,7 @@ import pytest
 from fileserver.lab.simulation.programs.mounts import Descriptor, Mount
 from fileserver.lab.simulation.programs.program import TIMEOUT_SECONDS
 from fileserver.mount.lease import LEASE_SECONDS
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings, near
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster, near
 from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds
 from tests.support.simulation.mounts import FLOCK, Process, Work, play
 
@@ -23,7 +23,7 @@ RECOVERY_SECONDS = 6
 class Outages:
     """Each public method is a situation. It runs in the process `me`."""
 
-    def __init__(self, cluster: Cluster, here: Mount, there: Mount) -> None:
+    def __init__(self, cluster: SimulatedCluster, here: Mount, there: Mount) -> None:
         self.cluster = cluster
         self.me, self.neighbour, self.remote = Process(here, 1), Process(here, 2), Process(there, 1)
         here.is_calm = there.is_calm = False

@@ -11,7 +11,7 @@ import pytest
 
 from raftnode.network.codec import PeerMessage
 from statemachine.interface.messages import AppendEntries, RequestVote, RequestVoteResult
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings, only_candidate
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster, only_candidate
 from tests.stage5_evidence.simulation.scenarios.disks import lay_log
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 
@@ -37,7 +37,7 @@ SEVEN = Settings(servers=7, starts=False)
 FIVE = Settings(servers=5, starts=False)
 
 
-def start_figure_7(cluster: Cluster) -> None:
+def start_figure_7(cluster: SimulatedCluster) -> None:
     """All servers with the figure's logs, none of them past term 7; only the figure's leader may campaign."""
     for server, log in FIGURE_7_LOGS.items():
         lay_log(cluster, server, log, current_term=7)
@@ -46,7 +46,7 @@ def start_figure_7(cluster: Cluster) -> None:
 
 
 @scenario(SEVEN)
-def test_figure_7_the_leader_is_elected_with_the_votes_that_are_possible(cluster: Cluster) -> None:
+def test_figure_7_the_leader_is_elected_with_the_votes_that_are_possible(cluster: SimulatedCluster) -> None:
     """(c) and (d) never vote for it, at least three of the others do; then all logs become the leader's own."""
     traffic = cluster.count()
     start_figure_7(cluster)
@@ -60,7 +60,7 @@ def test_figure_7_the_leader_is_elected_with_the_votes_that_are_possible(cluster
 
 
 @scenario(SEVEN)
-def test_figure_7_without_a_majority_of_possible_votes_nobody_is_elected(cluster: Cluster) -> None:
+def test_figure_7_without_a_majority_of_possible_votes_nobody_is_elected(cluster: SimulatedCluster) -> None:
     """Without (e) and (f), only (a) and (b) can vote for it, so it isn't elected until one of them returns."""
     start_figure_7(cluster)
     cluster.disconnect(E, F)
@@ -82,12 +82,12 @@ def _is_vote(message: PeerMessage) -> bool:
 S1, S2, S3, S4, S5 = range(1, 6)
 
 
-def terms(cluster: Cluster, server: int) -> list[int]:
+def terms(cluster: SimulatedCluster, server: int) -> list[int]:
     """The terms that a server's log has entries of, in order."""
     return [term for _, term in cluster.raft(server).log.stretches()]
 
 
-def figure_8_until_c(cluster: Cluster) -> None:
+def figure_8_until_c(cluster: SimulatedCluster) -> None:
     """(a): S1 led term 2 and has replicated the entry at index 2 to S2 only. (b): S5 leads term 3, with its own entry
     at index 2, and crashes. (c): S1 leads term 4 and replicates the entry of term 2 to S3: it is on a majority.
     """
@@ -129,7 +129,7 @@ _only_s5 = only_candidate(S5)
 
 
 @scenario(FIVE)
-def test_figure_8_d_the_entry_of_the_older_term_is_overwritten(cluster: Cluster) -> None:
+def test_figure_8_d_the_entry_of_the_older_term_is_overwritten(cluster: SimulatedCluster) -> None:
     """(d): S1 crashes, S5 is elected with the votes of S2, S3 and S4, and its own entry takes the place everywhere."""
     figure_8_until_c(cluster)
     cluster.crash(S1)
@@ -145,7 +145,7 @@ def test_figure_8_d_the_entry_of_the_older_term_is_overwritten(cluster: Cluster)
 
 
 @scenario(FIVE)
-def test_figure_8_e_the_entry_is_committed_with_one_of_the_leaders_own_term(cluster: Cluster) -> None:
+def test_figure_8_e_the_entry_is_committed_with_one_of_the_leaders_own_term(cluster: SimulatedCluster) -> None:
     """(e): S1 replicates an entry of term 4 to a majority before it crashes: then S5 can't be elected any more."""
     figure_8_until_c(cluster)
     cluster.network.lets_pass = lambda sender, receiver, message: (

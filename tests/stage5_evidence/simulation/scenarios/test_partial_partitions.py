@@ -14,14 +14,14 @@ from random import Random
 import pytest
 
 from fileserver.lab.torture.network.shapes import Links, Shape, stages
-from tests.stage5_evidence.simulation.scenarios.cluster import Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import write
 from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds
 from tests.support.partitions import can_agree
 from tests.support.simulation.availability import REFUSES_US, check_serves, renamed
 
 
-def place(cluster: Cluster) -> list[int]:
+def place(cluster: SimulatedCluster) -> list[int]:
     """Assign the servers to the places of a shape; on every other seed the leader gets place 0, which matters most."""
     servers = cluster.rng.sample(cluster.ids, len(cluster.ids))
     if cluster.seed % 2:
@@ -31,7 +31,7 @@ def place(cluster: Cluster) -> list[int]:
     return servers
 
 
-def check_refuses(cluster: Cluster) -> None:
+def check_refuses(cluster: SimulatedCluster) -> None:
     """Nothing that is asked of any server is acknowledged."""
     asks = [cluster.ask(server, write(b"file")) for server in cluster.ids]
     version = cluster.simulation.consistency.model.version
@@ -40,7 +40,7 @@ def check_refuses(cluster: Cluster) -> None:
     assert cluster.simulation.consistency.model.version == version
 
 
-def live_through(cluster: Cluster, parts: tuple[Links, ...], servers: list[int]) -> None:
+def live_through(cluster: SimulatedCluster, parts: tuple[Links, ...], servers: list[int]) -> None:
     """Cut the links, stage by stage. What must hold in a stage depends on whether any server could lead."""
     for part in parts:
         cluster.cut_exactly(renamed(part, servers))
@@ -53,7 +53,7 @@ def live_through(cluster: Cluster, parts: tuple[Links, ...], servers: list[int])
 @pytest.mark.parametrize("count", [3, 5, 7])
 @pytest.mark.parametrize("shape", Shape, ids=lambda shape: shape.value)
 def test_a_shape(shape: Shape, count: int) -> None:
-    def script(cluster: Cluster) -> None:
+    def script(cluster: SimulatedCluster) -> None:
         cluster.change(cluster.wait_for_leader())
         cluster.wait_until_equal()
         live_through(cluster, stages(shape, count, cluster.rng), place(cluster))

@@ -5,7 +5,14 @@ from __future__ import annotations
 import re
 
 from statemachine.interface.messages import Committed
-from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, RAFT, SECOND_US, Cluster, Settings, near
+from tests.stage5_evidence.simulation.scenarios.cluster import (
+    MILLISECOND_US,
+    RAFT,
+    SECOND_US,
+    Settings,
+    SimulatedCluster,
+    near,
+)
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 
 PROMPT_US = RAFT.heartbeat_us // 4
@@ -14,7 +21,7 @@ PROMPT_US = RAFT.heartbeat_us // 4
 class Watcher:
     """A connection that has begun to watch."""
 
-    def __init__(self, cluster: Cluster, server_id: int, request: bytes) -> None:
+    def __init__(self, cluster: SimulatedCluster, server_id: int, request: bytes) -> None:
         self._cluster, self._server = cluster, cluster.server(server_id)
         self._received: list[bytes] = []
         self._client = self._server.connect(self._received.append)
@@ -29,7 +36,7 @@ class Watcher:
         self._cluster.wait(lambda: bool(is_told(b"".join(self._received))), PROMPT_US, "the event")
 
 
-def change_and_expect(cluster: Cluster, leader: int, watchers: list[Watcher]) -> None:
+def change_and_expect(cluster: SimulatedCluster, leader: int, watchers: list[Watcher]) -> None:
     for _ in range(3):
         version = cluster.change(leader)
         for watcher in watchers:
@@ -38,7 +45,7 @@ def change_and_expect(cluster: Cluster, leader: int, watchers: list[Watcher]) ->
 
 
 @scenario(Settings(servers=5, link_quality=near))
-def test_events_come_at_once_under_each_leader(cluster: Cluster) -> None:
+def test_events_come_at_once_under_each_leader(cluster: SimulatedCluster) -> None:
     leader = cluster.wait_for_leader()
     cluster.run_for(3 * RAFT.heartbeat_us)
     requests = (b"watch", b"follow", b"subscribe", b"track")
@@ -49,7 +56,7 @@ def test_events_come_at_once_under_each_leader(cluster: Cluster) -> None:
 
 
 @scenario(Settings(link_quality=near))
-def test_the_leader_sends_nothing_more_once_the_last_watch_has_ended(cluster: Cluster) -> None:
+def test_the_leader_sends_nothing_more_once_the_last_watch_has_ended(cluster: SimulatedCluster) -> None:
     leader = cluster.wait_for_leader()
     follower = cluster.rng.choice(cluster.others(leader))
     first, second = (Watcher(cluster, follower, b"watch") for _ in range(2))

@@ -10,7 +10,13 @@ from fileserver.lab.simulation.cluster.network import LinkQuality
 from fileserver.server.blobs.messages import AHEAD, Kind, Step
 from fileserver.server.blobs.pusher import UNNAMED_US_MAX
 from raftnode.attachments import ApplicationMessage
-from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings, Traffic
+from tests.stage5_evidence.simulation.scenarios.cluster import (
+    MILLISECOND_US,
+    SECOND_US,
+    Settings,
+    SimulatedCluster,
+    Traffic,
+)
 from tests.stage5_evidence.simulation.scenarios.requests import delete, read
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 from tests.support.simulation.uploads import NEAR, SIZE, Trickle, blobs_of, fill_disk, is_content, roles, upload
@@ -21,7 +27,7 @@ ROUND_TRIP_US = 100 * MILLISECOND_US
 FAR = Settings(link_quality=lambda _rng: LinkQuality(delay_us_min=ROUND_TRIP_US // 2, delay_us_max=ROUND_TRIP_US // 2))
 
 
-def open_windows(cluster: Cluster) -> list[int]:
+def open_windows(cluster: SimulatedCluster) -> list[int]:
     """Let all servers measure their links. Return the leader, and then the followers."""
     servers = roles(cluster)
     for server in servers:
@@ -35,14 +41,14 @@ def kinds_in(traffic: Traffic) -> Counter[int]:
 
 
 @scenario(FAR)
-def test_a_lone_upload_takes_three_round_trips_at_the_leader_and_four_at_a_follower(cluster: Cluster) -> None:
+def test_a_lone_upload_takes_three_round_trips_at_the_leader_and_four_at_a_follower(cluster: SimulatedCluster) -> None:
     leader, follower, _ = open_windows(cluster)
     for origin, round_trips in (leader, 3), (follower, 4):
         cluster.change(origin, upload(cluster), within_us=round_trips * ROUND_TRIP_US + ROUND_TRIP_US // 2)
 
 
 @scenario(NEAR)
-def test_concurrent_uploads_are_each_pushed_once(cluster: Cluster) -> None:
+def test_concurrent_uploads_are_each_pushed_once(cluster: SimulatedCluster) -> None:
     _, origin, _ = open_windows(cluster)
     traffic = cluster.count()
     asks = [cluster.ask(origin, upload(cluster, b"%d" % number)) for number in range(4)]
@@ -54,7 +60,7 @@ def test_concurrent_uploads_are_each_pushed_once(cluster: Cluster) -> None:
 
 
 @scenario(NEAR)
-def test_a_lost_push_is_pulled(cluster: Cluster) -> None:
+def test_a_lost_push_is_pulled(cluster: SimulatedCluster) -> None:
     _, origin, _ = open_windows(cluster)
     cluster.network.lets_pass = lambda _sender, _to, message: getattr(message, "kind", None) not in (AHEAD, Kind.PUSH)
     cluster.change(origin, upload(cluster), within_us=2 * SECOND_US)
@@ -63,7 +69,7 @@ def test_a_lost_push_is_pulled(cluster: Cluster) -> None:
 
 
 @scenario(NEAR)
-def test_a_corrupt_push_is_pulled(cluster: Cluster) -> None:
+def test_a_corrupt_push_is_pulled(cluster: SimulatedCluster) -> None:
     leader, *_ = open_windows(cluster)
     trickle = Trickle(cluster)
     ask = cluster.ask(leader, upload(cluster))
@@ -78,7 +84,7 @@ def test_a_corrupt_push_is_pulled(cluster: Cluster) -> None:
 
 
 @scenario(NEAR)
-def test_an_entry_that_overtakes_its_blob_does_not_have_it_sent_twice(cluster: Cluster) -> None:
+def test_an_entry_that_overtakes_its_blob_does_not_have_it_sent_twice(cluster: SimulatedCluster) -> None:
     _, origin, slow = open_windows(cluster)
     trickle = Trickle(cluster)
     cluster.network.lets_pass = lambda sender, to, message: to != slow or trickle.lets_pass(sender, to, message)
@@ -94,7 +100,7 @@ def test_an_entry_that_overtakes_its_blob_does_not_have_it_sent_twice(cluster: C
 
 
 @scenario(NEAR)
-def test_a_link_that_turns_slow_carries_nothing_twice_and_gets_no_more_pushes(cluster: Cluster) -> None:
+def test_a_link_that_turns_slow_carries_nothing_twice_and_gets_no_more_pushes(cluster: SimulatedCluster) -> None:
     _, origin, _ = open_windows(cluster)
     for expected in [AHEAD, Kind.PUSHED], [Kind.BLOCKS]:
         trickle = Trickle(cluster)
@@ -109,7 +115,7 @@ def test_a_link_that_turns_slow_carries_nothing_twice_and_gets_no_more_pushes(cl
 
 
 @scenario(NEAR)
-def test_a_burst_of_pushes_on_links_that_turn_slow_reaches_each_server_once(cluster: Cluster) -> None:
+def test_a_burst_of_pushes_on_links_that_turn_slow_reaches_each_server_once(cluster: SimulatedCluster) -> None:
     leader, origin, _ = open_windows(cluster)
     term = cluster.raft(leader).current_term
     cluster.network.link_quality = LinkQuality(bytes_per_second=SIZE)
@@ -124,7 +130,7 @@ def test_a_burst_of_pushes_on_links_that_turn_slow_reaches_each_server_once(clus
 
 
 @scenario(NEAR)
-def test_an_older_release_gets_no_pushes(cluster: Cluster) -> None:
+def test_an_older_release_gets_no_pushes(cluster: SimulatedCluster) -> None:
     for old in open_windows(cluster):
         for other in cluster.others(old):
             cluster.server(other).node.inbox.inflows[old].takes_pushes = False
@@ -135,7 +141,7 @@ def test_an_older_release_gets_no_pushes(cluster: Cluster) -> None:
 
 
 @scenario(NEAR)
-def test_an_upload_survives_the_leader_that_it_was_sent_ahead_to(cluster: Cluster) -> None:
+def test_an_upload_survives_the_leader_that_it_was_sent_ahead_to(cluster: SimulatedCluster) -> None:
     leader, origin, other = open_windows(cluster)
     cluster.network.lets_pass = lambda sender, *_: sender != leader
     ask = cluster.ask(origin, upload(cluster))
@@ -149,7 +155,7 @@ def test_an_upload_survives_the_leader_that_it_was_sent_ahead_to(cluster: Cluste
 
 
 @scenario(NEAR)
-def test_a_blob_whose_promise_never_arrives_is_forgotten(cluster: Cluster) -> None:
+def test_a_blob_whose_promise_never_arrives_is_forgotten(cluster: SimulatedCluster) -> None:
     leader, origin, _ = open_windows(cluster)
     unnamed = cluster.server(leader).blobs.pusher.unnamed
     cluster.network.lets_pass = lambda sender, _to, message: sender != origin or is_content(message)
@@ -163,7 +169,7 @@ def test_a_blob_whose_promise_never_arrives_is_forgotten(cluster: Cluster) -> No
 
 
 @scenario(NEAR)
-def test_pushes_do_not_fill_the_memory_of_a_server_with_a_full_disk(cluster: Cluster) -> None:
+def test_pushes_do_not_fill_the_memory_of_a_server_with_a_full_disk(cluster: SimulatedCluster) -> None:
     leader, full, origin = open_windows(cluster)
     fill_disk(cluster, full)
     for number in range(4):

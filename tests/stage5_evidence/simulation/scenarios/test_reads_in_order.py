@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, Cluster, Settings, near
+from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, Settings, SimulatedCluster, near
 from tests.stage5_evidence.simulation.scenarios.requests import read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 from tests.stage5_evidence.simulation.scenarios.steady import Steady
 
 
-def read_at(cluster: Cluster, follower: int, *after_us: int) -> list[bytes]:
+def read_at(cluster: SimulatedCluster, follower: int, *after_us: int) -> list[bytes]:
     """Read "f" over one connection at each of these times from now on; return the list that replies are added to."""
     server = cluster.server(follower)
     replies: list[bytes] = []
@@ -25,7 +25,7 @@ def versions_read(replies: list[bytes]) -> list[int]:
 
 
 @scenario(Settings(servers=5, link_quality=near))
-def test_reads_of_one_connection_never_go_back(cluster: Cluster) -> None:
+def test_reads_of_one_connection_never_go_back(cluster: SimulatedCluster) -> None:
     """All servers change the file all the time, and one of them is sent two reads shortly after each other."""
     follower = cluster.rng.choice(cluster.others(cluster.wait_for_leader()))
     cluster.change(follower, write(b"f"))

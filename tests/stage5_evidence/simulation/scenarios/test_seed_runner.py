@@ -2,7 +2,7 @@
 
 import weakref
 
-from tests.stage5_evidence.simulation.scenarios.cluster import Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.seeds import run_seeds
 
 
@@ -10,7 +10,7 @@ def test_a_simulation_is_freed_before_the_next_one_runs(monkeypatch) -> None:
     monkeypatch.setenv("SCENARIO_SEEDS", "3")
     simulations = weakref.WeakSet()
 
-    def script(cluster: Cluster) -> None:
+    def script(cluster: SimulatedCluster) -> None:
         simulations.add(cluster.simulation)
         assert len(simulations) == 1
 

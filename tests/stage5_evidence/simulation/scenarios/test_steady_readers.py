@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 from tests.stage5_evidence.simulation.scenarios.churn import churn
-from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings, near
+from tests.stage5_evidence.simulation.scenarios.cluster import (
+    MILLISECOND_US,
+    SECOND_US,
+    Settings,
+    SimulatedCluster,
+    near,
+)
 from tests.stage5_evidence.simulation.scenarios.requests import read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 from tests.stage5_evidence.simulation.scenarios.steady import Steady
 
 
 @scenario(Settings(servers=5, link_quality=near))
-def test_readers_see_what_was_written_when_another_leads(cluster: Cluster) -> None:
+def test_readers_see_what_was_written_when_another_leads(cluster: SimulatedCluster) -> None:
     """The leader is cut off with at most one other server, and both still have readers."""
     leader = cluster.wait_for_leader()
     readers = Steady(cluster, cluster.ids, read(b"file"), MILLISECOND_US)
@@ -27,7 +33,7 @@ def test_readers_see_what_was_written_when_another_leads(cluster: Cluster) -> No
 
 
 @scenario(Settings(servers=5, link_quality=near))
-def test_readers_are_served_again_after_faults(cluster: Cluster) -> None:
+def test_readers_are_served_again_after_faults(cluster: SimulatedCluster) -> None:
     """Servers crash, restart and are cut off at random."""
     cluster.wait_for_leader()
     readers = Steady(cluster, cluster.ids, read(b"file"), 40 * MILLISECOND_US)

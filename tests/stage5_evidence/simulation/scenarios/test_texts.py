@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 
 
 @scenario(Settings(snapshot_log_bytes=40_000))
-def test_texts_outlive_their_leaders_and_a_power_cut(cluster: Cluster) -> None:
+def test_texts_outlive_their_leaders_and_a_power_cut(cluster: SimulatedCluster) -> None:
     texts = {}
     for turn in range(12):
         leader = cluster.wait_for_leader()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import Ask, read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 
@@ -10,7 +10,7 @@ TIMEOUT_US = 15 * SECOND_US
 
 
 @scenario(Settings(servers=3, request_timeout_us=TIMEOUT_US))
-def test_a_change_is_not_given_up_with_those_that_came_long_before(cluster: Cluster) -> None:
+def test_a_change_is_not_given_up_with_those_that_came_long_before(cluster: SimulatedCluster) -> None:
     """There is no majority for 16 seconds. Requests from the last of these seconds are answered afterwards."""
     asked_at_us: dict[int, int] = {}
     waited_us: dict[int, int] = {}
@@ -36,7 +36,7 @@ def test_a_change_is_not_given_up_with_those_that_came_long_before(cluster: Clus
 
 
 @scenario(Settings(servers=3, request_timeout_us=TIMEOUT_US))
-def test_a_row_in_turns_is_answered_when_the_time_of_its_requests_is_up(cluster: Cluster) -> None:
+def test_a_row_in_turns_is_answered_when_the_time_of_its_requests_is_up(cluster: SimulatedCluster) -> None:
     """Reads and changes wait for each other on their connection; without a majority they do so once for all."""
     survivor = cluster.others(cluster.wait_for_leader())[0]
     cluster.change(survivor)

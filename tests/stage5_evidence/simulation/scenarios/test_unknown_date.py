@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from raftnode.network.date_report import DateReport
-from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Cluster, Settings
+from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import read
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
 
 
 @scenario(Settings(starts=False))
-def test_a_leader_proposes_no_batch_for_the_date_until_it_knows_the_date(cluster: Cluster) -> None:
+def test_a_leader_proposes_no_batch_for_the_date_until_it_knows_the_date(cluster: SimulatedCluster) -> None:
     cluster.network.lets_pass = lambda _sender, _receiver, message: not isinstance(message, DateReport)
     cluster.restart(*cluster.ids)
     leader = cluster.wait_for_leader()

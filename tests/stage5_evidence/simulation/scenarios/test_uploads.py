@@ -16,9 +16,9 @@ from statemachine.interface.messages import AppendEntries
 from tests.stage5_evidence.simulation.scenarios.cluster import (
     MILLISECOND_US,
     SECOND_US,
-    Cluster,
     LetsPass,
     Settings,
+    SimulatedCluster,
     near,
 )
 from tests.stage5_evidence.simulation.scenarios.requests import append, delete, read, write
@@ -37,7 +37,7 @@ def completes_upload(message) -> bool:
 
 
 @scenario(NEAR)
-def test_content_reaches_each_server_once_and_stays_out_of_the_log(cluster: Cluster) -> None:
+def test_content_reaches_each_server_once_and_stays_out_of_the_log(cluster: SimulatedCluster) -> None:
     _, origin, _ = roles(cluster)
     traffic = cluster.count()
     cluster.change(origin, upload(cluster))
@@ -48,7 +48,7 @@ def test_content_reaches_each_server_once_and_stays_out_of_the_log(cluster: Clus
 
 
 @scenario(NEAR)
-def test_no_change_waits_for_a_blob_that_one_follower_lacks(cluster: Cluster) -> None:
+def test_no_change_waits_for_a_blob_that_one_follower_lacks(cluster: SimulatedCluster) -> None:
     leader, lacking, _ = roles(cluster)
     term = cluster.raft(leader).current_term
     cluster.network.lets_pass = without_content_for(lacking)
@@ -65,7 +65,7 @@ def test_no_change_waits_for_a_blob_that_one_follower_lacks(cluster: Cluster) ->
 
 
 @scenario(NEAR)
-def test_an_entry_does_not_wait_long_for_a_follower_that_once_answered_late(cluster: Cluster) -> None:
+def test_an_entry_does_not_wait_long_for_a_follower_that_once_answered_late(cluster: SimulatedCluster) -> None:
     leader, lacking, late = roles(cluster)
     cluster.pause(late, 10 * SECOND_US)
     for name, lost_ms, pause_us in (b"first", 1500, 10 * SECOND_US), (b"second", cluster.rng.choice((1500, 3500)), 0):
@@ -80,7 +80,7 @@ def test_an_entry_does_not_wait_long_for_a_follower_that_once_answered_late(clus
 
 
 @scenario(NEAR)
-def test_a_blob_that_only_a_slow_follower_can_send_arrives_within_seconds(cluster: Cluster) -> None:
+def test_a_blob_that_only_a_slow_follower_can_send_arrives_within_seconds(cluster: SimulatedCluster) -> None:
     leader, lacking, slow = roles(cluster)
     loop = cluster.simulation.environment.loop
 
@@ -104,7 +104,7 @@ def test_a_blob_that_only_a_slow_follower_can_send_arrives_within_seconds(cluste
 
 
 @scenario(NEAR)
-def test_repairs_that_wait_for_a_silent_server_do_not_hold_up_an_upload(cluster: Cluster) -> None:
+def test_repairs_that_wait_for_a_silent_server_do_not_hold_up_an_upload(cluster: SimulatedCluster) -> None:
     leader, damaged, silent = roles(cluster)
     for number in range(2 * FETCHERS):
         cluster.change(leader, upload(cluster, b"%d" % number))
@@ -130,7 +130,7 @@ def test_repairs_that_wait_for_a_silent_server_do_not_hold_up_an_upload(cluster:
 
 
 @scenario(NEAR)
-def test_an_upload_that_no_majority_gets_is_not_applied_and_holds_up_nobody(cluster: Cluster) -> None:
+def test_an_upload_that_no_majority_gets_is_not_applied_and_holds_up_nobody(cluster: SimulatedCluster) -> None:
     leader, *followers = roles(cluster)
     cluster.network.lets_pass = without_content_for(*followers)
     ask = cluster.ask(leader, upload(cluster))
@@ -143,7 +143,7 @@ def test_an_upload_that_no_majority_gets_is_not_applied_and_holds_up_nobody(clus
 
 
 @scenario(NEAR)
-def test_an_upload_needs_only_the_connections_of_the_leader(cluster: Cluster) -> None:
+def test_an_upload_needs_only_the_connections_of_the_leader(cluster: SimulatedCluster) -> None:
     leader, origin, *others = roles(cluster)
     cluster.split([leader, origin], [leader, *others])
     cluster.change(origin, upload(cluster), within_us=200 * MILLISECOND_US)
@@ -151,7 +151,7 @@ def test_an_upload_needs_only_the_connections_of_the_leader(cluster: Cluster) ->
 
 
 @scenario(NEAR)
-def test_a_new_leader_fetches_what_the_last_majority_has(cluster: Cluster) -> None:
+def test_a_new_leader_fetches_what_the_last_majority_has(cluster: SimulatedCluster) -> None:
     leader, origin, lacking = roles(cluster)
     no_content = without_content_for(lacking)
     cluster.network.lets_pass = lambda *sent: no_content(*sent) and not completes_upload(sent[2])
@@ -168,7 +168,7 @@ def test_a_new_leader_fetches_what_the_last_majority_has(cluster: Cluster) -> No
 
 
 @scenario(Settings(servers=5, link_quality=near))
-def test_servers_that_hold_an_entry_can_elect_another_leader(cluster: Cluster) -> None:
+def test_servers_that_hold_an_entry_can_elect_another_leader(cluster: SimulatedCluster) -> None:
     """Only one of the survivors has the blob, and it can't send it."""
     leader, dying, holder, *lacking = roles(cluster)
     cluster.network.lets_pass = without_content_for(*lacking)
@@ -181,7 +181,7 @@ def test_servers_that_hold_an_entry_can_elect_another_leader(cluster: Cluster) -
 
 @pytest.mark.quick
 @scenario(NEAR)
-def test_content_that_is_lost_before_it_is_committed_stops_no_other_change(cluster: Cluster) -> None:
+def test_content_that_is_lost_before_it_is_committed_stops_no_other_change(cluster: SimulatedCluster) -> None:
     leader, origin, other = roles(cluster)
     no_content = without_content_for(other)
     cluster.network.lets_pass = lambda sender, to, message: (
@@ -203,7 +203,7 @@ def test_content_that_is_lost_before_it_is_committed_stops_no_other_change(clust
 
 
 @scenario(NEAR)
-def test_a_follower_without_room_keeps_serving_and_fetches_later(cluster: Cluster) -> None:
+def test_a_follower_without_room_keeps_serving_and_fetches_later(cluster: SimulatedCluster) -> None:
     leader, full, _ = roles(cluster)
     server = cluster.server(full)
     server.disk.space_bytes, server.blob_files.has_been_full = server.disk.used_bytes() + 1_000, True
@@ -219,7 +219,7 @@ def test_a_follower_without_room_keeps_serving_and_fetches_later(cluster: Cluste
 
 
 @scenario(NEAR)
-def test_disks_that_are_erased_in_turn_lose_nothing(cluster: Cluster) -> None:
+def test_disks_that_are_erased_in_turn_lose_nothing(cluster: SimulatedCluster) -> None:
     """A server with an empty disk gets all entries in one message, and must not count as caught up for that."""
     contents = {b"%d" % number: cluster.rng.randbytes(SIZE) for number in range(3)}
     for erased, (name, content) in zip(roles(cluster), contents.items(), strict=True):
@@ -234,7 +234,7 @@ def test_disks_that_are_erased_in_turn_lose_nothing(cluster: Cluster) -> None:
 
 
 @scenario(Settings(link_quality=near, snapshot_log_bytes=100_000, history_bytes=2_000))
-def test_a_snapshot_does_not_wait_for_a_blob_that_died_with_its_server(cluster: Cluster) -> None:
+def test_a_snapshot_does_not_wait_for_a_blob_that_died_with_its_server(cluster: SimulatedCluster) -> None:
     leader, origin, behind = roles(cluster)
     cluster.network.lets_pass = lambda _sender, _to, message: getattr(message, "kind", None) != Step.SPREAD
     cluster.crash(behind)
@@ -251,7 +251,7 @@ def test_a_snapshot_does_not_wait_for_a_blob_that_died_with_its_server(cluster: 
 
 
 @scenario(NEAR)
-def test_a_server_that_hangs_does_not_slow_down_another_that_catches_up(cluster: Cluster) -> None:
+def test_a_server_that_hangs_does_not_slow_down_another_that_catches_up(cluster: SimulatedCluster) -> None:
     """Most of the blobs that the entries name have been freed, and all changes wait for this server."""
     leader, behind, hanging = roles(cluster)
     cluster.disconnect(behind)
@@ -264,7 +264,7 @@ def test_a_server_that_hangs_does_not_slow_down_another_that_catches_up(cluster:
 
 
 @scenario(NEAR)
-def test_a_full_server_reads_more_than_it_can_keep_in_memory(cluster: Cluster) -> None:
+def test_a_full_server_reads_more_than_it_can_keep_in_memory(cluster: SimulatedCluster) -> None:
     leader, full, _ = roles(cluster)
     fill_disk(cluster, full)
     contents = {b"%d" % number: cluster.rng.randbytes(SIZE) for number in range(3)}
@@ -275,7 +275,7 @@ def test_a_full_server_reads_more_than_it_can_keep_in_memory(cluster: Cluster) -
 
 
 @scenario(NEAR)
-def test_a_full_follower_and_a_death_during_an_upload_stop_no_other_change(cluster: Cluster) -> None:
+def test_a_full_follower_and_a_death_during_an_upload_stop_no_other_change(cluster: SimulatedCluster) -> None:
     leader, full, dying = roles(cluster)
     fill_disk(cluster, full)
     cluster.network.lets_pass = lambda _sender, to, message: to != dying or not completes_upload(message)
@@ -287,7 +287,7 @@ def test_a_full_follower_and_a_death_during_an_upload_stop_no_other_change(clust
 
 
 @scenario(NEAR)
-def test_the_last_server_with_all_content_is_not_removed(cluster: Cluster) -> None:
+def test_the_last_server_with_all_content_is_not_removed(cluster: SimulatedCluster) -> None:
     leader, full, _ = roles(cluster)
     fill_disk(cluster, full)
     for number in range(3):
@@ -301,7 +301,7 @@ def test_the_last_server_with_all_content_is_not_removed(cluster: Cluster) -> No
 
 
 @scenario(NEAR)
-def test_a_dead_or_starting_server_does_not_count_as_having_the_content(cluster: Cluster) -> None:
+def test_a_dead_or_starting_server_does_not_count_as_having_the_content(cluster: SimulatedCluster) -> None:
     leader, full, dead = roles(cluster)
     fill_disk(cluster, full)
     cluster.change(leader, upload(cluster))
@@ -325,7 +325,7 @@ def test_a_dead_or_starting_server_does_not_count_as_having_the_content(cluster:
 
 
 @scenario(Settings(servers=1, history_bytes=300_000))
-def test_a_longer_history_does_not_miss_what_the_shorter_one_has_freed(cluster: Cluster) -> None:
+def test_a_longer_history_does_not_miss_what_the_shorter_one_has_freed(cluster: SimulatedCluster) -> None:
     server = cluster.server(only := cluster.wait_for_leader())
     for _ in range(2):  # The first blob comes from the log.
         cluster.change(only, append(b"log", cluster.rng.randbytes(100_000)))
@@ -342,7 +342,7 @@ def test_a_longer_history_does_not_miss_what_the_shorter_one_has_freed(cluster: 
 
 @pytest.mark.full
 @scenario(NEAR)
-def test_a_slow_upload_neither_times_out_nor_is_sent_twice(cluster: Cluster) -> None:
+def test_a_slow_upload_neither_times_out_nor_is_sent_twice(cluster: SimulatedCluster) -> None:
     leader, follower, _ = roles(cluster)
     for origin, pause_seconds in (leader, 6), (follower, 1):
         trickle = Trickle(cluster)
@@ -357,7 +357,7 @@ def test_a_slow_upload_neither_times_out_nor_is_sent_twice(cluster: Cluster) -> 
 
 
 @scenario(NEAR)
-def test_a_slow_upload_fails_once_it_stalls(cluster: Cluster) -> None:
+def test_a_slow_upload_fails_once_it_stalls(cluster: SimulatedCluster) -> None:
     leader, *_ = roles(cluster)
     trickle = Trickle(cluster)
     ask = cluster.ask(leader, upload(cluster))
@@ -368,7 +368,7 @@ def test_a_slow_upload_fails_once_it_stalls(cluster: Cluster) -> None:
 
 
 @scenario(NEAR)
-def test_content_is_requested_again_soon_after_its_connection_breaks(cluster: Cluster) -> None:
+def test_content_is_requested_again_soon_after_its_connection_breaks(cluster: SimulatedCluster) -> None:
     leader, origin, _ = roles(cluster)
     trickle = Trickle(cluster)
     ask = cluster.ask(origin, upload(cluster))
@@ -380,7 +380,7 @@ def test_content_is_requested_again_soon_after_its_connection_breaks(cluster: Cl
 
 
 @scenario(NEAR)
-def test_a_slow_upload_leaves_its_server_once_and_counts_as_its_backlog(cluster: Cluster) -> None:
+def test_a_slow_upload_leaves_its_server_once_and_counts_as_its_backlog(cluster: SimulatedCluster) -> None:
     leader, origin, _ = roles(cluster)
     distributor = cluster.server(origin).blobs.distributor
     trickle = Trickle(cluster)
