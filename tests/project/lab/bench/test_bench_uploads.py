@@ -1,10 +1,17 @@
 """``bin/bench uploads``."""
 
 import re
+from types import SimpleNamespace
 
 import pytest
 
-from tests.support.programs import program
+from fileserver.lab.bench.measurements import distance, uploads
+from fileserver.lab.torture.network.proxy_network import ProxyNetwork
+from fileserver.lab.torture.servers import Servers
+from tests.support.programs import invoke, program
+
+LONE_KIB = 200
+RARE_ELECTIONS = {"election_timeout_min_us": 3_000_000, "election_timeout_max_us": 4_000_000}
 
 
 @pytest.mark.slow
@@ -20,9 +27,40 @@ def test_concurrent_uploads_report_renewals_and_the_busiest_thread(tmp_path):
     assert not list(tmp_path.iterdir())
 
 
+@pytest.fixture
+def traffic_clock(monkeypatch):
+    """Give the benchmark a clock that advances by a link's delay for each object's worth of bytes on that link.
+
+    Stalls of the machine don't move it, and heartbeats are too small to pass for an upload.
+    """
+    now_ns = 0
+
+    class MeteredNetwork(ProxyNetwork):
+        def _due_at(self, link, size_bytes):
+            nonlocal now_ns
+            delay_ns = self._impairments.of(link).delay_us * 1000
+            now_ns += delay_ns * size_bytes // (LONE_KIB << 10)
+            return super()._due_at(link, size_bytes)
+
+    monkeypatch.setattr(distance, "_PunctualNetwork", MeteredNetwork)
+    monkeypatch.setattr(uploads, "time", SimpleNamespace(monotonic_ns=lambda: now_ns))
+
+
+@pytest.fixture
+def rare_elections(monkeypatch):
+    """Keep the leader through a stall, since the benchmark fails after an election."""
+
+    def patient_servers(*arguments, settings, **options):
+        return Servers(*arguments, settings=settings | RARE_ELECTIONS, **options)
+
+    monkeypatch.setattr(distance, "Servers", patient_servers)
+
+
 @pytest.mark.slow
+@pytest.mark.usefixtures("traffic_clock", "rare_elections")
 def test_a_lone_upload_crosses_the_delayed_links():
-    done = program("bench", "uploads", "--only", "lone", "--kib", "200")
+    done = invoke("bench", "uploads", "--only", "lone", "--kib", str(LONE_KIB))
     assert done.returncode == 0, done.stderr
-    [round_trips] = re.findall(r"200 KiB +(\S+) +(\S+)", done.stdout.decode())
-    assert min(map(float, round_trips)) > 0
+    [round_trips] = re.findall(rf"{LONE_KIB} KiB +(\S+) +(\S+)", done.stdout.decode())
+    # The content must reach at least one other server before the response, which is half a round trip.
+    assert min(map(float, round_trips)) >= 0.5
