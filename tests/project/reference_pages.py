@@ -41,7 +41,6 @@ _COMMANDS: Final = """This page lists the commands and options of `bin/fs`, `bin
 DESCRIPTIONS: Final = Path(__file__).with_name("request_descriptions.toml")
 _TEXTS: Final = tomllib.loads(DESCRIPTIONS.read_text())
 REPLIES: Final = _TEXTS["replies"]
-PYTHON_NAME: Final = re.compile(r"`(?!ERR_|OK`|COMMIT`)(?:[A-Z]|\w+[_.]\w)[\w.]*`|\bNone (?:for|to)\b")
 
 
 def _filled(text: str, indent: str = "") -> str:

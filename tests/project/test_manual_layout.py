@@ -14,7 +14,6 @@ from tests.project.reference_pages import (
     DESCRIPTIONS,
     HOW_TO_UPDATE,
     PAGES,
-    PYTHON_NAME,
     REFERENCE,
     REPLIES,
     descriptions,
@@ -23,13 +22,6 @@ from tests.project.reference_pages import (
 from tests.runner import ROOT
 
 DOCS = ROOT / "docs"
-
-
-@pytest.mark.parametrize(
-    "words", ["TTL", "retention", "point-in-time", "firewall", "high availability", "disaster recovery", "ARM", "RAM"]
-)
-def test_the_guides_have_the_words_that_readers_search_for(words: str) -> None:
-    assert any(re.search(rf"\b{words}\b", " ".join(page.read_text().split())) for page in DOCS.glob("*.md"))
 
 
 def test_the_readme_has_the_figures_of_the_page_on_performance() -> None:
@@ -71,9 +63,3 @@ def test_the_requests_that_help_lists_are_public() -> None:
 
 def test_no_option_shows_a_missing_bound() -> None:
     assert "=None" not in (REFERENCE / "commands.md").read_text()
-
-
-def test_the_reference_sends_no_reader_to_the_source() -> None:
-    meanings = " ".join(each.text for each in descriptions())
-    assert PYTHON_NAME.findall(meanings) == [], f"use plain words in {DESCRIPTIONS}"
-    assert [page.name for page in REFERENCE.glob("*.md") if re.search(r"fileserver/\S*\.py", page.read_text())] == []

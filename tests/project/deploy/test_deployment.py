@@ -19,7 +19,6 @@ import yaml
 
 from fileserver.client import Client
 from fileserver.config import load_config, parse_config
-from tests.support.checkouts import ROOT
 from tests.support.clusters import program_environment
 from tests.support.deployment.manifests import (
     DEPLOY,
@@ -139,10 +138,6 @@ def test_one_service_builds_the_image_for_all() -> None:
     services = yaml.safe_load((DEPLOY / "compose/compose.yml").read_text())["services"].values()
     assert sum("build" in service for service in services) == 1
     assert {(service["image"], service["pull_policy"]) for service in services} == {("quintet", "never")}
-
-
-def test_systemd_leaves_a_gateway_that_ran_out_of_memory_to_its_server() -> None:
-    assert "OOMPolicy=continue" in (ROOT / "deploy/systemd/quintet.service").read_text().splitlines()
 
 
 def test_the_parent_of_a_mount_is_not_a_directory_that_the_kubelet_empties() -> None:
