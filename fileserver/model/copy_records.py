@@ -63,6 +63,8 @@ class CopyRecord(NamedTuple):
     """The latest foreign change that didn't fit into `changes`, and so may concern any file; 0 if there is none."""
     user: Annotated[bytes, Since(COPY_RECORDS_SINCE)] = b""
     """The user whose limit of records this one counts towards."""
+    are_copies_intact: Annotated[bool, Since(COPY_RECORDS_SINCE)] = False
+    """Whether all changes since `clean_version` are still foreign, and concern only files that were created since."""
 
     @property
     def has_foreign_changes(self) -> bool:

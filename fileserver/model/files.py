@@ -116,6 +116,7 @@ NO_FILE: Final[StoredFile] = (*File(0, 0, 0, b""),)
 
 as_file: Final[Callable[[StoredFile], File]] = partial(tuple.__new__, File)
 """Convert a stored file, twice as fast as ``File(*stored)``."""
+version_in: Final[Callable[[StoredFile], int]] = itemgetter(File._fields.index("version"))
 size_in: Final[Callable[[StoredFile], int]] = itemgetter(File._fields.index("size"))
 
 

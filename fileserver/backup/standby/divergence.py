@@ -75,12 +75,18 @@ class Differences:
         if not record.has_foreign_changes:
             return []
         if record.overflow_tick:
-            covered = (name for name in self.names if name.startswith(record.prefix))
-            suspects = [ForeignChange(name, record.overflow_tick) for name in covered]
+            suspects = self._unnamed_suspects(record)
         else:
             differing = {*self.names}
             suspects = [change for change in record.changes if change.name in differing]
         return sorted(change.name for change in suspects if self._would_be_undone(change))
+
+    def _unnamed_suspects(self, record: CopyRecord) -> list[ForeignChange]:
+        """Return the changes that an overflowed record may have dropped."""
+        names = {name for name in self.names if name.startswith(record.prefix)}
+        if record.are_copies_intact:
+            names -= {name for name, copy in self._copies.files.items() if copy.version <= record.clean_version}
+        return [ForeignChange(name, record.overflow_tick, is_new=record.are_copies_intact) for name in names]
 
     def _would_be_undone(self, change: ForeignChange) -> bool:
         is_deleted = change.name not in self._copies.files

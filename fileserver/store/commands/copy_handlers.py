@@ -116,7 +116,7 @@ def _without_accepted(record: CopyRecord, command: AcceptChanges) -> CopyRecord:
             remaining.append(change)
         elif change.tick > command.tick:
             remaining.append(change._replace(is_new=False))  # Its creation may be among the accepted changes.
-    return record._replace(changes=tuple(remaining))
+    return record._replace(changes=tuple(remaining), are_copies_intact=False)
 
 
 def begin_step(command: CopyStep, changes: Changes) -> None:
@@ -151,7 +151,7 @@ def finish_step(command: CopyStep, state: State) -> None:
 
 def _put_at_current_version(record: CopyRecord, state: State) -> None:
     if not record.has_foreign_changes:
-        record = record._replace(clean_version=state.version)
+        record = record._replace(clean_version=state.version, are_copies_intact=True)
     state.copies.put(record)
 
 

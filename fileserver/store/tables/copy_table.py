@@ -1,7 +1,7 @@
 """The records of the prefixes that were copied to this cluster (:mod:`fileserver.model.copy_records`).
 
 A change counts in every record that covers its file. After a failover or a restore, all of production's writes are
-foreign changes. The record then soon overflows, and from there on each batch only updates its ticks.
+foreign changes. The record then soon overflows, and once a copied file has changed, each batch only updates its ticks.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ from typing import Final
 import attrs
 
 from fileserver.model.copy_records import CopyRecord, ForeignChange
-from fileserver.model.files import Name
+from fileserver.model.files import NO_FILE, Name, version_in
+from fileserver.store.tables.files.file_map import FileMap
 
 RECORD_NAMES_BYTES_MAX: Final = 256 << 10
 """Enough for about 2,000 changed files."""
@@ -81,9 +82,7 @@ class CopyTable:
         """Return the tick for a change at this date."""
         return max(date_us, self.last_tick + 1)
 
-    def note_changes(
-        self, names: Sequence[Name], date_us: int, files: Container[Name], source_id: bytes | None = None
-    ) -> None:
+    def note_changes(self, names: Sequence[Name], date_us: int, files: FileMap, source_id: bytes | None = None) -> None:
         """Record changes before they reach ``files``. ``source_id`` is set if they come from a copy of that cluster."""
         entries = [*self._covering(names)]
         if not entries:
@@ -100,6 +99,8 @@ class CopyTable:
                     self._name(entry, name, tick, files)
         for entry in entries:
             head = entry.head
+            if head.are_copies_intact and (entry not in foreign or _includes_copy(covered, head, files)):
+                head = head._replace(are_copies_intact=False)
             later_changes = next(at for at, name in enumerate(reversed(covered)) if name.startswith(head.prefix))
             tick = self.last_tick - later_changes
             is_unnamed = head.overflow_tick and entry in foreign
@@ -146,6 +147,14 @@ class CopyTable:
         del entry.changes[name]
         entry.names_bytes -= _cost_of(name)
         self.names_bytes -= _cost_of(name)
+
+
+def _includes_copy(names: Sequence[Name], record: CopyRecord, files: FileMap) -> bool:
+    """Return whether any of these files precedes a record's foreign changes."""
+    covered = [*filter(methodcaller("startswith", record.prefix), names)]
+    versions = map(version_in, files.get_all(covered, NO_FILE))
+    oldest = min(filter(None, versions), default=None)
+    return oldest is not None and oldest <= record.clean_version
 
 
 def _cost_of(name: Name) -> int:

@@ -803,13 +803,24 @@ class TestWithRecord:
             time.sleep(0.1)
         assert_refused_until_discarded(source, target, top)
 
-    def test_one_tag_among_more_changes_than_the_record_can_name(self, source, target, top):
+    def test_more_temporary_files_than_the_record_can_name(self, source, target, top):
+        follow(source, target, top)
+        write_many(target, top + "tmp/")
+        target.delete_all(top + "tmp/")
+        source.write(top + "a", "later")
+        source.write(top + "new", "later")
+        source.delete(top + "b")
+        follow(source, target, top)
+        assert files_of(target, top) == files_of(source, top)
+
+    @pytest.mark.parametrize("work", ["tag", "create", "delete"])
+    def test_work_among_more_changes_than_the_record_can_name(self, source, target, top, work):
         follow(source, target, top)
         write_many(target, top + "tmp/")
         target.delete_all(top + "tmp/")
         follow(source, target, top)
         write_many(target, top + "tmp/")
-        ALL_WORK["tag"](target, top)
+        ALL_WORK[work](target, top)
         target.delete_all(top + "tmp/")
         assert_refused_until_discarded(source, target, top)
 

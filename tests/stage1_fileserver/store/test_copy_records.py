@@ -80,6 +80,7 @@ def store():
 def test_a_foreign_change_blocks_the_copy_until_it_is_accepted(store, command):
     do(store, command)
     assert changed(store) == {b"d/a": False}
+    assert not store.copies.get(b"d/").are_copies_intact
     assert not copy(restored(store.snapshot()), Write(b"d/b", b"1"))
     assert accept(store) == 1
     assert copy(store, Write(b"d/b", b"1"))
@@ -157,6 +158,46 @@ def test_the_record_of_a_former_standby_stays_small(store):
     assert not copy(store)
     accept(store)
     assert copy(store)
+
+
+@pytest.mark.parametrize("event", ["forced copy", "narrower copy", "partial acceptance"])
+def test_copies_count_as_intact_only_while_all_newer_files_are_foreign(store, event):
+    do(store, Write(b"d/new", b"1"))
+    reviewed = store.copies.get(b"d/").tick
+    do(store, Write(b"d/new", b"2"), Rename(b"d/new", b"d/renamed"), Delete(b"d/renamed"))
+    assert restored(store.snapshot()).copies.get(b"d/").are_copies_intact
+    if event == "forced copy":
+        assert copy(store, Write(b"d/b", b""), is_forced=True)
+    elif event == "narrower copy":
+        do(store, TrackChanges(b"d/in/"))
+        assert copy(store, Write(b"d/in/b", b""), prefix=b"d/in/")
+    else:
+        do(store, AcceptChanges(b"d/", b"main", reviewed))
+    assert not store.copies.get(b"d/").are_copies_intact
+    accept(store)
+    assert store.copies.get(b"d/").are_copies_intact
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_intact_copies_are_unchanged_however_the_changes_are_batched(store, seed, monkeypatch):
+    monkeypatch.setattr(copy_table, "RECORD_NAMES_BYTES_MAX", 0)
+    monkeypatch.setattr(copy_table, "NAMES_MIN", 1)
+    chance = Random(seed)
+    names = [b"d/a", b"outside", *(b"d/%d" % number for number in range(8))]
+    for _ in range(30):
+        do(store, *map(Delete, names), Write(b"d/a", b"1"), Write(b"outside", b""))
+        accept(store)
+        copied = store.lookup(b"d/a")
+        commands = []
+        for _ in range(6):
+            name, other = chance.sample(names, 2)
+            commands.append(chance.choice([Write(name, b""), Delete(name), Touch(name, 100), Rename(name, other)]))
+        unbatched = restored(store.snapshot())
+        do(store, *commands)
+        for command in commands:
+            do(unbatched, command)
+        for each in (store, unbatched):
+            assert each.copies.get(b"d/").are_copies_intact == (each.lookup(b"d/a") == copied)
 
 
 def test_narrower_records_cannot_multiply_the_names(store, monkeypatch):
