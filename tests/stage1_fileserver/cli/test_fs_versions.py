@@ -369,8 +369,10 @@ def test_the_guide(ok, client, alone, tmp_path, monkeypatch):
         return output
 
     follow(rules)
+    client.write("shop/tmp/upload", "not kept")
     good = client.write("shop/prices.json", "good")
     client.write("shop/prices.json", "newer")
+    client.delete("shop/tmp/upload")
     assert "good" in follow(past, good)
     assert Path("yesterday/prices.json").read_text() == "good"
     follow(rules.replace("--off", "--versions 3"))
