@@ -73,7 +73,7 @@ class DiskSpace:
     _flags_of: dict[int, Shortage] = attrs.field(factory=dict, init=False)
     """The flags that each server sent last. Until then, a server is assumed to have room."""
     _has_flags: bool = attrs.field(default=False, init=False)
-    """Whether any server has sent flags other than 0."""
+    """Whether any server has sent a flag that can lead to a refusal."""
     _last_refusal: Shortage = attrs.field(default=_NO_REFUSAL, init=False)
     _wanted: Signal = attrs.field(init=False)
     _pause_ends_us: int | None = attrs.field(default=None, init=False)
@@ -117,7 +117,8 @@ class DiskSpace:
         """Note the flags of a message from another server."""
         if flags != self._flags_of.get(sender):
             self._flags_of[sender] = Shortage(flags & KNOWN_FLAGS.value)
-            self._has_flags = any(self._flags_of.values())
+            # Every server starts out incomplete, and a follower may not hear from another one after the election.
+            self._has_flags = any(each & ~Shortage.INCOMPLETE for each in self._flags_of.values())
 
     def disconnected(self, server: int) -> None:
         """Forget that a server's memory was full: it may have ended because of that."""
