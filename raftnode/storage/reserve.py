@@ -126,9 +126,6 @@ class Reserve:
         self._sizes = dict.fromkeys(NAMES, 0)
         self._snapshot_bytes = 0
         self.disk_bytes: Final = filesystem.capacity_bytes(directory)
-        affordable_step_bytes = min(self.disk_bytes // _STEP_DISK_FRACTION, RESERVE_BYTES)
-        self._step_bytes: Final = max(affordable_step_bytes, RESERVE_BYTES // 8)
-        """The least by which the space for a snapshot grows. Each step costs a thread switch and an allocation."""
         self.inodes: Final = ReservedInodes(filesystem, directory)
         self.growth_bytes = 0
         """How much the state can grow on a full disk. This is held twice, since each snapshot replaces another."""
@@ -180,6 +177,16 @@ class Reserve:
         if wanted_bytes and name in (RESERVE_NAME, _SECOND_NAME):
             return wanted_bytes + wanted_bytes // 16 + self._step_bytes
         return wanted_bytes
+
+    @property
+    def _step_bytes(self) -> int:
+        """The least by which the space for a snapshot grows.
+
+        Each step costs a thread switch and an allocation, so a busy log on a large disk takes larger ones.
+        """
+        useful_bytes = max(RESERVE_BYTES, min(self.log_segment_bytes, 16 * RESERVE_BYTES))
+        affordable_bytes = max(RESERVE_BYTES // 8, self.disk_bytes // _STEP_DISK_FRACTION)
+        return min(useful_bytes, affordable_bytes)
 
     @property
     def segment_bytes(self) -> int:

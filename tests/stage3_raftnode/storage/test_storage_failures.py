@@ -78,6 +78,22 @@ class TestDiskFull:
             assert not storage.reserve.is_whole
             assert not storage.disk_full
 
+    def test_a_busy_log_on_a_large_disk_rarely_tops_up_the_reserve(self) -> None:
+        piece = bytes(100 << 10)
+        top_ups = 0
+        disk = SimulatedDisk()
+        disk.space_bytes = 100 << 30
+        with opened(disk) as (storage, _):
+            for index in range(1, 201):
+                if storage.needs_next:
+                    storage.prepare_next()
+                storage.save(None, [stretch(index, 1, piece)])
+                storage.reserve.expect_snapshot(index * len(piece))
+                if not storage.reserve.is_whole:
+                    storage.top_up_reserve()
+                    top_ups += 1
+        assert 1 <= top_ups <= 5
+
     def test_a_segment_that_is_used_at_once_is_no_full_disk(self, monkeypatch: pytest.MonkeyPatch) -> None:
         small_segments(monkeypatch, 4096)
         top_up = reserve.Reserve.top_up
