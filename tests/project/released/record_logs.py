@@ -31,7 +31,15 @@ PREFIXES = b"", b"a", b"d/", b"e/", b"frozen/"
 CONTENTS = b"", b"7", b"41", b"some text", b"medium " * 700
 PIECE = b"large..." * (16 << 10)
 USERS = b"root", b"anna", b"anyone", "\N{CYRILLIC SMALL LETTER A}nna".encode()
-SETTINGS = b"admin ", b"write d/\nread ", b"admin d/", b"backup", b"nonsense"
+SETTINGS = b"admin ", b"write d/\nread ", b"admin d/", b"backup", b"nonsense", b"no-permissions"
+TOKENS = tuple(b"salt %064d" % number for number in range(40))
+DOMAIN = b'{"name":"a.test","hosts":["*.test"],"expires_us":5,"fingerprint":"f","chain":"c","key":"k"}'
+RESTORED_SECRETS = (
+    b"records 0\n"
+    b'user {"name":"root","credential":1,"token":"%b","permissions":[["admin",""]],"awaits_key":true}\n'
+    b'revoked {"name":"anna","hashes":["%b"]}\n'
+    b"domain %b\n"
+) % (*TOKENS[:2], DOMAIN)
 RESTORED_USERS = b"user root admin \nuser root token salt %064d\nuser anyone write \nrows 0 dates root 5\n" % 0
 RESTORED_SETTINGS = (
     b"",
@@ -57,6 +65,7 @@ SPECIAL_CONTENTS = {
         b"",
         b"nonsense",
     ),
+    "set domain": (DOMAIN, b'{"name":"b.test"}', b'{"name":"127.0.0.1"}', b"", b"nonsense"),
     "tag": (b"k=v", b"k=w", b""),
     "lock": (b"s0-5,x7-8", b"x0-9", b"c4-5", b""),
     "upload-complete": (b"1", b"1", b"1 2"),
@@ -99,12 +108,16 @@ FIELDS = {
     "details": (
         b"18,1,1,1,2,2,0,1,anna",
         b'{"flags":18,"id":1,"since":1,"until":2,"size":1,"ttl_seconds":9}',
+        b'{"flags":18,"id":2,"since":2,"until":3,"size":1,"content_id":1}',
         b"nonsense",
     ),
-    "origin": (b"", b'{"identity":1}', b'{"identity":1,"renamed_us":5}', b"nonsense"),
+    "origin": (b"", b'{"identity":1}', b'{"identity":1,"renamed_us":5}', b'{"is_lock":true}', b"nonsense"),
     "until_us": (0, DATE_US + 30 * SECOND_US, DATE_US + 5 * DAY_US, DATE_US + 50 * DAY_US),
     "address": (b"standby:8080", b"other:8080"),
     "cluster_id": (b"one", b"two"),
+    "source_id": (*[b"one"] * 4, b"two", b""),
+    "tick": (0, DATE_US + 50 * SECOND_US, DATE_US + DAY_US, DATE_US + DAY_US),
+    "transactions": (0, 0, 1, 99),
     "ranges": (b"\1" + bytes(11) + b"\2\0\0\0",),
     "sources": (bytes(32),),
 }
@@ -125,6 +138,8 @@ class Theme:
     """Whether the log begins in the previous cluster version."""
     has_many_files: bool = False
     is_restored: bool = False
+    restored_settings: tuple[bytes, ...] = RESTORED_SETTINGS
+    has_users: bool = False
     has_object_lock: bool = False
     keyed_share: float = 0.03
     """The share of proposals with an idempotency key."""
@@ -154,6 +169,33 @@ _RESTORED = Theme(
     ("write", "revert", "purge"),
     is_restored=True,
     fields={"content": (b"7",), "exptime": (0,), "details": FIELDS["details"][:-1], "origin": FIELDS["origin"][:-1]},
+)
+COPY_TITLES = "track changes", "accept changes", "copy step"
+_COPYING = Theme((*COPY_TITLES, *COPY_TITLES, "write", "delete", "touch", "tag", "rename"))
+_CHANGING_LOCKS = Theme(
+    ("write", "write", "cas", "touch", "append", "patch", "copy", "rename", "set-attributes", "tag", "revert"),
+    has_rule=True,
+    fields={"name": (b"a", b"b"), "exptime": (0, 900, 900), "attributes": ((), LOCKED, LOCKED)},
+)
+_REVERTING_UNDER_QUOTAS = Theme(
+    ("write", "delete", "revert", "revert", "revert-all", "rename", "purge", "set quota"),
+    has_rule=True,
+    fields={
+        "name": (b"d/a", b"d/b"),
+        "content": CONTENTS[-2:],
+        "exptime": (0,),
+        "attributes": ((),),
+        "bytes_max": (20_000, 60_000),
+        "files_max": (0,),
+    },
+)
+_APPENDING_AND_PATCHING = Theme(
+    ("append", "patch"),
+    fields={"name": (b"log",), "content": (b"7", b"medium " * 3000), "exptime": (0,), "size_max": (1 << 30,)},
+)
+_REVOKING = Theme(
+    ("set user", "remove user", "set key", "add key", *["replace secret"] * 3, "revoke secrets", "set domain"),
+    has_users=True,
 )
 THEMES = (
     Theme(("write", "delete", "revert-all"), has_rule=True, fields={"attributes": ((), LOCKED), "exptime": (0, 900)}),
@@ -188,6 +230,17 @@ THEMES = (
     Theme(("write", "rename-all", "check")),
     Theme(("set user", "set key", "add key")),
     *[_RESTORED] * 2,
+    *(
+        attrs.evolve(theme, is_upgraded=is_upgraded)
+        for theme in (_COPYING, _CHANGING_LOCKS, _REVERTING_UNDER_QUOTAS, _APPENDING_AND_PATCHING, _REVOKING)
+        for is_upgraded in (False, True)
+    ),
+    attrs.evolve(_OBJECT_LOCK, is_upgraded=True),
+    attrs.evolve(_LOCKED_RULES, is_upgraded=True, step_seconds=5 * 3600),
+    attrs.evolve(_COPYING, has_users=True),
+    attrs.evolve(_RESTORED, titles=_COPYING.titles, restored_settings=(b"",)),
+    attrs.evolve(_RESTORED, titles=("write", "note backup"), restored_settings=(RESTORED_SECRETS,)),
+    Theme(("replace secret",), has_users=True, fields={"content": TOKENS, "is_key": (False,)}),
 )
 
 
@@ -258,6 +311,8 @@ class Declared:
         title = model.DECLARATIONS[type(commands[0])].title
         if title == "protect":
             commands, is_transaction = (commands[0], model.Write(commands[0].name, b"protected")), True
+        if title == "copy step":
+            commands, is_transaction = (commands[0], model.Write(commands[0].name + b"a", b"copied")), True
         once = staged = None
         if random.random() < 0.15 and self.store.cluster_version > 1:  # Version 1 can't combine it with flags.
             self.number += 1
@@ -283,24 +338,29 @@ class Declared:
             values[field.name] = self.random.choice(self.choices(kind, field, values.get("name", b"")))
         return kind(**values)
 
+    def names(self, title, field):
+        if title.endswith((" user", " key", " secret")):
+            return USERS[1:]
+        if title == "revoke secrets":
+            return b"", *USERS[1:]
+        if title == "incr":  # Prefer files that are short enough to be numbers.
+            return [each for each in NAMES if (file := self.store.lookup(each)) and file.size < 3] * 4 + [*NAMES]
+        if title in COPY_TITLES and field.name == "name":
+            return b"", b"d/", b"d/", b"d/a"
+        if title in ("lifecycle", "set-bucket", "object-lock"):
+            return (b"d/",)
+        if title.endswith(("-all", " standby")) or title in ("keep", "lock-rule", "unlock", "lease", "set quota"):
+            return PREFIXES
+        return self.theme.fields.get("name", NAMES)
+
     def choices(self, kind, field, name):
         title, model = self.model.DECLARATIONS[kind].title, self.model
         if kind in (model.BeginImport, model.EndImport):
-            return {"name": (b"backup",), "last_version": (9,), "content": RESTORED_SETTINGS}[field.name]
+            return {"name": (b"backup",), "last_version": (9,), "content": self.theme.restored_settings}[field.name]
         if title == "import" and field.name == "version":
             return range(1, 11)
         if field.type == "Name":
-            if title.endswith((" user", " key", " secret")):
-                return USERS[1:]
-            if title == "revoke secrets":
-                return b"", *USERS[1:]
-            if title == "incr":  # Prefer files that are short enough to be numbers.
-                return [each for each in NAMES if (file := self.store.lookup(each)) and file.size < 3] * 4 + [*NAMES]
-            if title in ("lifecycle", "set-bucket", "object-lock"):
-                return (b"d/",)
-            if title.endswith(("-all", " standby")) or title in ("keep", "lock-rule", "unlock", "lease", "set quota"):
-                return PREFIXES
-            return self.theme.fields.get("name", NAMES)
+            return self.names(title, field)
         if title == "remove due versions":
             recent = range(self.store.version)[-200:]
             lines = [b"%b %d\n" % (self.random.choice(NAMES[:2]), each) for each in recent]
@@ -392,7 +452,8 @@ def record(seed, theme):
     """Return one log."""
     machines = first_module("fileserver.server.backend.machine", "fileserver.cluster.machine", "fileserver.machine")
     store, is_mixed = machines.Store(), not theme.titles
-    maker = (Declared if hasattr(store, "upgrade") else Numbered)(store, Random(seed), is_mixed and seed % 2, theme)
+    has_users = theme.has_users or (is_mixed and seed % 2)
+    maker = (Declared if hasattr(store, "upgrade") else Numbered)(store, Random(seed), has_users, theme)
     is_import = theme.is_restored or (is_mixed and seed % 4 == 0)
     steps = []
     for step in range(BATCHES):
