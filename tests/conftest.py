@@ -29,6 +29,7 @@ from tests.support import forks
 from tests.support.client_kinds import every_kind, make_client  # noqa: F401 - fixtures
 from tests.support.clusters import Mount
 from tests.support.effort import examples
+from tests.support.previous_version import hold_at_previous_version
 from tests.support.running_clock import RunningClock
 
 # Failed assertions in the helpers for each subject show their values, as those in tests do.
@@ -120,14 +121,7 @@ def released_only(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def unfinished_upgrade(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory) -> None:
     """Hold servers at the oldest cluster version in which they serve, as an older member would. Request this first."""
-    folder = tmp_path_factory.mktemp("site")
-    (folder / "sitecustomize.py").write_text(
-        "from fileserver.host.process import unreleased\n"
-        "from fileserver.model.versions import PREVIOUS_VERSION\n"
-        "unreleased.enabled_version = lambda: PREVIOUS_VERSION\n"
-    )
-    monkeypatch.setenv("PYTHONPATH", str(folder), prepend=os.pathsep)
-    monkeypatch.syspath_prepend(folder)  # fileserver.testing passes this on instead.
+    hold_at_previous_version(monkeypatch, tmp_path_factory.mktemp("site"))
 
 
 @pytest.fixture

@@ -21,7 +21,9 @@ from fileserver.client import Client
 from fileserver.client.session import run
 from fileserver.model.commands import ANY_VERSION, Proposal, SetLifecycle, SetTags, Write
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
+from fileserver.model.versions import COPY_RECORDS_SINCE
 from fileserver.testing import cluster
+from tests.support.previous_version import hold_at_previous_version
 from tests.support.programs import invoke
 from tests.support.relay import Relay
 from tests.support.standbys import cover_now, files_of, following
@@ -65,17 +67,20 @@ ALL_WORK = WORK | SUBTLE_WORK
 
 
 @pytest.fixture(scope="module", autouse=True, params=["record", pytest.param("stamps", marks=pytest.mark.slow)])
-def evidence(request):
+def evidence(request, tmp_path_factory):
     """Run every test at the newest cluster version, and at version 8, whose targets keep no record."""
     with pytest.MonkeyPatch.context() as patch:
         if request.param == "stamps":
-            patch.delenv("QUINTET_UNRELEASED")
+            hold_at_previous_version(patch, tmp_path_factory.mktemp("site"))
         yield request.param
 
 
 @pytest.fixture(scope="module")
 def clusters(evidence):
     with cluster() as main, cluster() as standby:
+        if evidence == "stamps":
+            with Client(standby.servers) as client:
+                assert client.status()["supported_version"] < COPY_RECORDS_SINCE
         yield main, standby
 
 

@@ -14,9 +14,10 @@ import pytest
 import trio
 
 from fileserver.client import Client, Leader
-from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION
+from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from tests.support.clusters import ROOT, MakeCluster, ProcessCluster, eventually, program_command, program_environment
 from tests.support.kept_versions import kept_versions_in, use_kept_versions
+from tests.support.operations.upgrades import AT_PREVIOUS_VERSION
 from tests.support.processes import Process
 from tests.support.steady_work import more_than, steady_work
 
@@ -117,7 +118,7 @@ async def test_holders_and_waiters_notice_no_rolling_upgrade(make_cluster: MakeC
     cluster.checkout = main_after_0_9
     cluster.variables = {"QUINTET_UNRELEASED": "0"}
     await cluster.start()
-    await wait_for_version(cluster, RELEASED_VERSION)
+    await wait_for_version(cluster, PREVIOUS_VERSION)
     with ExitStack() as stack:
         client = stack.enter_context(Client(addresses_of(cluster), timeout_seconds=60))
         client.keep("held/")
@@ -218,7 +219,7 @@ async def test_the_clients_of_all_releases_exclude_each_other(
 
 
 @pytest.mark.parametrize("is_old_program", [True, False], ids=["old-program", "todays-program"])
-async def test_a_backup_with_a_held_lock_restores_into_the_released_version(
+async def test_a_backup_with_a_held_lock_restores_into_the_previous_version(
     make_cluster: MakeCluster, main_after_0_9: Path, tmp_path: Path, is_old_program: bool
 ) -> None:
     async def run_fs(cluster: ProcessCluster, *arguments: str | Path) -> None:
@@ -227,8 +228,9 @@ async def test_a_backup_with_a_held_lock_restores_into_the_released_version(
         await trio.run_process(command, env=environment, cwd=tmp_path, capture_stdout=True)
 
     source, target = make_cluster(1), make_cluster(1)
-    for cluster, unreleased, version in ((source, "1", SUPPORTED_VERSION), (target, "0", RELEASED_VERSION)):
-        cluster.variables = {"QUINTET_UNRELEASED": unreleased}
+    source.variables = {"QUINTET_UNRELEASED": "1"}
+    target.prefix = AT_PREVIOUS_VERSION
+    for cluster, version in ((source, SUPPORTED_VERSION), (target, PREVIOUS_VERSION)):
         await cluster.start()
         await wait_for_version(cluster, version)
     with Client(addresses_of(source)) as client, client.lock("lock", lease_seconds=600) as held:

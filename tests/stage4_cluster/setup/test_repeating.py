@@ -147,8 +147,9 @@ def test_a_revoked_secret_is_refused_even_after_a_restore(site, fs, new_secret, 
         assert not changed(restored(provision))
 
 
-@pytest.mark.usefixtures("released_only")
-def test_the_first_user_can_have_a_key(new_secret):
+@pytest.mark.parametrize("version", ["released_only", "unfinished_upgrade"])
+def test_the_first_user_can_have_a_key(new_secret, request, version):
+    request.getfixturevalue(version)
     with standalone_server() as address:
         line = "users", "set", "root", "--admin", "", "--key-from", new_secret("key"), "--json"
         token = json.loads(invoke("fs", "--servers", address, *line).stdout)["token"]
@@ -179,14 +180,16 @@ def test_promoting_a_folder_admins_user_warns_about_its_secrets(fs, verb):
         assert (f"boss-{verb} may know the secrets" in done.stderr.decode()) is warns
 
 
-@pytest.mark.usefixtures("released_only")
-def test_users_set_says_what_cluster_version_8_lacks(tmp_path, new_secret):
-    with Site(tmp_path) as site:
-        first = site.found()
-        first.start()
-        set_app = first, "users", "set", "app"
-        assert site.fs(*set_app, "--read", "a/").stderr == b""
-        assert b"needs cluster version 9" in site.fs(*set_app).stderr
+@pytest.mark.usefixtures("unfinished_upgrade")
+def test_users_set_says_what_cluster_version_8_lacks(new_secret):
+    with standalone_server() as address:
+        token = new_secret("token")
+        assert (
+            invoke("fs", "--servers", address, "users", "set", "root", "--admin", "", "--from", token).returncode == 0
+        )
+        set_app = "fs", "--servers", address, "--user", "root", "--token-file", token, "users", "set", "app"
+        assert invoke(*set_app, "--read", "a/").stderr == b""
+        assert b"needs cluster version 9" in invoke(*set_app).stderr
         with_key = *set_app, "--read", "a/", "--key-from", new_secret("key")
-        assert b"doesn't record revoked secrets" in site.fs(*with_key).stderr
-        assert site.fs(*with_key).stderr == b""
+        assert b"doesn't record revoked secrets" in invoke(*with_key).stderr
+        assert invoke(*with_key).stderr == b""

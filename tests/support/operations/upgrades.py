@@ -6,6 +6,7 @@ import sys
 
 from fileserver.model.versions import SUPPORTED_VERSION
 from tests.support.clusters import ProcessCluster, eventually
+from tests.support.previous_version import DISABLE_LATER_VERSIONS
 
 NEW_REQUEST = b"touch new 0\r\n"
 """Needs the newest cluster version on servers that run `WITH_A_NEW_COMMAND`."""
@@ -32,6 +33,7 @@ def release_with(code: str) -> tuple[str, ...]:
     return sys.executable, "-P", "-c", f"{code}\n{program}"
 
 
+AT_PREVIOUS_VERSION = release_with(DISABLE_LATER_VERSIONS)
 WITH_A_NEW_COMMAND = release_with(
     "from fileserver.model.commands import DECLARATIONS, Touch\n"
     f"DECLARATIONS[Touch] = DECLARATIONS[Touch]._replace(since={SUPPORTED_VERSION})"
