@@ -271,7 +271,7 @@ class RunOptions:
     old_servers: float = 0.0
     """The fraction of servers that support only an earlier cluster version, until a restart upgrades them."""
     released_only: bool = False
-    """Whether the servers stay out of the open cluster version, as they do for users."""
+    """Whether the servers stay at the oldest released cluster version in which they serve."""
     packs_files: bool = False
     """Whether each server draws tiny limits at each start, so that the servers pack different files."""
     old_majority: bool = False

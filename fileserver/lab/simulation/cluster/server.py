@@ -34,7 +34,7 @@ from fileserver.lab.simulation.options import FaultKind, RunOptions
 from fileserver.model.commands import Proposal, Result
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, WITHOUT_USERS, Author, Rights
 from fileserver.server.backend.cluster_backend import ClusterBackend
-from fileserver.server.backend.machine import RELEASED, SUPPORTED, StoreMachine, served_versions
+from fileserver.server.backend.machine import PREVIOUS, SUPPORTED, StoreMachine, served_versions
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.backend.pending_changes import PendingChanges
 from fileserver.server.blobs.blob_store import BlobStore
@@ -861,12 +861,12 @@ class SimulatedServer:
     @property
     def final_release(self) -> ClusterVersion:
         """The highest cluster version that the server supports once it is upgraded."""
-        return RELEASED if self.environment.options.released_only else SUPPORTED
+        return PREVIOUS if self.environment.options.released_only else SUPPORTED
 
     def _draw_first_release(self) -> ClusterVersion:
         seed = self.environment.seed
         if Random(f"release {seed} {self.server_id}").random() < self.environment.options.old_servers:
-            return Random(f"old release {seed}").choice(served_versions(RELEASED.number))
+            return PREVIOUS
         return self.final_release
 
     def make_new_cluster(self) -> NewCluster:

@@ -82,7 +82,7 @@ FULL_DISKS: Final = 0.1
 FIRST_SEED_WITH_FULL_DISKS: Final = 100
 """This share of the runs, from this seed on, ends with disks that stay full."""
 RELEASED_ONLY: Final = 0.25
-"""In this share of the runs, the servers don't opt in to the open cluster version."""
+"""In this share of the runs, the servers stay at the previous cluster version."""
 SHARED_NAMES: Final = 0.75
 """In this share of the runs, all features use the same names. Half of those with a lock or mounts also have rules."""
 
