@@ -114,6 +114,19 @@ def test_a_partial_opt_in_is_not_taken_for_an_old_release(monkeypatch) -> None:
     (problem,) = problems_of(ServerStatus.parse(HEALTHY | versions(3, 4, 3)))
     assert "is enabled on server 2, but not on servers 1, 3" in str(problem)
     assert "Unset QUINTET_UNRELEASED" in problem.advice
+    reported = with_problems(ServerStatus.parse(HEALTHY | versions(3, 4, 3) | {"supported_version": 3}))
+    assert problems_of(reported) == [problem]
+
+
+def test_an_old_development_build_cannot_call_a_released_version_unreleased(monkeypatch) -> None:
+    facts = HEALTHY | versions(4, 3, 3) | {"open_to_anyone": True}
+    with monkeypatch.context() as old_build:
+        old_build.setattr("fileserver.model.problems.RELEASED_VERSION", 3)
+        old = with_problems(ServerStatus.parse(facts | {"supported_version": 3}))
+    upgraded = with_problems(ServerStatus.parse(facts | {"supported_version": 4}))
+    assert old.problems != upgraded.problems
+    assert problems_of(old) == problems_of(upgraded)
+    assert [each.kind for each in problems_of(old)] == ["open_to_anyone", "upgrade_unfinished"]
 
 
 def test_every_kind_has_a_case() -> None:
