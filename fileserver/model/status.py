@@ -156,6 +156,7 @@ class DomainStatus(_JsonObject):
     hosts: Sequence[str] = ()
     expires: str | None = None
     fingerprint: str | None = None
+    lifetime_seconds: int | None = None
 
 
 class ServerStatus(_JsonObject):

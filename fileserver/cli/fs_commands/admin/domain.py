@@ -109,7 +109,9 @@ def _await_members(cluster: ClusterAccess, status: ServerStatus) -> None:
 
 
 def _fields(current: DomainStatus | None) -> dict[str, object]:
-    return {"name": None, "hosts": [], "expires": None, "fingerprint": None} if current is None else current.json
+    if current is None:
+        return {"name": None, "hosts": [], "expires": None, "fingerprint": None, "lifetime_seconds": None}
+    return current.json
 
 
 def _describe(current: DomainStatus | None) -> str:
