@@ -28,7 +28,7 @@ def restore_on_a_terminal(servers, backup, answer):
         return subprocess.run(command, stdin=terminal, timeout=60, check=False).returncode
 
 
-def test_restoring_after_a_playbook_has_backed_up_a_rebuilt_cluster(tmp_path):
+def test_restoring_after_a_playbook_has_backed_up_a_rebuilt_cluster(tmp_path, monkeypatch):
     latest = tmp_path / "latest"
     with cluster() as old:
         fs(old, "users", "add", "root", "--admin", "")
@@ -54,6 +54,9 @@ def test_restoring_after_a_playbook_has_backed_up_a_rebuilt_cluster(tmp_path):
         assert "--service" in advice
         eventually(lambda: "no backup since the restore" in fs(new, "health"), "no backup is missed")
         assert "need an S3 key: gallery" in fs(new, "health")
+        assert b"gallery" not in invoke("fs", "--servers", new.servers[0], "health").stdout
+        monkeypatch.setenv("QUINTET_DIR", str(new.directory))
+        assert b"need an S3 key: gallery" in invoke("fs", "health").stdout, "the server's machine has the operator"
         fs(new, "users", "key", "gallery")
         fs(new, "backup", "--into", tmp_path)
         assert "restore" not in fs(new, "health")

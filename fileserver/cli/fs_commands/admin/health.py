@@ -75,6 +75,7 @@ def health(cluster: ClusterAccess, wait: float, without: tuple[int, ...], as_jso
 
 def _with_names(cluster: ClusterAccess, verdict: Verdict) -> Verdict:
     """Add the names that the public status hides, if the user may see them. Nothing else here needs a sign-in."""
+    cluster.act_as_admin()
     options = cluster.client_options()._replace(timeout_seconds=CATCH_UP_SECONDS)
     try:
         with Client(**options._asdict()) as client:
