@@ -48,7 +48,9 @@ def as_typed(text: str) -> str:
 
 def advice_as_typed(message: str) -> str:
     """Apply `as_typed` only to the commands that a message recommends, since it may also name a file ``bin/fs``."""
-    return re.sub(r"(\b(?:as|run|see|use|with) |; |`)bin/\w+(?= [-a-z])", lambda match: as_typed(match[0]), message)
+    return re.sub(
+        r"(\b(?:as|check|run|see|use|with) |; |`)bin/\w+(?= [-a-z])", lambda match: as_typed(match[0]), message
+    )
 
 
 def installed_name(program_name: str) -> str:

@@ -138,7 +138,7 @@ def test_the_advice_of_servers_names_the_installed_program(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(sys, "argv", ["/usr/bin/quintet-fs"])
-    for message in (str(NEEDS_TLS), *(reason.value for reason in Reason)):
+    for message in (str(NEEDS_TLS), "they work again: check bin/fs users", *(reason.value for reason in Reason)):
         warn(message)
     said = capsys.readouterr().err
     assert "use quintet-fs --ca" in said
