@@ -70,7 +70,7 @@ class Scrubber:
             due_us = self._runtime.now_us() + pause_us
             while self._runtime.now_us() < due_us:
                 await self._runtime.sleep(self._pause_us_min // LISTINGS_PER_PAUSE)
-                for path in await self._runtime.run_blocking(self._storage.list_missing):
+                for path in await self._runtime.run_blocking(self._storage.check_names):
                     self.suspect(path)
             read_bytes = self.read_bytes
             await self.scrub(is_paced=True)

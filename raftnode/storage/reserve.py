@@ -235,6 +235,19 @@ class Reserve:
             self._sizes[name] = filesystem.size(handle)
             filesystem.close(handle)
 
+    def replace_deleted(self, names: Collection[str]) -> None:
+        """Recreate the files that a listing of the directory lacks, before uploads take their space. Raises OSError.
+
+        An outdated listing only causes a needless top-up.
+        """
+        with self._lock:
+            has_space = all(name in names for name in NAMES if self._sizes[name])
+            has_inodes = self.inodes.are_among(names)
+            if not has_inodes:
+                self.inodes.forget()
+            if not (has_space and has_inodes):
+                self.top_up()
+
     def has_room_beside(self) -> bool:
         """Return whether `RESERVE_BYTES` are free, by taking them for a moment. Raises OSError."""
         filesystem = self._filesystem

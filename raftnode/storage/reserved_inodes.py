@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
@@ -38,6 +39,15 @@ class ReservedInodes:
             with contextlib.suppress(FileExistsError):
                 self._filesystem.close(self._filesystem.open(self._path(self.held + 1), OpenMode.CREATE))
             self.held += 1
+
+    def are_among(self, names: Collection[str]) -> bool:
+        """Return whether a listing of the directory has all the files."""
+        return all(f"{PREFIX}{number}" in names for number in range(1, self.held + 1))
+
+    def forget(self) -> None:
+        """Make the next `top_up` count the files again."""
+        self.held = 0
+        self._knows_earlier_files = False
 
     def trim(self) -> None:
         """Free a large surplus."""

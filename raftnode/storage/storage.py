@@ -246,9 +246,15 @@ class Storage:
         files: list[WrittenFile] = [*self._log.written(), *snapshots]
         return {file.path: file for file in files}
 
-    def list_missing(self) -> list[Path]:
-        """Return those of the `files` that the directory lacks. They may have been removed just now."""
-        return self._missing(self.files())
+    def check_names(self) -> list[Path]:
+        """Replace a deleted reserve, and return the missing `files`, which may have been removed just now."""
+        paths = self.files()
+        missing = []
+        with contextlib.suppress(OSError):  # The process may lack resources.
+            names = set(self.filesystem.list_directory(self.directory))
+            missing = [path for path in paths if path.name not in names]
+            self.reserve.replace_deleted(names)
+        return missing
 
     def _missing(self, paths: Collection[Path]) -> list[Path]:
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import fnmatch
 from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
@@ -167,3 +168,19 @@ async def test_a_leader_replaces_a_snapshot_that_it_cannot_send(autojump_clock: 
             await cluster.settle()
         assert leader.has_said("a file is damaged")
         assert not follower.has_said("a file is damaged")
+
+
+@pytest.mark.parametrize("pattern", ["reserve", "reserve-inode-1", "reserve*"])
+async def test_an_idle_server_replaces_a_deleted_reserve(autojump_clock: MockClock, pattern: str) -> None:
+    async with open_cluster(1) as cluster:
+        server = await cluster.wait_leader()
+        await trio.sleep(2)
+        server.storage.reserve.inodes.wanted = 2
+        server.storage.top_up_reserve()
+        deleted = fnmatch.filter(server.disk.names(server.directory), pattern)
+        assert deleted
+        for name in deleted:
+            server.disk.lose(server.directory / name)
+        await trio.sleep(11)
+        assert {*deleted} <= {*server.disk.names(server.directory)}
+        assert server.storage.reserve.is_whole
