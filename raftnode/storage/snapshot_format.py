@@ -28,6 +28,7 @@ MAGIC = b"QuintSnp"
 _HEADER = struct.Struct("<8sI4x16sQQ4x")
 _HEADER_CHECK = struct.Struct("<I")
 HEADER_BYTES = _HEADER.size + _HEADER_CHECK.size
+CLUSTER_HASH_IN_HEADER = slice(16, 32)
 CHUNK_HEAD = struct.Struct("<II")
 CHUNK_BYTES_MAX = 2**31
 FOOTER_MARK = 0xFFFFFFFF

@@ -29,6 +29,7 @@ from raftnode.storage.reserve import Reserve
 from raftnode.storage.snapshot_format import (
     CHUNK_BYTES_MAX,
     CHUNK_HEAD,
+    CLUSTER_HASH_IN_HEADER,
     FOOTER_BYTES,
     FOOTER_MARK,
     HEADER_BYTES,
@@ -99,6 +100,17 @@ def find_snapshots(
         except SnapshotCorrupt as error:
             damaged.append((index, term, error))
     return FoundSnapshots(tuple(good), tuple(damaged))
+
+
+def find_cluster_hash(filesystem: FileSystem, directory: Path, names: Sequence[str]) -> bytes | None:
+    """Return the cluster hash of the newest snapshot with an intact header and footer. Raises OSError."""
+    for name in sorted(filter(_NAME.fullmatch, names), reverse=True):
+        with opened(filesystem, directory / name) as handle:
+            header = read_if_possible(filesystem, handle, HEADER_BYTES, 0) or b""
+        cluster_hash = bytes(header[CLUSTER_HASH_IN_HEADER])
+        if find_snapshots(filesystem, directory, [name], cluster_hash, distrusted=()).good:
+            return cluster_hash
+    return None
 
 
 class SnapshotStore:

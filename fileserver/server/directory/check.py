@@ -11,7 +11,7 @@ from fileserver.config import ConfigError
 from fileserver.host.process.unreleased import enabled_version
 from fileserver.model.blobs import BlobId
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.directory import data_loss, last_state, members_file, state_check
+from fileserver.server.directory import data_loss, last_state, lost_log, members_file, state_check
 from fileserver.server.directory.content_check import Damage, find_damage
 from fileserver.server.directory.quarantine import require_sound
 from fileserver.server.directory.replay import replay
@@ -19,10 +19,10 @@ from fileserver.store.invariants.check import check_invariants
 from fileserver.store.invariants.violation import BrokenInvariant
 from fileserver.store.store import Store
 from raftnode.storage import log_end
-from raftnode.storage.errors import Corrupt, DirectoryInUse, DiskHealth, LogCorrupt
+from raftnode.storage.errors import Corrupt, DirectoryInUse, DiskHealth
 from raftnode.storage.filesystem import FileSystem, VerifyingFileSystem
 from raftnode.storage.findings import Findings, Repair, examine
-from raftnode.storage.log_recovery import Torn, find_owner
+from raftnode.storage.log_recovery import Torn
 from raftnode.storage.snapshots import SnapshotStore
 from statemachine.interface.configuration import Configuration
 
@@ -70,11 +70,8 @@ def check(directory: Path) -> DirectoryContents | None:
     """
     require_sound(directory)
     filesystem = VerifyingFileSystem()
-    names = filesystem.list_directory(directory)
-    owner = find_owner(filesystem, directory, names)
+    owner = lost_log.owner_of(filesystem, directory)
     if owner is None:
-        if any(name.endswith(".snap") for name in names):
-            raise LogCorrupt(directory, 0, "there are snapshots, but no log")
         return None
     lock = _lock(filesystem, directory)
     try:

@@ -24,6 +24,18 @@ class DataLost(StorageError):
         super().__init__(f"{loss} {advice_without_peers(directory)}")
 
 
+class EverythingLost(StorageError):
+    """A single server has lost its log, and has no snapshot."""
+
+    def __init__(self, directory: Path) -> None:
+        """Explain how to start over, since there is nothing for ``recover`` to keep."""
+        super().__init__(
+            f"{directory} is damaged: the whole log is missing, and there is no snapshot. No other server has a copy, "
+            "so this one refuses to start. Put its log-*.seg files back. If they are gone, set up a new server in an "
+            "empty directory, and restore a backup."
+        )
+
+
 def has_peers(members: Configuration, server_id: int) -> bool:
     """Return whether other servers have a vote, and so a copy of the log."""
     return bool(members.electors - {server_id})
@@ -34,7 +46,7 @@ def what_is_lost(repair: Repair) -> str:
     first_index = repair.kept_index + 1
     last_index = repair.end.last_entry.log_index
     if last_index < first_index:
-        return f"The last second's changes may be lost: those after log entry {repair.kept_index}."
+        return f"Any changes after log entry {repair.kept_index} are lost."
     entries = f"entry {last_index}" if first_index == last_index else f"entries {first_index} to {last_index}"
     extent = "later changes" if repair.kept_index else "files"
     return f"This directory has lost log {entries}, and with that all {extent}."

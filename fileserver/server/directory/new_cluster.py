@@ -22,7 +22,7 @@ from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import loaded_pieces
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.directory import copy_marks, identity, members_file
+from fileserver.server.directory import copy_marks, identity, lost_log, members_file
 from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.replay import replay
 from fileserver.store.store import Store
@@ -31,7 +31,6 @@ from raftnode.sessions.replica import Replica
 from raftnode.storage.errors import SnapshotCorrupt, StorageError
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.log_format import StorageIdentity
-from raftnode.storage.log_recovery import find_owner
 from raftnode.storage.recovery import Recovered
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState
@@ -60,7 +59,7 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
         StorageError: the directory is in use, or the disk is full. It belongs to the old cluster then.
         OSError: a file can't be written; do it again.
     """
-    owner = find_owner(filesystem, directory, filesystem.list_directory(directory))
+    owner = lost_log.owner_of(filesystem, directory)
     assert owner is not None, "the caller has checked the files"
     in_log: set[BlobId] = set()
     storage, recovered, store, replica = _open(filesystem, directory, owner, lambda blob: in_log.add(blob.id))

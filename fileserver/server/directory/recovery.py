@@ -14,7 +14,7 @@ from fileserver.config import ClusterConfig
 from fileserver.host.process import collector
 from fileserver.host.process.free_memory import usable_bytes
 from fileserver.server.backend.machine import StoreMachine
-from fileserver.server.directory import data_loss, identity, last_state, members_file
+from fileserver.server.directory import data_loss, identity, last_state, lost_log, members_file
 from fileserver.server.directory.members_file import first_members
 from fileserver.server.directory.quarantine import require_not_replaced, require_sound
 from fileserver.server.directory.replay import replay
@@ -86,16 +86,22 @@ def _open(
     require_not_replaced(directory)
     require_sound(directory)
 
-    def accepts_loss(repair: Repair | None) -> bool:
+    def has_peers() -> bool:
         members = first_members(members_file.read(directory, config), config)
-        if not data_loss.has_peers(members.configuration, server_id):
+        return data_loss.has_peers(members.configuration, server_id)
+
+    def accepts_loss(repair: Repair | None) -> bool:
+        if not has_peers():
             raise data_loss.DataLost(directory, repair)
         return True
 
+    filesystem = VerifyingFileSystem()
+    if lost_log.has_lost_everything(filesystem, directory) and not has_peers():
+        raise data_loss.EverythingLost(directory)
     storage, recovered = Storage.open(
         directory,
         StorageIdentity(config.cluster, server_id),
-        VerifyingFileSystem(),
+        filesystem,
         damaged,
         is_new=identity.is_founder(directory),
         accepts_loss=accepts_loss,

@@ -202,3 +202,47 @@ async def test_a_single_server_still_refuses_after_an_interrupted_recover(make_c
     await cluster.start()
     async with connected(cluster.port(1)) as client:
         assert await client.write("balance", b"new") > version
+
+
+def delete_logs(directory: Path) -> None:
+    """Do what ``rm *log*`` does, which takes the record of the log's end too."""
+    for path in directory.glob("*log*"):
+        path.unlink()
+
+
+@pytest.mark.slow
+async def test_a_single_server_recovers_from_its_snapshot_alone(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1, snapshot_log_bytes=SNAPSHOT_LOG_BYTES)
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        await client.write("early", b"in the snapshot")
+    version = await fill(cluster, 1)
+    await cluster.stop(1)
+    directory = cluster.place(1)
+    delete_logs(directory)
+    refusal = run_program("fileserver", "--config", cluster.config_file, "--id", 1)
+    for text in (check(directory)[1], refusal.stderr):
+        assert f"fileserver recover {directory}" in text
+        assert "last second" not in text
+    assert run_program("fileserver", "recover", "--yes", directory).returncode == 0
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        assert (await client.read("early")).content == b"in the snapshot"
+        assert await client.write("balance", b"new") > version
+
+
+@pytest.mark.slow
+async def test_a_single_server_does_not_start_empty_after_losing_its_whole_log(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        await client.write("balance", b"latest")
+    await cluster.stop(1)
+    directory = cluster.place(1)
+    assert not [*directory.glob("*.snap")]
+    delete_logs(directory)
+    assert check(directory)[0]
+    for _ in range(2):
+        refusal = run_program("fileserver", "--config", cluster.config_file, "--id", 1)
+        assert refusal.returncode == 1
+        assert "the whole log is missing" in refusal.stderr
