@@ -28,7 +28,7 @@ from fileserver.server.directory.replay import replay
 from fileserver.store.store import Store
 from raftnode.disk_tasks.saved_clock import saved_time_us
 from raftnode.sessions.replica import Replica
-from raftnode.storage.errors import SnapshotCorrupt, StorageError
+from raftnode.storage.errors import DiskFull, SnapshotCorrupt, StorageError
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.recovery import Recovered
@@ -83,11 +83,30 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
 
 def replace_log(storage: Storage, replica: Replica, term: int) -> None:
     """Save a snapshot of a replica, and let the log begin after it. Raises StorageError."""
-    writer = storage.snapshots.create(replica.applied_index, term)
+    try:
+        _save_snapshot(storage, replica, term, in_reserve=False)
+    except DiskFull:
+        _save_snapshot(storage, replica, term, in_reserve=True)
+    storage.reset_to(replica.applied_index, term)
+
+
+def _save_snapshot(storage: Storage, replica: Replica, term: int, *, in_reserve: bool) -> None:
+    writer = storage.snapshots.create(replica.applied_index, term, in_reserve=in_reserve)
     for chunk in replica.snapshot():
         writer.append(chunk)
     writer.commit()
-    storage.reset_to(replica.applied_index, term)
+
+
+def _save_blob(storage: Storage, directory: BlobDirectory, blob: Blob) -> None:
+    """Write a blob, with space from the reserve if necessary."""
+    blocks = loaded_pieces((blob.whole(),))
+    while True:
+        try:
+            directory.write(blob.id, blocks)
+            return
+        except DiskFull:
+            if not storage.reserve.release_for_attachment(blob.id.size):
+                raise
 
 
 def _save_blobs(storage: Storage, recovered: Recovered, needed: Collection[BlobId], cluster_version: int) -> None:
@@ -98,7 +117,7 @@ def _save_blobs(storage: Storage, recovered: Recovered, needed: Collection[BlobI
     def save(blob: Blob) -> None:
         if blob.id in needed:
             try:
-                directory.write(blob.id, loaded_pieces((blob.whole(),)))
+                _save_blob(storage, directory, blob)
             except BlobDamaged as error:
                 raise StorageError(f"{directory.path_of(blob.id)} was damaged in this machine's memory") from error
 

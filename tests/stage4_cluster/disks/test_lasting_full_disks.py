@@ -323,3 +323,41 @@ async def test_a_full_follower_replaces_its_damaged_snapshots(mount: Mount, make
             nursery.cancel_scope.cancel()
         for _ in range(2):
             turn_log_over(cluster, client, lambda: None)
+
+
+async def test_recover_works_on_a_full_disk(mount: Mount, make_cluster: MakeCluster) -> None:
+    """A single server with a damaged log doesn't start, so nobody can delete files first."""
+    cluster = make_cluster(1)
+    with await start_with_state(lambda place: mount(place, DISK_BYTES), cluster) as client:
+        await keep_full(cluster, client)
+    await cluster.stop(1)
+    for path in cluster.place(1).glob("*log*"):
+        path.unlink()
+    take_free_space(cluster)
+    recovered = run_program("fileserver", "recover", "--yes", cluster.place(1))
+    assert recovered.returncode == 0, recovered.stderr
+    await cluster.start()
+    with Client(f"127.0.0.1:{cluster.port(1)}", timeout_seconds=60) as client:
+        assert client.read("small/1499").content == noise(1499, 1000)
+        client.delete_all("small/")
+
+
+async def test_recover_writes_blobs_from_the_log_on_a_full_disk(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    pieces = [noise(number, 50_000) for number in range(12)]
+    with await start_with_state(lambda place: mount(place, 2 * DISK_BYTES), cluster) as client:
+        client.write("large", noise(0, UPLOAD_BYTES))
+
+        async def has_snapshot() -> bool:
+            return any(cluster.place(1).glob("*.snap"))
+
+        await eventually("the first blob has caused a snapshot", has_snapshot)
+        for piece in pieces:
+            client.append("large", piece)
+    await cluster.stop(1)
+    take_free_space(cluster)
+    recovered = run_program("fileserver", "recover", "--yes", cluster.place(1))
+    assert recovered.returncode == 0, recovered.stderr
+    await cluster.start()
+    with Client(f"127.0.0.1:{cluster.port(1)}", timeout_seconds=60) as client:
+        assert client.read("large").content[UPLOAD_BYTES:] == b"".join(pieces)
