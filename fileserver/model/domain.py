@@ -37,8 +37,6 @@ class Domain:
     chain: Annotated[str, Since(DOMAINS_SINCE)] = attrs.field(default="", repr=False)
     key: Annotated[str, Since(DOMAINS_SINCE)] = attrs.field(default="", repr=False)
     """Both are in PEM format."""
-    lifetime_seconds: Annotated[int, Since(DOMAINS_SINCE)] = 0
-    """The length of the certificate's validity period, or 0 if it is unknown."""
 
     @classmethod
     def parse(cls, encoded: bytes) -> Domain:

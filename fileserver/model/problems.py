@@ -362,8 +362,7 @@ def domain_problems(status: ServerStatus, _server: str = "") -> _Found:
     elif status.date:
         expires = datetime.fromisoformat(domain.expires)
         left_seconds = (expires - datetime.fromisoformat(status.date)).total_seconds()
-        is_renewal_overdue = not domain.lifetime_seconds or left_seconds / _EXPIRING_SHARE <= domain.lifetime_seconds
-        if left_seconds <= _DOMAIN_EXPIRING_SECONDS and is_renewal_overdue:
+        if left_seconds <= _DOMAIN_EXPIRING_SECONDS:
             message = f"{certificate} {'expires' if left_seconds > 0 else 'expired'} on {expires:%Y-%m-%d %H:%M} UTC"
             yield "certificate_expiring", message, f"Renew it and run {command}, or check your renewal hook."
     namesakes = members_named_like_domain(status)

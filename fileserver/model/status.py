@@ -156,7 +156,6 @@ class DomainStatus(_JsonObject):
     hosts: Sequence[str] = ()
     expires: str | None = None
     fingerprint: str | None = None
-    lifetime_seconds: int | None = None
 
 
 class ServerStatus(_JsonObject):

@@ -38,7 +38,6 @@ def read_domain(name: str, cert_file: Path, key_file: Path, now: datetime) -> Do
         fingerprint=fingerprint(leaf.public_bytes(Encoding.DER)),
         chain="".join(each.public_bytes(Encoding.PEM).decode() for each in chain),
         key=key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode(),
-        lifetime_seconds=int((leaf.not_valid_after_utc - leaf.not_valid_before_utc).total_seconds()),
     )
     if not domain.covers(name):
         covered = f"only for {', '.join(domain.hosts)}" if domain.hosts else "since its subjectAltName has no DNS name"

@@ -140,11 +140,7 @@ def domain_status(domain: Domain | None) -> DomainStatus | None:
         return None
     expires = format_date(domain.expires_us)
     return DomainStatus(
-        name=domain.name,
-        hosts=[*domain.hosts],
-        expires=expires,
-        fingerprint=domain.fingerprint or None,
-        lifetime_seconds=domain.lifetime_seconds or None,
+        name=domain.name, hosts=[*domain.hosts], expires=expires, fingerprint=domain.fingerprint or None
     )
 
 

@@ -88,7 +88,7 @@ def test_the_certificate_follows_renewals_joins_and_restarts(site, ca):
 
     with connect(second, ssl.create_default_context(cafile=ca.root)) as connection:
         assert probe(connection) == 200
-        fs(site, first, "domain", NAME, *ca.files("second", key="rsa:2048", days=(-77, 13)))
+        fs(site, first, "domain", NAME, *ca.files("second", key="rsa:2048", days=(-1, 13)))
         until(lambda: shown(second, NAME, ca.root) == {"second"}, PATIENCE_SECONDS)
         assert probe(connection) == 200
         assert fs(site, first, "health", "--wait", "1m").count(f"{NAME} expires on") == 1
@@ -109,14 +109,6 @@ def test_the_certificate_follows_renewals_joins_and_restarts(site, ca):
     first.process.wait(PATIENCE_SECONDS)
     first.start()
     assert shown(first, NAME, ca.root) == {"first"}, "a server needs no majority to present the certificate"
-
-
-def test_a_short_lived_certificate_is_no_problem_until_its_renewal_is_overdue(site, ca):
-    first = started(site)
-    fs(site, first, "domain", NAME, *ca.files("due", days=(-3, 3)))
-    assert "expires on" not in fs(site, first, "health", "--wait", "1m")
-    fs(site, first, "domain", NAME, *ca.files("overdue", days=(-5, 1)))
-    assert f"{NAME} expires on" in fs(site, first, "health", "--wait", "1m")
 
 
 def test_the_name_doesnt_bypass_client_certificates_and_a_bad_key_does_no_harm(site, ca):

@@ -109,9 +109,7 @@ def _await_members(cluster: ClusterAccess, status: ServerStatus) -> None:
 
 
 def _fields(current: DomainStatus | None) -> dict[str, object]:
-    if current is None:
-        return {"name": None, "hosts": [], "expires": None, "fingerprint": None, "lifetime_seconds": None}
-    return current.json
+    return {"name": None, "hosts": [], "expires": None, "fingerprint": None} if current is None else current.json
 
 
 def _describe(current: DomainStatus | None) -> str:
