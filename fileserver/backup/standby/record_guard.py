@@ -122,9 +122,15 @@ class RecordGuard(Guard):
         return None
 
     async def accept(self, originals: Inventory, _copies: Inventory) -> None:
-        """Declare the changes that the comparison has seen harmless, or discarded."""
+        """Declare the changes that the comparison has seen harmless, or discarded. Raises Gap to ask for another."""
         source = self.pair.source
         own = self._own
+        is_following = self._drift is not None
+        if is_following and own.overflow_tick and own.are_copies_intact:
+            # After a further change, accepting would leave the overflow, and only forget that the copies are intact.
+            records = await self.pair.target.records(with_changes=False)
+            if any(each.prefix == own.prefix and each.overflow_tick > own.tick for each in records):
+                raise Gap
         is_same_source = own.source_id == source.label
         if not is_same_source or own.has_foreign_changes or self._records != [own]:
             await self._accept_changes()

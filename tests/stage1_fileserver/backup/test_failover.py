@@ -17,6 +17,7 @@ from fileserver.backup.standby.comparing import Pair
 from fileserver.backup.standby.divergence import Diverged
 from fileserver.backup.standby.following import Standby, State
 from fileserver.backup.standby.heartbeat import send_heartbeat
+from fileserver.backup.standby.record_guard import RecordGuard
 from fileserver.client import Client
 from fileserver.client.session import run
 from fileserver.model.commands import ANY_VERSION, Proposal, SetLifecycle, SetTags, Write
@@ -817,6 +818,27 @@ class TestWithRecord:
         source.delete(top + "b")
         follow(source, target, top)
         assert files_of(target, top) == files_of(source, top)
+
+    @pytest.mark.parametrize("work", [None, "tag", "create", "delete"])
+    def test_a_probe_during_the_comparison_after_an_overflow(self, source, target, top, work, monkeypatch):
+        follow(source, target, top)
+        write_many(target, top + "tmp/")
+        target.delete_all(top + "tmp/")
+        source.write(top + "b", "later")
+        accept = RecordGuard.accept
+
+        async def accept_after_a_probe(*arguments):
+            monkeypatch.setattr(RecordGuard, "accept", accept)
+            target.write(top + "probe", "")
+            target.delete(top + "probe")
+            if work:
+                ALL_WORK[work](target, top)
+            await accept(*arguments)
+
+        monkeypatch.setattr(RecordGuard, "accept", accept_after_a_probe)
+        with pytest.raises(Diverged) if work else nullcontext(), following(source, target, top) as standby:
+            cover_now(standby)
+        assert (target.read(top + "b").content == b"later") == (work is None)
 
     @pytest.mark.parametrize("work", ["tag", "create", "delete"])
     def test_work_among_more_changes_than_the_record_can_name(self, source, target, top, work):
