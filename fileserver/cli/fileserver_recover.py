@@ -29,6 +29,7 @@ from fileserver.platforms import probes
 from fileserver.server.directory import data_loss, members_file, new_cluster
 from fileserver.server.directory.check import DirectoryContents
 from fileserver.server.directory.check import check as check_directory
+from fileserver.server.directory.full_disk import retry_without_reserve
 from fileserver.server.directory.last_state import ReplayDiverged
 from fileserver.server.directory.members_file import Members, first_members
 from fileserver.server.directory.quarantine import Replaced, require_not_replaced
@@ -90,8 +91,9 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
         require_not_replaced(directory)
         _ask(directory, contents, members, yes=yes)
         member = members.servers[contents.server_id]
-        new = new_cluster.make_new_cluster(OsFileSystem(), directory, member, time.time_ns() // 1000)
-        new_cluster.record(directory, new)
+        create = partial(new_cluster.make_new_cluster, OsFileSystem(), directory, member, time.time_ns() // 1000)
+        new = retry_without_reserve(directory, create)
+        retry_without_reserve(directory, partial(new_cluster.record, directory, new))
     except DirectoryInUse as error:
         fail(f"{error}: stop it first")
     except (ConfigError, Replaced, WrongDirectory) as error:

@@ -8,6 +8,7 @@ say which cluster the data belongs to and who its members are; ``member_watch`` 
 ``quarantine`` keeps a server from serving whose files differ from those of the others, or have been replaced.
 ``copy_marks`` records clones and recovery drills.
 ``last_state`` detects a build that replays the log to a different result.
+``lost_log`` recognizes a directory without its log, and ``full_disk`` frees the space to open one.
 
 ``check`` and ``new_cluster`` are for servers that don't run: they look for damage, and make a new cluster of what one
 server has. Both get its state from ``replay``.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import logging
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import TypeAlias
 
@@ -15,6 +16,7 @@ from fileserver.host.process import collector
 from fileserver.host.process.free_memory import usable_bytes
 from fileserver.server.backend.machine import StoreMachine
 from fileserver.server.directory import data_loss, identity, last_state, lost_log, members_file
+from fileserver.server.directory.full_disk import retry_without_reserve
 from fileserver.server.directory.members_file import first_members
 from fileserver.server.directory.quarantine import require_not_replaced, require_sound
 from fileserver.server.directory.replay import replay
@@ -50,7 +52,8 @@ async def recover(
     """
     damaged: list[Path] = []
     while True:
-        storage, recovered = await run_in_thread(_open, directory, config, server_id, tuple(damaged))
+        open_directory = partial(_open, directory, config, server_id, tuple(damaged))
+        storage, recovered = await run_in_thread(retry_without_reserve, directory, open_directory)
         _log_damage(directory, recovered)
         store = Store(History(config.history_bytes), packing=PackingLimits.within(usable_bytes()))
         try:

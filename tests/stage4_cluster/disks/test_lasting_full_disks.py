@@ -361,3 +361,38 @@ async def test_recover_writes_blobs_from_the_log_on_a_full_disk(mount: Mount, ma
     await cluster.start()
     with Client(f"127.0.0.1:{cluster.port(1)}", timeout_seconds=60) as client:
         assert client.read("large").content[UPLOAD_BYTES:] == b"".join(pieces)
+
+
+def take_inodes(place: Path) -> None:
+    subprocess.run(["mount", "-o", "remount,nr_inodes=200", place], check=True)
+    with suppress(OSError):
+        while True:
+            (place / os.urandom(4).hex()).touch()
+
+
+@pytest.mark.parametrize(("deleted", "needs_recover"), [("last-state", True), ("*log*", True), ("lock", False)])
+async def test_a_damaged_server_comes_back_without_free_inodes(
+    mount: Mount, make_cluster: MakeCluster, deleted: str, needs_recover: bool
+) -> None:
+    cluster = make_cluster(1)
+    place = cluster.place(1)
+    with await start_with_state(lambda place: mount(place, 2 * DISK_BYTES), cluster) as client:
+        client.write("large", noise(0, UPLOAD_BYTES))
+
+        async def has_snapshot() -> bool:
+            return any(place.glob("*.snap"))
+
+        await eventually("the first blob has caused a snapshot", has_snapshot)
+        for number in range(12):
+            client.append("large", noise(number, 50_000))
+    await cluster.stop(1)
+    for path in place.glob(deleted):
+        path.unlink()
+    take_inodes(place)
+    if needs_recover:
+        recovered = run_program("fileserver", "recover", "--yes", place)
+        assert recovered.returncode == 0, recovered.stderr
+    await cluster.start()
+    with Client(f"127.0.0.1:{cluster.port(1)}", timeout_seconds=60) as client:
+        assert client.read("small/1499").content == noise(1499, 1000)
+        client.delete_all("small/")
