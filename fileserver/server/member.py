@@ -148,7 +148,7 @@ async def open_member(
     protections = Protections(DeclaredProtection.of(config, server_id), directory, node, transport)
     stack.enter_context(state_files.remembering(directory))
     await run_in_thread(state_check.adopt, directory)
-    node.scrubber.scrub_others = partial(state_check.scrub, directory)
+    node.scrubber.scrub_others = partial(state_check.scrub_with_reserve, storage)
     backend = ClusterBackend(
         config,
         node,

@@ -18,6 +18,7 @@ from fileserver.server.directory import copy_marks, identity, last_state, member
 from raftnode.storage.bad_blocks import UNREADABLE
 from raftnode.storage.errors import TEMPORARY_ERRORS
 from raftnode.storage.read_back import Damage
+from raftnode.storage.storage import Storage
 
 ADMINS_NAME: Final = "standalone-admins"
 """Lists the users that came from the variables of ``standalone``, to tell a former admin from users added by hand."""
@@ -97,3 +98,10 @@ def scrub(directory: Path) -> list[Damage]:
         else:
             found.append(Damage(path, why, is_repaired=True))
     return found
+
+
+def scrub_with_reserve(storage: Storage) -> list[Damage]:
+    """Do what `scrub` does, and refill a reserve that somebody has truncated, which no listing shows."""
+    with suppress(OSError):  # Writing the log reports a failing disk.
+        storage.reserve.top_up()
+    return scrub(storage.directory)

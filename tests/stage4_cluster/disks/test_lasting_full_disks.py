@@ -396,3 +396,14 @@ async def test_a_damaged_server_comes_back_without_free_inodes(
     with Client(f"127.0.0.1:{cluster.port(1)}", timeout_seconds=60) as client:
         assert client.read("small/1499").content == noise(1499, 1000)
         client.delete_all("small/")
+
+
+async def test_scrubbing_refills_a_truncated_reserve(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    await cluster.start()
+    verify = ("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "verify")
+    assert run_program(*verify).returncode == 0
+    reserve = cluster.place(1) / "reserve"
+    os.truncate(reserve, 0)
+    assert run_program(*verify).returncode == 0
+    assert reserve.stat().st_size >= MIB
