@@ -29,6 +29,7 @@ from fileserver.client import Client, DeniedError, NoSuchFileError, OutcomeUnkno
 from fileserver.client.errors import UnsupportedError
 from fileserver.client.history.cluster_version import cluster_version_of
 from fileserver.client.session import expect, run
+from fileserver.model.answers import CopyRecords
 from fileserver.model.commands import (
     BeginImport,
     EndImport,
@@ -39,6 +40,7 @@ from fileserver.model.commands import (
     SetRule,
 )
 from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.copy_records import innermost
 from fileserver.model.dump_formats import WITHOUT_ORIGINS, agreed_format, has_named_fields
 from fileserver.model.files import File, Name
 from fileserver.model.formats.dumped_origins import encode_origin
@@ -48,13 +50,13 @@ from fileserver.model.formats.settings import settings_lines
 from fileserver.model.keeping.kept import Instant
 from fileserver.model.lock_marks import as_data
 from fileserver.model.metadata_table import Origin
-from fileserver.model.queries import GetRights
+from fileserver.model.queries import GetRights, ListCopyRecords
 from fileserver.model.rule_set import SKIPPED, skipped_between
 from fileserver.model.schema import schema_of
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.status import ServerStatus
 from fileserver.model.users import BACKUP_LEVELS
-from fileserver.model.versions import DOMAINS_SINCE, FIRST_RELEASES, PREVIOUS_VERSION
+from fileserver.model.versions import COPY_RECORDS_SINCE, DOMAINS_SINCE, FIRST_RELEASES, PREVIOUS_VERSION
 from fileserver.store.formats.dumped_rows import as_unbroken, details_for, gap_without, row_fits_into, row_named
 from fileserver.store.tables.imports import SKIPPED_VERSIONS, last_skipped_version
 from fileserver.store.tables.kept.dump_view import SEPARATOR
@@ -71,6 +73,10 @@ _Filter: TypeAlias = Callable[[Name, File], bool]
 
 class NotEmpty(Exception):
     """Something was changed in the cluster before or during the restore."""
+
+
+class DiffersSinceRestore(NotEmpty):
+    """An earlier restore of the same backup has finished, but the cluster's files differ from the backup's."""
 
 
 class ClusterTooOld(Exception):
@@ -157,6 +163,8 @@ class Backup:
     unverified: Collection[Name] = ()
     """What follows the damage in a backup file that has no index."""
     warnings: Collection[str] = ()
+    was_restored_before: bool = False
+    """Whether an earlier run had already finished the restore."""
 
 
 def check(place: Place, *, salvages: bool = False) -> Backup:
@@ -248,8 +256,29 @@ def _restore(client: Client, source: OpenBackup, progress: Progress) -> Backup:
         backup = _without_passed_dates(backup, time.time_ns() // 1000)
         _end(client, name, _with_jump(backup, resumed_at), import_format)
     except (NoSuchFileError, VersionError) as error:
-        raise NotEmpty from error
+        if not _is_restored(client, backup):
+            raise NotEmpty from error
+        return attrs.evolve(_without_passed_dates(backup, time.time_ns() // 1000), was_restored_before=True)
     return attrs.evolve(backup, missing_files=files, missing_versions=versions)
+
+
+def _is_restored(client: Client, backup: Backup) -> bool:
+    """Return whether an earlier run, which may have lost its last reply, has finished. Raises DiffersSinceRestore."""
+    status = status_of(client)
+    if status.cluster_version < COPY_RECORDS_SINCE:
+        return False
+    records = expect(CopyRecords, run(client.session.call(ListCopyRecords(with_changes=True, prefix=b"")))).records
+    record = innermost(records, b"")
+    if record is None or record.backup != backup.checksum.encode():
+        return False
+    was_copied_to = record.source_id or not record.are_copies_intact
+    if record.has_foreign_changes or was_copied_to:
+        raise DiffersSinceRestore
+    # The earlier run may have skipped damaged files in another copy of the backup.
+    lasting_files = sum(not file.expires_in_seconds for file in client.scan())
+    if lasting_files < backup.tally.lasting_files or any(_missing(client, backup.tally)):
+        raise DiffersSinceRestore
+    return True
 
 
 def _import_format(client: Client, source: OpenBackup, backup: Backup) -> int:

@@ -65,6 +65,8 @@ class CopyRecord(NamedTuple):
     """The user whose limit of records this one counts towards."""
     are_copies_intact: Annotated[bool, Since(COPY_RECORDS_SINCE)] = False
     """Whether all changes since `clean_version` are still foreign, and concern only files that were created since."""
+    backup: Annotated[bytes, Since(COPY_RECORDS_SINCE)] = b""
+    """The checksum of the backup whose restore created this record, if any."""
 
     @property
     def has_foreign_changes(self) -> bool:

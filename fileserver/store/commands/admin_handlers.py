@@ -268,7 +268,7 @@ def end_import(command: commands.EndImport, state: State) -> Work[int]:
     state.dated_clock_us = state.clock_us
     state.unfinished_import = None
     if state.cluster_version >= COPY_RECORDS_SINCE:
-        note_restore(state)
+        note_restore(state, command.name)
     if state.cluster_version >= RESTORES_RECORDED_SINCE:
         state.last_restore_us = state.date_us
     state.on_rules_changed()

@@ -155,8 +155,8 @@ def _put_at_current_version(record: CopyRecord, state: State) -> None:
     state.copies.put(record)
 
 
-def note_restore(state: State) -> None:
-    """Take the restored files as the baseline, in case this cluster becomes a standby."""
+def note_restore(state: State, backup: bytes) -> None:
+    """Take the restored files as the baseline, in case this cluster becomes a standby or the restore is repeated."""
     tick = state.copies.next_tick(state.date_us)
     state.copies.remove([*state.copies.by_prefix])
-    _put_at_current_version(CopyRecord(b"", has_baseline=True, tick=tick), state)
+    _put_at_current_version(CopyRecord(b"", has_baseline=True, tick=tick, backup=backup), state)

@@ -103,6 +103,31 @@ def test_only_a_new_cluster_takes_a_backup(fs: Run, backup: Path) -> None:
     assert versions(fs) == before
 
 
+def test_a_finished_restore_can_be_repeated(fs: Run, new: Run, tmp_path: Path) -> None:
+    """Whoever has lost the last reply can't know that it has finished."""
+    for name in ("other", "backup"):
+        fs("write", "file", name)
+        assert fs("backup", tmp_path / name).returncode == 0
+    first = new("restore", tmp_path / "backup")
+    again = new("restore", tmp_path / "backup")
+    assert (again.returncode, again.stdout) == (0, first.stdout)
+    assert again.stderr.startswith(b"nothing was changed: ")
+    assert again.stderr.endswith(first.stderr)
+    assert new("restore", tmp_path / "other").returncode == 2
+    assert versions(new) == versions(fs)
+
+
+@pytest.mark.parametrize("command", ["write file new", "write added new", "delete file", "touch file 1000"])
+def test_a_repeated_restore_fails_after_a_change(fs: Run, new: Run, tmp_path: Path, command: str) -> None:
+    fs("write", "file", "old")
+    assert fs("backup", tmp_path / "backup").returncode == 0
+    assert new("restore", tmp_path / "backup").returncode == 0
+    assert new(*command.split()).returncode == 0
+    again = new("restore", tmp_path / "backup")
+    assert again.returncode == 2
+    assert one_line(again).startswith("this cluster isn't new: an earlier run finished")
+
+
 def versions(fs: Run) -> list[list[bytes]]:
     return [line.split()[:2] for line in fs("list").stdout.splitlines()]
 

@@ -201,3 +201,12 @@ def test_a_false_checksum_does_not_make_a_restored_file_differ(file):
         assert fs("restore", file, "--only", "a").returncode == 0
         assert ETAG_ATTRIBUTE not in client.info("a").attributes
         assert fs("restore", file, "--only", "a").returncode == 0
+
+
+def test_an_intact_copy_does_not_pass_for_restored_after_a_damaged_one(originals, directory):
+    (directory / "files" / "e").unlink()
+    with cluster() as (_, fs):
+        assert fs("restore", directory, "--skip-damaged").returncode == 5
+        assert fs(*as_anna(originals), "restore", directory, "--skip-damaged").returncode == 5
+        refused = fs(*as_anna(originals), "restore", originals / "latest")
+        assert (refused.returncode, b"were left out" in refused.stderr) == (2, True)

@@ -10,7 +10,7 @@ from typing import NoReturn
 import click
 
 from fileserver.backup.archive import BadBackup
-from fileserver.backup.restoring import Backup, ClusterTooOld, FileTooLarge, NotEmpty
+from fileserver.backup.restoring import Backup, ClusterTooOld, DiffersSinceRestore, FileTooLarge, NotEmpty
 from fileserver.backup.restoring import check as check_backup
 from fileserver.backup.restoring import restore as load
 from fileserver.backup.sources import DamagedContent, opened, why_absent
@@ -118,14 +118,12 @@ def restore(
         fail(f"this cluster is too old to restore {name}: start all of its servers with {_needed_release(error)}")
     except FileTooLarge as error:
         fail(f"nothing was restored: {path_in_backup(error.name)} {error}; raise it on all servers, and try again")
-    except NotEmpty:
-        fail(
-            "this cluster isn't new: a backup can only be restored to a cluster in which nothing was ever changed; "
-            "restore before you create any bucket, or bring back just the current files with --only ''"
-        )
+    except NotEmpty as error:
+        fail(f"this cluster isn't new: {_why_not_new(error)}")
     except OSError as error:
         fail(f"{name}: {error.strerror}{_advice_for(error, file)}")
     if not check:
+        _tell_of_earlier_run(restored)
         _tell_of_access(restored.settings)
         _warn_if_signed_out(cluster, restored.settings)
         _list_remaining_tasks(restored, uses_tls=cluster.tls_for(cluster.servers) is not None)
@@ -133,6 +131,23 @@ def restore(
     _report(restored, _verdict(restored) if check else "restored", as_json=as_json)
     if restored.damaged or restored.unverified:
         fail(f"{name} is damaged: look for what was left out in another backup", Exit.PARTLY_DONE)
+
+
+def _why_not_new(error: NotEmpty) -> str:
+    if isinstance(error, DiffersSinceRestore):
+        return (
+            "an earlier run finished restoring this backup, but files have changed since or were left out; "
+            "--only '' --dry-run lists those that are missing or differ"
+        )
+    return (
+        "a backup can only be restored to a cluster in which nothing was ever changed; "
+        "restore before you create any bucket, or bring back just the current files with --only ''"
+    )
+
+
+def _tell_of_earlier_run(restored: Backup) -> None:
+    if restored.was_restored_before:
+        warn("nothing was changed: an earlier run finished restoring this backup, with the following result")
 
 
 def _advice_for(error: OSError, file: str) -> str:

@@ -8,14 +8,13 @@ from typing import Final
 
 from tests.stage5_evidence.power_cuts.clients import Clients, retry
 from tests.stage5_evidence.power_cuts.cluster import ClusterOnMachines
-from tests.stage5_evidence.power_cuts.failures import Violation, wait_until
+from tests.stage5_evidence.power_cuts.failures import Violation
 from tests.stage5_evidence.power_cuts.ledger import differences, summarize, write
 from tests.stage5_evidence.power_cuts.machines import CLIENT, Machines
 from tests.stage5_evidence.power_cuts.scenarios.sweep import sweep
 from tests.stage5_evidence.power_cuts.workloads import KeptVersions, LargeFiles, Objects, Patches, SmallFiles
 from tests.support.trees import contents
 
-_REFUSED: Final = 2
 _FILE_COUNTS: Final = (20, 150)
 """A few files are flushed individually, and many in groups."""
 
@@ -120,11 +119,7 @@ def restore(machines: Machines) -> Iterator[None]:
         target.check_disks()
         target.start()
         if not has_succeeded:
-            # If only the last reply was lost, the cluster refuses another restore, and must have everything already.
-            again = machines.programs.start(command)
-            wait_until("the repeated restore ends", lambda: again.poll() is not None)
-            if again.returncode not in (0, _REFUSED):
-                raise Violation(f"the repeated restore exits with status {again.returncode}")
+            machines.programs.run(command)
         target.check_servers()
 
     return sweep(machines, prepare=prepare, attempt=lambda: machines.attempt(command), check=check)
