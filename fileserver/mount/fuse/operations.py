@@ -240,8 +240,8 @@ class Operations:
         return wire.OPEN_OUT.pack(await self._files.open_directory(request.process, request.node), 0)
 
     async def _read_directory(self, request: FuseRequest) -> bytes:
-        room: int
-        handle, offset, room, _, _ = wire.IO_IN.unpack_from(request.body)
+        handle, offset, size, _, _ = wire.IO_IN.unpack_from(request.body)
+        room: int = size
 
         def fits(leaf: bytes) -> bool:
             nonlocal room

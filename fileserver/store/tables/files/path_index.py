@@ -93,7 +93,8 @@ class PathIndex:
     def between(self, start: bytes, end: bytes) -> Iterator[Name]:
         """Return the names with paths from ``start`` to before ``end``. The index must not change meanwhile."""
         if not self._leaves:
-            return iter(self._names.irange(start, end, inclusive=(True, False)))
+            names: Iterator[Name] = self._names.irange(start, end, inclusive=(True, False))
+            return names
         return chain.from_iterable(self._slices(start, end))
 
     def _make_leaves(self) -> None:

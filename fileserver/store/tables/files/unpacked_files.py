@@ -34,7 +34,8 @@ class UnpackedFiles:
 
     def names_between(self, start: Name, end: Name) -> Iterator[Name]:
         """Iterate over the names from ``start`` to before ``end``. The files must not change meanwhile."""
-        return iter(self.names.irange(start, end, inclusive=(True, False)))
+        names: Iterator[Name] = self.names.irange(start, end, inclusive=(True, False))
+        return names
 
     def items_by_path(self, start: bytes, end: bytes) -> Iterator[tuple[Name, File]]:
         """Iterate over the names and files in a range of paths, without a line of Python for each."""
