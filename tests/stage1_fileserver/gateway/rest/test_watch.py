@@ -15,9 +15,16 @@ from typing import Any
 import pytest
 
 from fileserver.gateway.rest.routes import history
-from tests.support.gateway import Web
+from tests.support.gateway import Web, alone, web_next_to
 
 Event = dict[str, str]
+
+
+@pytest.fixture(scope="module")
+def web() -> Iterator[Web]:
+    """Start a separate server, because these tests count versions, and other tests leave files that expire."""
+    with alone() as client_port, web_next_to(client_port) as web:
+        yield web
 
 
 @contextmanager
