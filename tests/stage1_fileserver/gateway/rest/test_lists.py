@@ -122,23 +122,24 @@ def test_a_long_list_is_complete(web: Web) -> None:
 
 
 def test_who_made_a_change(web: Web, path: str) -> None:
-    web("PUT", path, b"one", Client_Name="anna")
-    web("POST", f"{path}?append", b"two", Client_Name="Zo%C3%AB%20M")
+    written = web("PUT", path, b"one", Client_Name="anna")
+    appended = web("POST", f"{path}?append", b"two", Client_Name="Zo%C3%AB%20M")
     web("DELETE", path)
     name = path.removeprefix("/files/")
     changes = web("GET", f"/log?prefix={name}").json["changes"]
-    first = changes[0].pop("version")
-    assert [change.pop("version") - first for change in changes[1:]] == [1, 2]
+    first, second, third = (change.pop("version") for change in changes)
+    assert (written.etag, appended.etag) == (f'"{first}"', f'"{second}"')
+    assert third > second
     assert [change.pop("age") < 20 for change in changes] == [True] * 3
     assert changes == [
         {"what": "write", "name": name, "path": name, "size": 3, "client": "anna"},
         {"what": "append", "name": name, "path": name, "size": 3, "client": "Zoë%20M"},
         {"what": "delete", "name": name, "path": name, "size": 0, "client": "127.0.0.1"},
     ]
-    by_anna = web("GET", f"/log?from={first}&to={first + 2}&client=anna").json["changes"]
+    by_anna = web("GET", f"/log?from={first}&to={third}&client=anna").json["changes"]
     assert [change["version"] for change in by_anna] == [first]
-    assert web("GET", f"/log/{first + 1}").body == b"two"
-    assert web("GET", f"/log/{first + 2}").body == b""
+    assert web("GET", f"/log/{second}").body == b"two"
+    assert web("GET", f"/log/{third}").body == b""
     assert web("GET", f"/log/{first + 1000000}").status == 404
     assert web("PUT", path, b"", Client_Name="x" * 65).status == web("PUT", path, b"", Client_Name="").status == 400
 
