@@ -266,7 +266,7 @@ class TestWithUsers:
         until("the server keeps failing", lambda: "CrashLoopBackOff" in machine.run("kubectl get pod quintet-3"))
         check, move_away = instructions("kubernetes/rescue.yml")
         done = machine.attempt(check)
-        assert (done.returncode, "A damaged server" in done.stdout) == (1, True), done.stdout + done.stderr
+        assert (done.returncode, "server-3: DAMAGED" in done.stdout) == (1, True), done.stdout + done.stderr
         machine.run(move_away)
         await_new_address(machine, "quintet-3")
         assert machine.run(joining("kubernetes/secure.yml", 2, 3)).endswith(members)
