@@ -578,8 +578,9 @@ def replicates(main: Machine, standby: Machine, event: str) -> None:
 def test_a_standby_survives_reboots_and_upgrades_and_is_missed(make_machines: MakeMachines) -> None:
     machines = make_machines(6, installed=False)
     main, second, third, standby, *others = machines
-    archive = subprocess.check_output(["git", "-C", ROOT, "archive", "--prefix=old/", "1fe8183e"])
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", "--prefix=old/", "3a823a0b"])
     subprocess.run(main.command("tar -x"), env=ENVIRONMENT, input=archive, check=True)
+    main.run("sed -i 's/^RestartSec=/&1/' old/deploy/systemd/quintet-backup.service")  # Not every release changes it.
     install_on(*machines, checkout="old")
     found(main, second, third)
     token = found(standby, *others)
