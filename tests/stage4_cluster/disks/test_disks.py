@@ -340,6 +340,13 @@ async def test_full_disks(mount: Mount, make_cluster: MakeCluster, figure: Figur
 
         version = await eventually("changes are accepted again", is_accepted)
         assert version > last_version
+
+        async def have_all_noticed() -> bool:
+            statuses = await cluster.statuses()
+            return bool(statuses) and not any(each["disk_full"] for each in statuses.values())
+
+        # A majority suffices for a small write, but an upload also needs space on the server that receives it.
+        await eventually("every server has found the free space", have_all_noticed)
         await client.write("more", bytes(MIB))
     await cluster.same_everywhere()
     cluster.kill(*cluster.ids)
