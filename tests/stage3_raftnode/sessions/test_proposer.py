@@ -511,6 +511,7 @@ class World(RuleBasedStateMachine):
         self.count = 0
         self.waiting: dict[bytes, int] = {}
         """Whose each batch is, if that run of the server goes on."""
+        self.slow: set[bytes] = set()
         self.positions: dict[bytes, int] = {}
         """What anybody was told."""
 
@@ -527,6 +528,8 @@ class World(RuleBasedStateMachine):
             self.count += 1
             payload = b"%d" % self.count
             self.waiting[payload] = server_id
+            if lane is Lane.SLOW:
+                self.slow.add(payload)
             self.servers[server_id].submit(payload, lane)
 
     @rule(server_id=servers_ids)
@@ -636,7 +639,8 @@ class World(RuleBasedStateMachine):
         """In the end everything is done."""
         for server_id in self.servers:
             self.notice(server_id, knows=True)
-        for _ in range(8):
+        unfinished_slow = self.slow - self.positions.keys()  # Each of these needs a round of its own.
+        for _ in range(8 + len(unfinished_slow)):
             self.wait(RESEND_US)
             for server_id in self.servers:
                 self.turn(server_id)
