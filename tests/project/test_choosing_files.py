@@ -37,6 +37,7 @@ DO_AS_TOLD = {
 }
 """``rm``, ``mv`` and ``cp``, and their routes."""
 SAVE_EVERYTHING = {
+    "backup/restoring.py:_is_restored",
     "backup/restoring.py:_send_files",
     "backup/saving.py:<module>",
     "backup/saving.py:save",
