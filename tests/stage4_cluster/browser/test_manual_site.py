@@ -31,7 +31,7 @@ READERS = {
     "docs/recipes.html": "For application developers",
     "docs/minio.html": "For S3 users",
     "docs/backups.html": "For operators",
-    "docs/raft.html": "For students and teachers",
+    "docs/raft.html": "Extras",
     "docs/reference/backups.html": "Reference",
     "docs/development/glossary.html": "For contributors",
 }
