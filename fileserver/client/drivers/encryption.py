@@ -32,7 +32,11 @@ class Encryption:
                 self._context.renew()
                 self._follow_patching(self._context)
             name = certified_name(server.host)
-            return self._context.wrap_socket(connected, server_hostname=name, do_handshake_on_connect=False)
+            try:
+                return self._context.wrap_socket(connected, server_hostname=name, do_handshake_on_connect=False)
+            except OSError as error:
+                close_abandoned_socket(error)
+                raise
 
     def _follow_patching(self, context: RenewedContext) -> None:
         """Replace a context that was created before gevent patched `ssl`, since it can't wrap sockets any more.
@@ -69,3 +73,17 @@ class Encryption:
             return None
         advice = "name a valid one with --cert and --key, or with TlsFiles(cert=..., key=...)"
         return CertificateRefusedError(f"{server}: {explain(error)}; {advice}")
+
+
+def close_abandoned_socket(error: OSError) -> None:
+    """Close the socket that a failed ``wrap_socket`` has created.
+
+    Python 3.11.2, which Debian 12 ships, leaves that socket open if the connection has already been reset. Only the
+    traceback refers to it.
+    """
+    traceback = error.__traceback__
+    while traceback is not None:
+        owner = traceback.tb_frame.f_locals.get("self")
+        if isinstance(owner, ssl.SSLSocket):
+            owner.close()
+        traceback = traceback.tb_next
