@@ -22,7 +22,7 @@ def has_lost_everything(filesystem: FileSystem, directory: Path) -> bool:
         names = filesystem.list_directory(directory)
     except OSError:  # Opening the storage creates the directory, or explains the error.
         return False
-    had_log = CLOCK_NAME in names  # That file is created only after the first segment is durable.
+    had_log = CLOCK_NAME in names  # The clock file is created only after the first segment is durable.
     has_data = any(name.endswith((".seg", ".snap")) for name in names)
     return had_log and not has_data and read_record(filesystem, directory) is None
 

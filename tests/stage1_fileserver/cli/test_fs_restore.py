@@ -104,7 +104,7 @@ def test_only_a_new_cluster_takes_a_backup(fs: Run, backup: Path) -> None:
 
 
 def test_a_finished_restore_can_be_repeated(fs: Run, new: Run, tmp_path: Path) -> None:
-    """Whoever has lost the last reply can't know that it has finished."""
+    """A client that missed the last reply can't tell that the restore has finished."""
     for name in ("other", "backup"):
         fs("write", "file", name)
         assert fs("backup", tmp_path / name).returncode == 0

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import cbor2
 
-# This is where release 0.3.0 has these helpers.
+# The import path is that of release 0.3.0.
 from tests.stage1_fileserver.store.store_commands import append, delete, new_store, run, write
 
 PIECE_BYTES = 128 * 1024

@@ -88,7 +88,7 @@ async def test_a_server_that_was_left_behind_notices_deletes(mount: Mount, make_
             await client.ask(change("write", f"f/{others['version']}", content))  # It fails while server 3 hands over.
             status = await cluster.status(3)
             if status is not None and status["disk_full"]:
-                # It keeps up without the blobs, and even with overwrites, until new files outgrow its reserve.
+                # Server 3 keeps up without the blobs, and even with overwrites, until new files outgrow its reserve.
                 for number in range(others["version"], others["version"] + 40):
                     await client.send(change("write", f"f/medium-{number}", noise(number, 100_000)))
                 await client.replies(40)

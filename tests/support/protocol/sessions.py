@@ -20,7 +20,7 @@ def user(command: bytes, name: bytes, *settings: bytes) -> bytes:
 
 
 def ask(client: Client, request: bytes) -> bytes:
-    """Send a request, and return the reply once everything has been carried out."""
+    """Send a request, and return the reply once all pending commands have run."""
     client.sends(request if request.endswith(b"\n") else request + b"\r\n")
     return client.takes_all()
 
