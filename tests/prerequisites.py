@@ -61,10 +61,11 @@ BUNDLES: Final = {
         _programs_from_pypi, ["ansible==12.3.0", "awscli==1.46.3", "barman==3.19.1", "boto3", "psycopg2-binary"]
     ),
     "generators": Bundle(_programs_from_pypi, ["openapi-generator-cli==7.26.0", "openapi-python-client==0.29.1"]),
+    # The clients from openapi-python-client need an httpx below 0.29.
     "httpx": Bundle(_libraries_from_pypi, ["httpx==0.28.1", "httpcore==1.0.9"], {"PYTHONPATH": "."}),
     "node-packages": Bundle(
         _from_npm,
-        ["typescript@5.9.3", *(f"@aws-sdk/{name}@3" for name in _AWS_SDK)],
+        ["typescript@7.1.2", *(f"@aws-sdk/{name}@3" for name in _AWS_SDK)],
         {"PATH": "node_modules/.bin", "NODE_PATH": "node_modules"},
     ),
 }
