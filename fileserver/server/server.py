@@ -21,7 +21,7 @@ from fileserver.host.process.shutdown import stop_in_order
 from fileserver.host.process.unreleased import enabled_version
 from fileserver.model.versions import RELEASED_VERSION, UNRELEASED_VARIABLE
 from fileserver.server.directory import identity, last_state, stop_reason
-from fileserver.server.directory.operator_token import write_operator_token
+from fileserver.server.directory.operator_token_writer import write_operator_token
 from fileserver.server.directory.quarantine import Replaced
 from fileserver.server.directory.stop_reason import StopReason
 from fileserver.server.exposure import SILENCE, why_exposed

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.server.directory.operator_token import read_operator_token, write_operator_token
+from fileserver.server.directory.operator_token import read_operator_token
+from fileserver.server.directory.operator_token_writer import write_operator_token
 
 
 def fill_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:

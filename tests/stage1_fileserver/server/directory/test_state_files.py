@@ -11,7 +11,8 @@ import pytest
 
 from fileserver.host.state_format import content_of, with_checksum
 from fileserver.server.directory import identity, state_check, state_files
-from fileserver.server.directory.operator_token import read_operator_token, write_operator_token
+from fileserver.server.directory.operator_token import read_operator_token
+from fileserver.server.directory.operator_token_writer import write_operator_token
 
 CLUSTER_ID = 3771234567890123456
 
