@@ -28,7 +28,7 @@ from typing import Final, NamedTuple, assert_never
 from fileserver.backup.standby import journals
 from fileserver.backup.standby.comparing import ABSENT, Pair
 from fileserver.backup.standby.divergence import ChangedByOthers
-from fileserver.backup.standby.guard import TargetRolledBack
+from fileserver.backup.standby.guard import TargetRolledBack, TargetStillChanging
 from fileserver.backup.standby.reading import OUTDATED
 from fileserver.backup.standby.record_guard import RecordGuard
 from fileserver.backup.standby.released.guard import StampGuard
@@ -60,6 +60,7 @@ _GAPS_MAX: Final = 2
 _IN_PARTS: Final = "some changes don't fit into one transaction of the standby, so they arrive in parts"
 _TOO_FAST: Final = "versions leave the history before they are copied, which splits transactions: raise history_bytes"
 _OUTPACED: Final = "too much changes during each comparison: raise history_bytes, or copy each folder separately"
+_STILL_CHANGING: Final = "other clients write to the standby during each comparison: pause them until the copy resumes"
 
 
 class State(Enum):
@@ -139,6 +140,10 @@ class Standby:
                 raise
             self.problem = error.finding
             await self._driver.sleep(_CONFIRM_SECONDS)
+        except TargetStillChanging:
+            self.problem = _STILL_CHANGING
+            self._foreign_since = {}
+            await self._driver.sleep(_CHECK_SECONDS)
         except TargetRolledBack:
             self.state = State.COMPARING
             self._forget_position()

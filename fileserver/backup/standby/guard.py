@@ -21,6 +21,10 @@ class TargetRolledBack(Gap):
     """The target has lost files that it had received."""
 
 
+class TargetStillChanging(Exception):
+    """The comparison found no foreign work, but others wrote meanwhile, and the overflowed record can't say where."""
+
+
 class Guard(ABC):
     """Protects one target. The methods raise ClientError, and the errors of `divergence`."""
 

@@ -13,7 +13,7 @@ from fileserver.backup.batches import naming
 from fileserver.backup.standby.comparing import TARGET, Pair
 from fileserver.backup.standby.divergence import Differences, Diverged
 from fileserver.backup.standby.drift import DriftFinder
-from fileserver.backup.standby.guard import CommitSteps, Guard, TargetRolledBack
+from fileserver.backup.standby.guard import CommitSteps, Guard, TargetRolledBack, TargetStillChanging
 from fileserver.backup.standby.planning import FilePlan, SentTransaction
 from fileserver.backup.standby.reading import Inventory
 from fileserver.backup.standby.rollbacks import find_rollback
@@ -122,7 +122,7 @@ class RecordGuard(Guard):
         return None
 
     async def accept(self, originals: Inventory, _copies: Inventory) -> None:
-        """Declare the changes that the comparison has seen harmless, or discarded. Raises Gap to ask for another."""
+        """Declare the changes that the comparison has seen harmless, or discarded. Raises TargetStillChanging."""
         source = self.pair.source
         own = self._own
         is_following = self._drift is not None
@@ -130,7 +130,7 @@ class RecordGuard(Guard):
             # After a further change, accepting would leave the overflow, and only forget that the copies are intact.
             records = await self.pair.target.records(with_changes=False)
             if any(each.prefix == own.prefix and each.overflow_tick > own.tick for each in records):
-                raise Gap
+                raise TargetStillChanging
         is_same_source = own.source_id == source.label
         if not is_same_source or own.has_foreign_changes or self._records != [own]:
             await self._accept_changes()

@@ -840,6 +840,28 @@ class TestWithRecord:
             cover_now(standby)
         assert (target.read(top + "b").content == b"later") == (work is None)
 
+    def test_constant_probes_after_an_overflow_are_reported(self, source, target, top, monkeypatch):
+        follow(source, target, top)
+        write_many(target, top + "tmp/")
+        target.delete_all(top + "tmp/")
+        source.write(top + "b", "later")
+        accept = RecordGuard.accept
+
+        async def accept_after_a_probe(*arguments):
+            target.write(top + "probe", "")
+            target.delete(top + "probe")
+            await accept(*arguments)
+
+        with following(source, target, top) as standby:
+            with monkeypatch.context() as patch:
+                patch.setattr(RecordGuard, "accept", accept_after_a_probe)
+                for _ in range(3):
+                    run(standby.step())
+                    assert standby.problem.startswith("other clients write to the standby")
+            run(standby.step())
+            assert standby.problem is None
+        assert target.read(top + "b").content == b"later"
+
     @pytest.mark.parametrize("work", ["tag", "create", "delete"])
     def test_work_among_more_changes_than_the_record_can_name(self, source, target, top, work):
         follow(source, target, top)
