@@ -117,6 +117,19 @@ def test_a_finished_restore_can_be_repeated(fs: Run, new: Run, tmp_path: Path) -
     assert versions(new) == versions(fs)
 
 
+def test_a_repeated_restore_does_not_report_removed_users(alone, fs, empty, new, tmp_path) -> None:
+    with Client([alone]) as client:
+        token = client.users.add("root", admin=[""])
+    (tmp_path / "token").write_text(token)
+    assert fs("--user", "root", "--token-file", tmp_path / "token", "backup", tmp_path / "backup").returncode == 0
+    assert b"admins are now: root" in new("restore", tmp_path / "backup").stderr
+    with Client([empty], auth=("root", token)) as client:
+        client.users.remove_all()
+    again = new("restore", tmp_path / "backup")
+    assert again.returncode == 0
+    assert b"admins are now" not in again.stderr
+
+
 @pytest.mark.parametrize("command", ["write file new", "write added new", "delete file", "touch file 1000"])
 def test_a_repeated_restore_fails_after_a_change(fs: Run, new: Run, tmp_path: Path, command: str) -> None:
     fs("write", "file", "old")

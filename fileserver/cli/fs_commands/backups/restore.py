@@ -123,8 +123,7 @@ def restore(
     except OSError as error:
         fail(f"{name}: {error.strerror}{_advice_for(error, file)}")
     if not check:
-        _tell_of_earlier_run(restored)
-        _tell_of_access(restored.settings)
+        _tell_of_outcome(restored)
         _warn_if_signed_out(cluster, restored.settings)
         _list_remaining_tasks(restored, uses_tls=cluster.tls_for(cluster.servers) is not None)
         _warn_of_certificate(cluster, restored.settings)
@@ -145,9 +144,12 @@ def _why_not_new(error: NotEmpty) -> str:
     )
 
 
-def _tell_of_earlier_run(restored: Backup) -> None:
+def _tell_of_outcome(restored: Backup) -> None:
     if restored.was_restored_before:
         warn("nothing was changed: an earlier run finished restoring this backup, with the following result")
+        warn("users and rules may have changed since then: bin/fs users shows who has access now")
+    else:
+        _tell_of_access(restored.settings)
 
 
 def _advice_for(error: OSError, file: str) -> str:
