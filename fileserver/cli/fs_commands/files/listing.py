@@ -267,7 +267,8 @@ def describe_fate(fate: Fate) -> list[str]:
 
 
 def _local_time(date: datetime) -> str:
-    with suppress(OverflowError):  # East of Greenwich, the end of the year 9999 has no local time.
+    # East of Greenwich, the end of the year 9999 has no local time. Windows converts no dates that far ahead.
+    with suppress(OverflowError, OSError):
         date = date.astimezone()
     return f"{date:%Y-%m-%d %H:%M:%S %z}"
 
