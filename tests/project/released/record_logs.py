@@ -137,6 +137,7 @@ class Theme:
     is_upgraded: bool = False
     """Whether the log begins in the previous cluster version."""
     has_many_files: bool = False
+    overflows_copy_record: bool = False
     is_restored: bool = False
     restored_settings: tuple[bytes, ...] = RESTORED_SETTINGS
     has_users: bool = False
@@ -241,6 +242,8 @@ THEMES = (
     attrs.evolve(_RESTORED, titles=_COPYING.titles, restored_settings=(b"",)),
     attrs.evolve(_RESTORED, titles=("write", "note backup"), restored_settings=(RESTORED_SECRETS,)),
     Theme(("replace secret",), has_users=True, fields={"content": TOKENS, "is_key": (False,)}),
+    Theme(("write", "delete"), has_many_files=True, overflows_copy_record=True),
+    attrs.evolve(_COPYING, has_many_files=True, overflows_copy_record=True),
 )
 
 
@@ -300,7 +303,9 @@ class Declared:
     def many_files(self, step):
         model = self.model
         if step == 0:
-            return [model.Write(b"many/%d" % number, b"") for number in range(BY_PREFIX_FILES_MAX + 1)]
+            writes = [model.Write(b"many/%d" % number, b"") for number in range(BY_PREFIX_FILES_MAX + 1)]
+            is_tracked = self.theme.overflows_copy_record and hasattr(model, "TrackChanges")
+            return [model.TrackChanges(b""), *writes] if is_tracked else writes
         return [[model.DeleteAll(b"many/")], [model.Delete(b"many/0")], [model.DeleteAll(b"many/")]][step - 1]
 
     def proposal(self):

@@ -15,7 +15,7 @@ import pytest
 
 from fileserver.model.commands import DECLARATIONS, RefuseOverQuota
 from fileserver.model.files import File
-from fileserver.model.versions import FIRST_RELEASES, SUPPORTED_VERSION
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.formats.results import encode_result, unpack_results
 from fileserver.store.invariants.check import check_invariants
 from tests.support.store.commands import decoded, new_store, restored
@@ -50,7 +50,7 @@ def test_a_released_log_has_the_same_results(release):
             assert store.state_hash() == state_hash, f"{ADVICE}: {decoded(payload, version)!r:.2000}"
             if step % 25 == 0:
                 check_invariants(store)
-        if release == RELEASES[-1]:  # Its servers get today's snapshots during a rolling upgrade.
+        if version >= PREVIOUS_VERSION:  # Its servers get today's snapshots during a rolling upgrade.
             assert [*store.snapshot()] == log["snapshot"], ADVICE
         saved = restored(log["snapshot"], version)
         check_invariants(store)
