@@ -31,7 +31,7 @@ from tests.stage5_evidence.power_cuts.workloads import (
 from tests.support.clusters import ROOT
 
 OLD_RELEASE: Final = "3a823a0b"
-"""The newest commit that counts as released."""
+"""The newest released commit whose upgrade raises the cluster version."""
 _RARE_CHANGES: Final = (
     Trigger(2, Opcode.CREATE, b"snapshot-"),
     Trigger(2, Opcode.RENAME, b"snapshot-"),
