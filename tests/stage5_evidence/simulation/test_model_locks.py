@@ -46,7 +46,7 @@ LOCKS = [c.Write(name, b"7", 60, MARKED) for name in (b"a", b"b", b"ba")]
 @given(st.lists(CHANGES, min_size=4, max_size=12), st.data())
 def test_the_model_and_the_store_turn_the_same_locks_into_data(changes: list[c.Command], data: st.DataObject) -> None:
     history = [*LOCKS, *changes]
-    rules_at = data.draw(st.integers(0, len(history)), "when the rules are created")
+    rules_at = data.draw(st.integers(0, len(history)), label="when the rules are created")
     history[rules_at:rules_at] = RULES
-    rises_at = data.draw(st.integers(0, len(history)), "when the cluster version rises")
+    rises_at = data.draw(st.integers(0, len(history)), label="when the cluster version rises")
     compare({LOCK_FIELD_SINCE - 1: history[:rises_at], SUPPORTED_VERSION: history[rises_at:]})
