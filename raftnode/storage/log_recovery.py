@@ -76,6 +76,8 @@ class FoundLog:
     segments: list[Segment] = attrs.Factory(list)
     last_frame_offset: int | None = None
     """The offset of the last frame in the last segment; None if that has no frames."""
+    bad_offset: int | None = None
+    """The offset of the first unreadable page after the last segment's frames."""
     torn: Torn | None = None
     damage: LogCorrupt | None = None
     """The damage at which the run ends. A segment with a damaged header is a run without segments."""
@@ -233,6 +235,7 @@ def _read_segment(
         end = _read_frames(log, path, data, header, start, limit)
         log.segments.append(Segment(header.number, path, end, log.next_index))
         bad_offset = next((offset for offset in bad_offsets if end < offset + PAGE_BYTES), None)
+        log.bad_offset = bad_offset
         has_more = end < limit and not data.startswith(_ZERO_HEAD, end)
         if bad_offset is not None and has_more:  # A crash doesn't explain that.
             log.damage = LogCorrupt(path, bad_offset, UNREADABLE)

@@ -197,6 +197,9 @@ class SegmentedLog:
         active = found.segments[-1]
         handle = filesystem.open(active.path, OpenMode.WRITE)
         try:
+            if found.bad_offset is not None:
+                # A write to part of an unreadable page fails, so the log could never grow past that page.
+                filesystem.truncate(handle, max(found.bad_offset, active.size_bytes))
             if found.last_frame_offset is not None:
                 offset = found.last_frame_offset
                 frame = filesystem.read(handle, active.size_bytes - offset, offset)

@@ -72,7 +72,12 @@ def test_a_bad_block_after_the_end_of_the_log_is_harmless() -> None:
     disk = killed_with_a_long_segment()
     (name,) = log_names(disk)
     disk.make_unreadable(DIRECTORY / name, 12 * PAGE_BYTES)
-    assert start(disk, accepts_loss=False)[1].last_index == 10
+    storage, recovered = start(disk, accepts_loss=False)
+    assert recovered.last_index == 10
+    for index in range(11, 41):  # None of these writes replaces a whole page.
+        storage.save(None, [stretch(index, 1, bytes(500))])
+    disk.power_cut(Random(0), Survival.NOTHING)
+    assert start(disk, accepts_loss=False)[1].last_index == 40
 
 
 @pytest.mark.parametrize("skip", [0, 1])
