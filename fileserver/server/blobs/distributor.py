@@ -42,7 +42,7 @@ GRACE_US_MAX: Final = 50_000
 """After a majority, the others get as much time again as the majority has taken, up to this much."""
 FORGOTTEN_US: Final = 5_000_000
 """An upload that hasn't asked for this long has ended, or asks another leader."""
-_EARLY_ANSWERS_MAX: Final = 64
+_RECENT_ANSWERS_MAX: Final = 64
 """As many blobs as fit into a window for pushes."""
 
 
@@ -76,9 +76,11 @@ class BlobDistributor:
         self._pusher: Final = pusher
         self._now_us: Final = runtime.now_us
         self._uploads: Final[dict[BlobIds, Callable[[], None]]] = {}
-        self._early_answers: Final[deque[tuple[int, BlobIds]]] = deque(maxlen=_EARLY_ANSWERS_MAX)
+        self._early_answers: Final[deque[tuple[int, BlobIds]]] = deque(maxlen=_RECENT_ANSWERS_MAX)
         """The leader can replicate a blob that was sent ahead before this server learns its id."""
         self._spreads: Final[dict[BlobIds, _Spread]] = {}
+        self._answered: Final[deque[BlobIds]] = deque(maxlen=_RECENT_ANSWERS_MAX)
+        """A repeated `SPREAD` can cross its answer, and mustn't cause a push to members that have the blob by then."""
         self._storing: Final[dict[tuple[int, BlobIds], int]] = {}
         """The offers that this server is working on, with their senders, and `BlobExchange.advances` at the time."""
         self._late: frozenset[int] = frozenset()
@@ -224,7 +226,7 @@ class BlobDistributor:
     def _offer(self, ids: BlobIds) -> None:
         raft = self._node.raft
         if spread := self._spreads.get(ids):
-            is_first = not spread.has_arrived
+            is_first = not spread.has_arrived and ids not in self._answered
             spread.has_arrived = True
             for member in sorted(raft.configuration.members - spread.holders - {raft.server_id}):
                 if is_first and member != spread.origin:
@@ -256,4 +258,5 @@ class BlobDistributor:
         spread = self._spreads.pop(ids, None)
         if spread is not None and spread.has_majority:
             self._late = self._node.raft.configuration.members - self._keeping_up(ids, spread)
+            self._answered.append(ids)
             self._send(spread.origin, Step.REPLICATED, ids)

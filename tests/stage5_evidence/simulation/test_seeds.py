@@ -43,6 +43,13 @@ def test_tiny_slices_do_not_make_a_large_rename_take_seconds() -> None:
     assert outcome.failure is None, f"bin/simulate {outcome.trial}"
 
 
+@pytest.mark.slow
+def test_a_request_that_crosses_its_answer_pushes_no_blob_again() -> None:
+    """On this run's distant links, an uploader repeats its request just before the leader's answer arrives."""
+    outcome = run(Trial(seed=1_410_088, duration_us=10 * SECOND_US))
+    assert outcome.failure is None, f"bin/simulate {outcome.trial}"
+
+
 @pytest.mark.quick
 def test_a_leader_that_replays_its_log_reports_no_freed_blob_as_damaged() -> None:
     """In this run, the leader's snapshot has a file to compact, and the next entry has freed its blob."""
