@@ -64,7 +64,6 @@ class Judge:
         """Run and check an input; return its trail."""
         summary = self.summary
         summary.inputs_count += 1
-        self.watchdog.count += 1
         started_ns = time.perf_counter_ns()
         trail = self.run(data)
         taken_ns = time.perf_counter_ns() - started_ns
@@ -80,6 +79,7 @@ class Judge:
 
     def run(self, data: bytes) -> Hashable:
         """Run an input without counting it. Any exception that isn't declared becomes a finding."""
+        self.watchdog.count += 1
         try:
             return self.target.run(data)
         except self.target.declared as error:
