@@ -27,7 +27,7 @@ from pathlib import Path
 import attrs
 
 from raftnode.storage import reserve
-from raftnode.storage.bad_blocks import UNREADABLE
+from raftnode.storage.bad_blocks import UNREADABLE, read_if_possible
 from raftnode.storage.checksums import CHECKSUMS, FORMAT_VERSION, Checksum
 from raftnode.storage.errors import FULL_ERRORS, DiskFull, DiskHealth, EntriesGone, LogCorrupt
 from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
@@ -660,6 +660,7 @@ class SegmentedLog:
                     if blank is not None:
                         self._filesystem.close(blank.handle)
                         self.reserve.absorb(blank.path)
+                    _erase_from(self._filesystem, position.handle, position.offset)
                 elif self._health.failure is None:
                     self._filesystem.truncate(position.handle, position.offset)
                     self._filesystem.flush(position.handle)
@@ -684,6 +685,13 @@ def _write_again(filesystem: FileSystem, directory: Path, handle: int, frame: by
             raise
         reserve.remove_reserve(filesystem, directory)
         write_all(filesystem, handle, [frame], offset, flush=True)
+
+
+def _erase_from(filesystem: FileSystem, handle: int, offset: int) -> None:
+    """Zero the remains of failed saves, which the next start would report as a crash. Raises OSError."""
+    rest = read_if_possible(filesystem, handle, max(filesystem.size(handle) - offset, 0), offset) or b""
+    if written_bytes := len(rest.rstrip(b"\0")):
+        write_all(filesystem, handle, [bytes(written_bytes)], offset, flush=True)
 
 
 def _add_room(filesystem: FileSystem, handle: int, size_bytes: int, segment_bytes: int | None) -> None:
