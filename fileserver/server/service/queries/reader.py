@@ -305,9 +305,8 @@ class Reader:
             return found or NOT_FOUND
         if file := self._past.version(name, version, with_content=with_content):
             return Contents(file, self._backend.clock_us())
-        if self._store.is_purged(name, version):
-            return Gone(version + 1)
-        if file := search.replaced_file(self._store.history, name, version):
+        is_purged = self._store.is_purged(name, version)
+        if not is_purged and (file := search.replaced_file(self._store.history, name, version)):
             return Contents(file, 0)
         event = self._event(version)
         if not isinstance(event, Event):

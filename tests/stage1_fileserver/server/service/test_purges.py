@@ -93,6 +93,14 @@ def test_a_long_history_is_purged_in_steps_and_reveals_nothing_meanwhile(monkeyp
     assert client.asks(b"read s/a 4\n").endswith(b"clean\r\n")
 
 
+def test_an_unfinished_purge_does_not_claim_the_versions_of_other_files(monkeypatch):
+    monkeypatch.setattr("fileserver.store.tables.purges.STEP_COST", 1)
+    client = Client()
+    client.asks(LEAK + b"write other 0\n\n" + CLEAN + b"purge * 0 s/a\n")
+    assert client.asks(b"read s/a 1\n") == b"ERR_GONE 2\r\n"
+    assert client.asks(b"read s/a 2\n") == b"ERR_FILE_NOT_FOUND\r\n"
+
+
 def test_snapshots_say_which_servers_have_yet_to_erase():
     client = Client()
     client.asks(LEAK + CLEAN + b"purge * 0 s/a\n" * 2)
