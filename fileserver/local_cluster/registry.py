@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import json
 import os
-import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from hashlib import sha256
@@ -204,7 +203,7 @@ def _is_linked_server_running(link: Path) -> bool:
 
 
 def _holder(pid_file: Path) -> int | None:
-    if sys.platform == "win32":  # The directory belongs to a server in WSL or in a container.
+    if os.name == "nt":  # The directory belongs to a server in WSL or in a container.
         return None
     from fileserver.host.process import pid_holder  # noqa: PLC0415 - only machines that run servers can load it
 
