@@ -63,6 +63,7 @@ BUNDLES: Final = {
     "generators": Bundle(_programs_from_pypi, ["openapi-generator-cli==7.26.0", "openapi-python-client==0.29.1"]),
     # The clients from openapi-python-client need an httpx below 0.29.
     "httpx": Bundle(_libraries_from_pypi, ["httpx==0.28.1", "httpcore==1.0.9"], {"PYTHONPATH": "."}),
+    "atheris": Bundle(_libraries_from_pypi, ["atheris==3.0.0"], {"PYTHONPATH": "."}),
     "node-packages": Bundle(
         _from_npm,
         ["typescript@7.1.2", *(f"@aws-sdk/{name}@3" for name in _AWS_SDK)],
