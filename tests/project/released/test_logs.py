@@ -50,7 +50,7 @@ def test_a_released_log_has_the_same_results(release):
             assert store.state_hash() == state_hash, f"{ADVICE}: {decoded(payload, version)!r:.2000}"
             if step % 25 == 0:
                 check_invariants(store)
-        if version >= PREVIOUS_VERSION:  # Its servers get today's snapshots during a rolling upgrade.
+        if version >= PREVIOUS_VERSION:  # Such a release's servers get today's snapshots during a rolling upgrade.
             assert [*store.snapshot()] == log["snapshot"], ADVICE
         saved = restored(log["snapshot"], version)
         check_invariants(store)

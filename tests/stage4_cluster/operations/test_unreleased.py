@@ -71,7 +71,7 @@ async def test_a_rolling_upgrade_under_load_loses_nothing(make_cluster, request,
         with Client(f"127.0.0.1:{cluster.port(server)}") as client:
             use_kept_versions(client, folder)
             pasts[folder] = kept_versions_in(client, folder)
-            with client.lock(f"lock-of-{server}", ttl=60):  # The releases must agree on a lock's digest too.
+            with client.lock(f"lock-of-{server}"):  # The releases must agree on a lock's digest too.
                 verified = run_program("fs", "--servers", f"127.0.0.1:{cluster.port(server)}", "verify")
         assert verified.returncode == 0, verified.stdout + verified.stderr
         await eventually("clients continue", partial(more_than, counts, sum(counts) + 30))
