@@ -27,7 +27,7 @@ from pathlib import Path
 import attrs
 
 from raftnode.storage import reserve
-from raftnode.storage.bad_blocks import UNREADABLE, read_if_possible
+from raftnode.storage.bad_blocks import UNREADABLE
 from raftnode.storage.checksums import CHECKSUMS, FORMAT_VERSION, Checksum
 from raftnode.storage.errors import FULL_ERRORS, DiskFull, DiskHealth, EntriesGone, LogCorrupt
 from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
@@ -84,6 +84,8 @@ class _Position:
     """The ``check`` of the last frame."""
     sequence: int
     """The sequence number of the next frame."""
+    torn_end: int = 0
+    """How far failed or interrupted saves may have written into the segment."""
 
 
 class SegmentedLog:
@@ -226,6 +228,8 @@ class SegmentedLog:
             found.chain,
             found.sequence,
         )
+        if found.torn is not None:
+            position.torn_end = found.torn.offset + found.torn.size_bytes
         log = cls(filesystem, directory, identity, health, found, position, segment_bytes)
         if has_old_format:
             log.prepare_next()
@@ -431,6 +435,7 @@ class SegmentedLog:
         try:
             self._filesystem.append(position.handle, buffers, position.offset, zeros_after=zeros_after)
         except OSError as error:
+            position.torn_end = max(position.torn_end, end)
             raise self._write_error(
                 self._segments[-1].path, error, position.handle, max(position.offset, position.capacity_bytes)
             ) from error
@@ -660,7 +665,7 @@ class SegmentedLog:
                     if blank is not None:
                         self._filesystem.close(blank.handle)
                         self.reserve.absorb(blank.path)
-                    _erase_from(self._filesystem, position.handle, position.offset)
+                    _erase_torn_frames(self._filesystem, position)
                 elif self._health.failure is None:
                     self._filesystem.truncate(position.handle, position.offset)
                     self._filesystem.flush(position.handle)
@@ -687,11 +692,11 @@ def _write_again(filesystem: FileSystem, directory: Path, handle: int, frame: by
         write_all(filesystem, handle, [frame], offset, flush=True)
 
 
-def _erase_from(filesystem: FileSystem, handle: int, offset: int) -> None:
+def _erase_torn_frames(filesystem: FileSystem, position: _Position) -> None:
     """Zero the remains of failed saves, which the next start would report as a crash. Raises OSError."""
-    rest = read_if_possible(filesystem, handle, max(filesystem.size(handle) - offset, 0), offset) or b""
-    if written_bytes := len(rest.rstrip(b"\0")):
-        write_all(filesystem, handle, [bytes(written_bytes)], offset, flush=True)
+    end = min(position.torn_end, filesystem.size(position.handle))
+    if end > position.offset:
+        write_all(filesystem, position.handle, [bytes(end - position.offset)], position.offset, flush=True)
 
 
 def _add_room(filesystem: FileSystem, handle: int, size_bytes: int, segment_bytes: int | None) -> None:
