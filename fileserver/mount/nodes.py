@@ -34,15 +34,13 @@ from fileserver.mount.answers import BYTES_MAX, CACHE_SECONDS, Answers
 from fileserver.mount.attributes import Metadata, metadata_in
 from fileserver.mount.edits import Edits, PrivateCopy
 from fileserver.mount.exclusion import Mutex
-from fileserver.mount.former_names import FormerNames
+from fileserver.mount.former_names import LINGER_SECONDS, FormerNames
 from fileserver.mount.interface import ROOT, KernelCache, Stat
 from fileserver.mount.options import MountOptions
 
 _RECENT_NAMES: Final = 5000
 _REMEMBERED_GENERATIONS: Final = 2
 """Changed names are remembered for this many generations. Skipping as many outdates every query in flight."""
-_DISPLACED_SECONDS: Final = 2.0
-"""The kernel has long forgotten a node's old name after this time."""
 
 
 class Belief(Enum):
@@ -263,9 +261,9 @@ class NodeTable:
         """Return whether a process may have reached a node by a name that it no longer has. That is true only once."""
         if node.displaced is None:
             return False
-        if self._driver.now() > node.displaced.since + _DISPLACED_SECONDS:
-            if not self.has_former_name(node):
-                node.displaced = None
+        is_recent = self._driver.now() <= node.displaced.since + LINGER_SECONDS
+        if not (is_recent or self.former_names.may_be_in_use(node.displaced.ticket)):
+            node.displaced = None
             return False
         is_informed = pid in node.displaced.informed_pids
         node.displaced.informed_pids.add(pid)

@@ -50,6 +50,13 @@ def test_a_request_that_crosses_its_answer_pushes_no_blob_again() -> None:
     assert outcome.failure is None, f"bin/simulate {outcome.trial}"
 
 
+@pytest.mark.slow
+def test_a_rotated_log_is_not_opened_under_its_former_name() -> None:
+    """In this run, a mount's kernel takes more than two seconds to drop that name."""
+    outcome = run(Trial(seed=56, duration_us=60 * SECOND_US))
+    assert outcome.failure is None, f"bin/simulate {outcome.trial}"
+
+
 @pytest.mark.quick
 def test_a_leader_that_replays_its_log_reports_no_freed_blob_as_damaged() -> None:
     """In this run, the leader's snapshot has a file to compact, and the next entry has freed its blob."""
