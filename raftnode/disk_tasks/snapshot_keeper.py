@@ -112,8 +112,8 @@ class StateMeasures(NamedTuple):
     """How many files may have to be created for it."""
     repeated: Sequence[int] = ()
     """Totals of what a snapshot saves a second time. Their growth comes on top of the log's."""
-    shared_bytes: int = 0
-    """How much the last snapshot may have saved only once, although the next one has to repeat it."""
+    omitted_bytes: int = 0
+    """How much the last snapshot may have omitted as duplicates or defaults, which the next one has to write out."""
 
 
 @attrs.define(eq=False)
@@ -200,7 +200,7 @@ class SnapshotKeeper:
         grown_bytes: int = max(map(sub, measures.totals, covered.totals), default=0)
         repeated_bytes: int = sum(max(growth, 0) for growth in map(sub, measures.repeated, covered.repeated))
         unlogged_bytes = max(grown_bytes - logged_bytes, repeated_bytes) + self.count_uncovered_changes() * CHANGE_BYTES
-        margin_bytes = 2 * unlogged_bytes + measures.shared_bytes
+        margin_bytes = 2 * unlogged_bytes + measures.omitted_bytes
         step_bytes = min(self._snapshot_bytes // STEP_FRACTION, STEP_BYTES_MAX)
         estimated_bytes = EMPTY_SNAPSHOT_BYTES + self._snapshot_bytes + step_bytes + logged_bytes + margin_bytes
         reserve = self._storage.reserve

@@ -11,6 +11,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.contents import SHARED_BYTES_MIN
+from fileserver.model.metadata_table import Origin
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.store.store import Store
 from fileserver.store.tables.copy_table import ALL_NAMES_BYTES_MAX, RECORD_NAMES_BYTES_MAX
@@ -21,6 +22,8 @@ ROW_BYTES: Final = 100
 """What a kept version or a tombstone takes beside its name and content. The row of a current version takes half."""
 DELETION_BYTES: Final = 3 * ROW_BYTES
 """Two rows and a change in the history, with the name of their author."""
+_RARE_COLUMNS: Final = ("ttl_seconds", "rename", "content_id", *Origin._fields)
+_COLUMN_BYTES: Final = 8
 NEW_CLIENTS_BYTES: Final = 128 << 10
 """On full disks, the table of clients may double, and then grow by this much."""
 _RATIONED_CLIENTS_BYTES: Final = 96 << 10
@@ -58,6 +61,14 @@ def growth_from_deletes(store: Store, disk_bytes: int) -> int:
         packable_bytes = table.metadata_bytes + short_bytes
         growth_bytes += max(packable_bytes * packed.files // files - packed.memory_bytes, 0)
     return growth_bytes
+
+
+def growth_from_new_columns(store: Store) -> int:
+    """Return how much the existing rows grow if each of their chunks gains the columns that few rows use.
+
+    A chunk omits a column until one of its rows needs it. So a few scattered changes can widen all rows.
+    """
+    return store.kept.rows * len(_RARE_COLUMNS) * _COLUMN_BYTES
 
 
 def growth_of_copy_records(store: Store) -> int:
@@ -110,7 +121,8 @@ class SnapshotSizes:
         # A copy, a rename or an append shares a small write with the history only while the first file is unchanged.
         shared_bytes = min(history.lineages.loose_bytes, history.small_bytes)
         shared_bytes += history.lineages.edited_bytes  # Patches copy the pieces that they touch.
-        return StateMeasures(self._totals(), growth_bytes, self._count_blobs(), self._repeated(), shared_bytes)
+        omitted_bytes = shared_bytes + growth_from_new_columns(self._store)
+        return StateMeasures(self._totals(), growth_bytes, self._count_blobs(), self._repeated(), omitted_bytes)
 
     def _repeated(self) -> tuple[int, ...]:
         """Return totals of what a snapshot saves in addition to the history's writes, which the log accounts for."""

@@ -6,7 +6,11 @@ import pytest
 
 from fileserver.model.commands import SetRule, Touch, TrackChanges, Write
 from fileserver.model.keeping.kept import RuleState
-from fileserver.server.backend.snapshot_sizes import growth_from_deletes, growth_of_copy_records
+from fileserver.server.backend.snapshot_sizes import (
+    growth_from_deletes,
+    growth_from_new_columns,
+    growth_of_copy_records,
+)
 from fileserver.store.tables.files.packing_limits import PackingLimits
 from tests.support.store.commands import delete_all, new_store, propose, restored, run
 
@@ -58,3 +62,19 @@ def test_the_estimate_covers_longer_content_that_the_history_repeats():
     run(store, delete_all(b"d/"), **NOW)
     grown_bytes = sum(map(len, store.snapshot())) - before_bytes
     assert grown_bytes <= estimated_bytes <= 3 * grown_bytes
+
+
+def test_the_estimate_covers_a_few_changes_that_widen_all_rows():
+    store = new_store()
+    names = [b"d/%d" % number for number in range(10)]
+    run(store, propose(SetRule(b"d/", RuleState.KEEPING.value, 0, 0)), **NOW)
+    for name in names * 100:
+        run(store, propose(Write(name, b"x")), **NOW)
+    deletion_bytes = growth_from_deletes(store, disk_bytes=1 << 30)
+    estimated_bytes = deletion_bytes + growth_from_new_columns(store)
+    before_bytes = sum(map(len, store.snapshot()))
+    for ttl_seconds in (100, 0, 100):
+        run(store, *(propose(Touch(name, ttl_seconds)) for name in names), **NOW)
+    run(store, delete_all(b"d/"), **NOW)
+    grown_bytes = sum(map(len, store.snapshot())) - before_bytes
+    assert deletion_bytes < grown_bytes <= estimated_bytes <= 3 * grown_bytes
