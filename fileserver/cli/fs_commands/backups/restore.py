@@ -147,7 +147,7 @@ def _why_not_new(error: NotEmpty) -> str:
 def _tell_of_outcome(restored: Backup) -> None:
     if restored.was_restored_before:
         warn("nothing was changed: an earlier run finished restoring this backup, with the following result")
-        warn("users and rules may have changed since then: to see who has access now, run bin/fs users")
+        warn("users and rules may have changed since then: to review the current permissions, run bin/fs users")
     else:
         _tell_of_access(restored.settings)
 
