@@ -21,6 +21,7 @@ from pathlib import Path
 
 import attrs
 
+from raftnode.storage.bad_blocks import UNREADABLE
 from raftnode.storage.errors import Corrupt, DiskHealth, LogCorrupt, SnapshotCorrupt
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.log_end import LogEnd, read_record
@@ -56,7 +57,7 @@ class Findings:
     leftovers: tuple[Path, ...]
     """The segments before that run, which the snapshot covers."""
     skipped_damage: tuple[LogCorrupt, ...]
-    """Damage to the part of the log that the snapshot covers."""
+    """Damage to the part of the log that the snapshot covers, or to the space after its end."""
     repair: Repair | None
 
     @property
@@ -160,6 +161,8 @@ def _decide(
         unusable += [error.path for index, _, error in snapshots.damaged if index > covered.log_index]
         format_version = max((run.format_version for run in runs), default=0)
         repair = Repair(damage, end, kept_entry.log_index, tuple(unusable), format_version)
+    elif kept is not None and kept.bad_offset is not None:
+        skipped.append(LogCorrupt(kept.segments[-1].path, kept.bad_offset, UNREADABLE))
     return Findings(
         snapshots=snapshots,
         log=kept,

@@ -243,7 +243,7 @@ def _read_segment(
             rest = _check_rest(path, data, end, header, log.sequence)
             if isinstance(rest, LogCorrupt):
                 log.damage = rest
-            else:
+            elif bad_offset is None:  # The filler for an unreadable page would pass for a torn save.
                 log.torn = rest
         elif end != known_end:
             log.damage = LogCorrupt(path, end, "there is no valid frame, and the log continues in the next segment")

@@ -46,7 +46,7 @@ class Recovered:
     unloaded_index: int = 0
     """Up to this index, empty entries stand for those that a `LoadLimit` has left on disk."""
     skipped_damage: tuple[str, ...] = ()
-    """Descriptions of damage to the part of the log that the snapshot covers."""
+    """Descriptions of damage to the part of the log that the snapshot covers, or to the space after its end."""
     repaired: Repair | None = None
     """The repair that was needed to open the directory."""
     lost_entry: EntryId | None = None

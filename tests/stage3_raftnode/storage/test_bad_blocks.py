@@ -80,6 +80,18 @@ def test_a_bad_block_after_the_end_of_the_log_is_harmless() -> None:
     assert start(disk, accepts_loss=False)[1].last_index == 40
 
 
+def test_a_bad_block_after_the_end_of_the_log_is_reported_once_and_not_as_a_torn_write() -> None:
+    disk = killed_with_a_long_segment()
+    (name,) = log_names(disk)
+    disk.make_unreadable(DIRECTORY / name, 12 * PAGE_BYTES)
+    expected = LogCorrupt(DIRECTORY / name, 12 * PAGE_BYTES, "the disk can't read it")
+    _, recovered = start(disk, accepts_loss=False)
+    assert (recovered.torn, recovered.skipped_damage) == (None, (str(expected),))
+    disk.power_cut(Random(0), Survival.NOTHING)
+    _, recovered = start(disk, accepts_loss=False)
+    assert (recovered.torn, recovered.skipped_damage) == (None, ())
+
+
 @pytest.mark.parametrize("skip", [0, 1])
 @pytest.mark.parametrize("suffix", [".seg", ".snap", LOG_END_NAME])
 def test_a_passing_error_is_no_damage(suffix: str, skip: int) -> None:
