@@ -304,8 +304,10 @@ def test_the_last_server_with_all_content_is_not_removed(cluster: SimulatedClust
 def test_a_dead_or_starting_server_does_not_count_as_having_the_content(cluster: SimulatedCluster) -> None:
     leader, full, dead = roles(cluster)
     fill_disk(cluster, full)
-    cluster.change(leader, upload(cluster))
+    for number in range(3):  # The first snapshot frees a log segment, which can leave room for two blobs.
+        cluster.change(leader, upload(cluster, b"%d" % number))
     cluster.run_for(SECOND_US)
+    assert len(blobs_of(cluster, full)) < len(blobs_of(cluster, leader))
     why_not = cluster.server(leader).node.disk_space.why_attachments_would_be_lost
     assert why_not({full, dead}) is None
     cluster.crash(dead)
