@@ -24,7 +24,7 @@ FIRST_RELEASES: Final = {
     9: "0.10.0",
 }
 """The first release that supports each version."""
-RELEASED_VERSION: Final = 8
+RELEASED_VERSION: Final = 9
 """The highest version that is frozen. By default, a cluster rises no further."""
 UNRELEASED_VARIABLE: Final = "QUINTET_UNRELEASED"
 """The environment variable that lets a server go beyond `RELEASED_VERSION`."""
@@ -162,7 +162,7 @@ IDEMPOTENCY_KEYS_SINCE: Final = 8
 STANDBYS_SINCE: Final = 8
 """The source records the progress of its standbys."""
 
-# Version 9 is open: no release has it yet, so it is the only one whose behaviour may change.
+# Version 9
 
 PROTECTION_IN_CLUSTER_TIME_SINCE: Final = 9
 """The days of locked rules and default retentions are counted on the cluster clock, and not by dates."""

@@ -49,13 +49,11 @@ def installed(make_machines: MakeMachines) -> list[Machine]:
     first.run(f"cd quintet; {guide('Setting it up').splitlines()[0]}")
     for machine in others:
         copy_files(first, machine)
-    for machine in machines:
-        machine.run("systemctl set-environment QUINTET_UNRELEASED=1")
     return machines
 
 
 def join(machine: Machine, invitation: str) -> None:
-    machine.run(f"QUINTET_UNRELEASED=1 quintet-fileserver join {invitation} --service")
+    machine.run(f"quintet-fileserver join {invitation} --service")
 
 
 def warnings(machine: Machine) -> str:

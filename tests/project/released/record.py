@@ -17,6 +17,7 @@ from enum import Enum
 from http.client import HTTPConnection
 from importlib import import_module
 from importlib.util import find_spec
+from typing import get_args
 
 import attrs
 import click
@@ -47,10 +48,17 @@ def stored_fields():
     from fileserver.store.tables.kept.row import Row
 
     yield from (f"stored kind {word}" for word in KINDS)
-    for kind in (*KINDS.values(), Origin, Row, OldSecret, LifecycleRule, BucketSettings, Gap, Instant):
+    kinds = [*KINDS.values(), Origin, Row, OldSecret, LifecycleRule, BucketSettings, Gap, Instant]
+    while kinds:
+        kind = kinds.pop()
         for field in Schema(kind, without=("content", "origin")).fields.values():
             name = getattr(field, "stored_name", field.name)  # Release 0.9.0 has only one name for a field.
             yield f"stored field {kind.__name__}.{name} since {field.since}"
+            kinds += filter(is_record, (field.kind, *get_args(field.kind)))
+
+
+def is_record(kind):
+    return isinstance(kind, type) and (attrs.has(kind) or hasattr(kind, "_fields"))
 
 
 def requests():
