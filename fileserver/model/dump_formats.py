@@ -8,14 +8,17 @@ from __future__ import annotations
 
 from typing import Final
 
-from fileserver.model.versions import NAMED_FIELDS_SINCE, PROTECTION_SINCE, SUPPORTED_VERSION
+from fileserver.model import versions
+from fileserver.model.versions import NAMED_FIELDS_SINCE, PROTECTION_SINCE
 
 WITHOUT_ORIGINS: Final = 0
 WITH_ORIGINS: Final = 1
 """The format of releases 0.5.0 to 0.8.0. Files have their identities and the dates of their renames."""
 WITH_PROTECTION: Final = PROTECTION_SINCE
 """The first format that has locked rules, retentions and legal holds."""
-NEWEST_REQUEST: Final = SUPPORTED_VERSION + 1
+NEWEST_FORMAT: Final[int] = max(version for name, version in vars(versions).items() if name.endswith("_SINCE"))
+"""An open version without any changes doesn't count, or its release would send this build fields that it can't read."""
+NEWEST_REQUEST: Final = NEWEST_FORMAT + 1
 """What this build sends to get every field that it knows; see `readable_format`."""
 
 

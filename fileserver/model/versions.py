@@ -22,6 +22,7 @@ FIRST_RELEASES: Final = {
     7: "0.8.0",
     8: "0.9.0",
     9: "0.10.0",
+    10: "0.11.0",
 }
 """The first release that supports each version."""
 RELEASED_VERSION: Final = 9
@@ -184,3 +185,5 @@ EMPTY_PERMISSIONS_SINCE: Final = 9
 """A change of a user can remove all of its permissions."""
 COPIED_TAILS_CHARGED_SINCE: Final = 9
 """The history charges a patched version for the last piece that it stops sharing at the next append."""
+
+# Version 10 is open: no release has it yet, so it is the only one whose behaviour may change.

@@ -14,14 +14,14 @@ from fileserver.backup.archive import ArchiveReader
 from fileserver.backup.dumps import Interrupted
 from fileserver.backup.saving import ATTEMPTS, EVERYTHING, save, save_to_file
 from fileserver.client import BadRequestError, Client
-from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.model.dump_formats import NEWEST_FORMAT
 from fileserver.protocol.replies import encode_lost_file
 from tests.support.backups.progress import Count
 from tests.support.scripted_server import Script, in_thread, scripted
 
 FILE = b"FILE 1 3 0 a\r\nabc\r\n"
 STOPPED = b"DUMP 3 9\r\n" + FILE + b"ERR_BUSY 0 closes\r\n"
-NEWEST_REQUEST = b"salvage-all %d\r\n" % (SUPPORTED_VERSION + 1)
+NEWEST_REQUEST = b"salvage-all %d\r\n" % (NEWEST_FORMAT + 1)
 WHOLE = b"DUMP 2 1\r\n" + FILE + b"END\r\n"
 
 

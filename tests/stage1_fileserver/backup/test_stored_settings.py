@@ -19,6 +19,7 @@ from fileserver.model.admissions import Admissions
 from fileserver.model.commands import BeginImport, Checkpoint, EndImport
 from fileserver.model.copy_records import CopyRecord, ForeignChange
 from fileserver.model.domain import Domain
+from fileserver.model.dump_formats import NEWEST_FORMAT
 from fileserver.model.formats.record_kinds import (
     KINDS,
     BucketLifecycle,
@@ -51,7 +52,7 @@ from tests.support.store.commands import by, new_store, propose, rename, restore
 
 pytestmark = [pytest.mark.full, pytest.mark.covered]
 
-RELEASE = FIRST_RELEASES[SUPPORTED_VERSION]
+RELEASE = FIRST_RELEASES[NEWEST_FORMAT]
 HOUR_US = 3600 * 10**6
 OPERATOR = Author(b"operator", BY_SERVER)
 EVERYBODY = User(ANYONE, 0, b"", ((ADMIN, b""),))
@@ -253,7 +254,7 @@ def edited_directory(path, edit):
     _, *lines, _ = manifest.read_bytes().splitlines(keepends=True)
     manifest.unlink()
     with manifest.open("wb") as file:
-        write_manifest(file, SUPPORTED_VERSION, [edit(b"".join(lines))])
+        write_manifest(file, NEWEST_FORMAT, [edit(b"".join(lines))])
     return path / "latest"
 
 
@@ -304,11 +305,11 @@ def test_an_older_cluster_takes_a_newer_backup_only_if_nothing_is_lost(tmp_path,
         for kind, name in (Quota, "files_max"), (Origin, "renamed_us"):
             fields = schema_of(kind).fields
             with pytest.MonkeyPatch.context() as patch:
-                patch.setitem(fields, name, fields[name]._replace(since=SUPPORTED_VERSION))
+                patch.setitem(fields, name, fields[name]._replace(since=NEWEST_FORMAT))
                 refused = fs(address, "restore", tmp_path / "backup")
             assert (refused.returncode, client.status()["version"]) == (2, 0)
             assert f"release {RELEASE} or later".encode() in refused.stderr
-            assert (b"and with QUINTET_UNRELEASED=1" in refused.stderr) == (SUPPORTED_VERSION > RELEASED_VERSION)
+            assert (b"and with QUINTET_UNRELEASED=1" in refused.stderr) == (NEWEST_FORMAT > RELEASED_VERSION)
         run_call(client.session.call_idempotent([BeginImport(backup.checksum.encode(), 5)]))  # It was interrupted.
         assert fs(address, "restore", tmp_path / "backup").returncode == 0
         assert (client.info("s/a"), client.users.quotas(), client.versions("s/b")) == expected

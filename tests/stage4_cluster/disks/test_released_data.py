@@ -14,11 +14,12 @@ import pytest
 import trio
 
 from fileserver.client import Client, ClientError, DeniedError
+from fileserver.client.access.provisioning import state_of_secret
 from fileserver.client.results import ruled
 from fileserver.client.session import rule_set_in, run
 from fileserver.model.commands import Command, Proposal, SetLegalHold, SetObjectLock, SetRetention
 from fileserver.model.keeping.kept import RetentionMode
-from fileserver.model.queries import ListRules
+from fileserver.model.queries import ListCopyRecords, ListRules
 from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION
 from fileserver.store.tables.files.packing_limits import PackingLimits
 from tests.support.accounts import set_user, signed_in
@@ -35,6 +36,7 @@ from tests.support.clusters import (
 from tests.support.dates import date_of_upgrade
 from tests.support.kept_versions import kept_versions_in, use_kept_versions
 from tests.support.line_client import change, connected
+from tests.support.public_clients import NAME, PublicCa
 from tests.support.released_data import ARCHIVES, unpack
 
 pytestmark = pytest.mark.in_every_sample
@@ -42,7 +44,8 @@ pytestmark = pytest.mark.in_every_sample
 RELEASED_ONLY = {"QUINTET_UNRELEASED": "0"}
 BUILDS_OF_0_8 = ["release_0_8", "release_0_8_with_fixes"]
 BUILDS_OF_0_9 = ["release_0_9", "main_after_0_9"]
-SINCE_0_8 = [*BUILDS_OF_0_8, *BUILDS_OF_0_9]
+SINCE_0_9 = [*BUILDS_OF_0_9, "release_0_10"]
+SINCE_0_8 = [*BUILDS_OF_0_8, *SINCE_0_9]
 with_and_without_the_open_version = pytest.mark.parametrize(
     "variables", [RELEASED_ONLY, {"QUINTET_UNRELEASED": "1"}], ids=["by default", "with the open version"]
 )
@@ -218,7 +221,7 @@ def without_identities(replies: list[bytes]) -> list[dict[str, object]]:
     [
         ("release_0_4", 3),
         *((each, 4) for each in ("release_0_5", "release_0_6", "release_0_7", *BUILDS_OF_0_8)),
-        *((each, 5) for each in BUILDS_OF_0_9),
+        *((each, 5) for each in SINCE_0_9),
     ],
 )
 async def test_the_kept_versions_of_an_earlier_release_open(
@@ -499,6 +502,68 @@ async def test_packed_files_protection_receipts_locks_and_deadlines_of_an_earlie
                 check_deadlines(client, f"deadlines-{folder}", instants[folder])
     for folder, tag in lock_tags.items():  # The reverts have left the locks alone.
         assert lock_over_http(cluster, f"deadlines-{folder}lock") == (412, tag)
+
+
+@pytest.mark.slow
+@with_and_without_the_open_version
+@pytest.mark.parametrize("is_in_snapshot", [False, True], ids=["in the log", "in a snapshot"])
+async def test_the_domain_locks_and_records_of_an_earlier_release_open(
+    make_cluster: MakeCluster, release_0_10: Path, variables: dict[str, str], tmp_path: Path, is_in_snapshot: bool
+) -> None:
+    cluster = make_cluster(1, snapshot_log_bytes=300_000)
+    cluster.checkout = release_0_10
+    await cluster.start()
+    address = f"127.0.0.1:{cluster.port(1)}"
+    environment = program_environment(release_0_10)
+
+    async def run_released_fs(*arguments: str | Path) -> None:
+        command = program_command("fs", "--servers", address, *arguments)
+        await trio.run_process(command, env=environment, cwd=tmp_path, capture_stdout=True)
+
+    await run_released_fs("backup", "empty")
+    PublicCa(tmp_path).files("domain")
+    await run_released_fs("domain", NAME, "domain.chain", "domain.key")  # This causes a snapshot, so it comes first.
+    await run_released_fs("restore", "empty")  # This records a date, and starts a copy record.
+    with Client(address) as client:
+        client.keep("kept/", days=1, lock=True)
+        client.write("kept/file", b"protected")
+        version = client.write("kept/file", b"current")
+        assert lock_over_http(cluster, "kept/lock")[0] == 201
+        token = client.users.add("root", admin=[""])
+    with Client(address, auth=("root", token)) as client:
+        revoked = client.users.add("app", read=["kept/"])
+        client.users.new_token("app")
+        snapshots = cluster.log(1).count("snapshot made")
+        while is_in_snapshot and cluster.log(1).count("snapshot made") < snapshots + 2:  # One may have begun already.
+            client.write("filler", noise(2, 50_000))
+        status = client.status()
+        (record,) = run(client.session.call(ListCopyRecords(True, b""))).records
+    assert status["last_restore"]
+    assert status["domain"]["name"] == NAME
+    assert b"kept/file" in {each.name for each in record.changes}
+    environment |= {"QUINTET_USER": "root", "QUINTET_TOKEN": token}
+    await run_released_fs("backup", "--with-keys", "backup")
+    await cluster.stop(1)
+    cluster.checkout = ROOT
+    cluster.variables = variables
+    await cluster.start(1)
+    with Client(address, auth=("root", token)) as client:  # Backups omit these two.
+        assert [*run(client.session.call(ListCopyRecords(True, b""))).records] == [record]
+        assert client.status()["last_restore"] == status["last_restore"]
+
+    restored = make_cluster(1)
+    restored.variables = variables
+    await restored.start()
+    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
+    assert done.returncode == 0, done.stderr
+    for each in (cluster, restored):
+        with Client(f"127.0.0.1:{each.port(1)}", auth=("root", token)) as client:
+            assert client.revert_all("kept/", at=version) == 0
+            assert client.info("kept/lock").attributes["quintet-lock"] == "1"
+            with pytest.raises(ClientError, match="protect"):
+                client.purge("kept/file")
+            assert run(state_of_secret(client.session, "app", revoked, is_key=False)).is_revoked
+            assert client.status()["domain"] == status["domain"]
 
 
 async def test_rules_are_not_restored_into_a_cluster_of_an_older_release(
