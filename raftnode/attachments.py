@@ -41,6 +41,10 @@ class Attachments(Protocol):
     def is_behind(self) -> bool:
         """Whether applied entries create attachments faster than they are saved."""
 
+    @property
+    def disk_wait_us(self) -> int:
+        """How long the current write or removal of an attachment has been pending; 0 if there is none."""
+
     async def throttle(self) -> None:
         """Wait until some are saved. While it `is_behind`, the node does this before each save of its log."""
 

@@ -26,6 +26,16 @@ class Signal(Protocol):
         """Wait until it is set."""
 
 
+class Stopwatch(Protocol):
+    """Times a blocking call. Its methods may be called in a worker thread."""
+
+    def start(self) -> None:
+        """Note that the call has begun."""
+
+    def stop(self) -> None:
+        """Note that the call has ended."""
+
+
 class Runtime(Protocol):
     """See the module's docstring. Times are microseconds on a clock that never goes back."""
 
@@ -44,6 +54,9 @@ class Runtime(Protocol):
     @property
     def run_blocking(self) -> RunBlocking:
         """The function that makes a blocking call while other tasks continue. Cancelling waits for its end."""
+
+    async def run_timed(self, stopwatch: Stopwatch, function: Callable[[], T]) -> T:
+        """Make a blocking call, and run the stopwatch during the call itself, not on the way to a thread and back."""
 
     async def sleep(self, microseconds: int) -> None:
         """Sleep; with 0, let other tasks run once. A long sleep may be inexact (:mod:`raftnode.eventloop.ticks`)."""

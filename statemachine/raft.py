@@ -191,6 +191,7 @@ class Raft(Core):
             case Persisted():
                 self._persisted(event)
             case Timeout():
+                self.disk.wait_us = event.disk_wait_us
                 self._state.timeout()
             case ReadBarrier():
                 self._state.read_barrier(event.barrier)

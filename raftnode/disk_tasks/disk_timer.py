@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final, TypeVar
 
 from raftnode.runtime import Runtime
@@ -11,7 +12,11 @@ T = TypeVar("T")
 
 
 class DiskTimer:
-    """Runs the blocking calls of one task, one at a time."""
+    """Runs the blocking calls of one task, one at a time.
+
+    It only counts while a thread is inside the call. On a busy machine, the way to the thread and back can take ten
+    times as long as a flush, which says nothing about the disk.
+    """
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime: Final = runtime
@@ -27,13 +32,16 @@ class DiskTimer:
 
     async def run(self, function: Callable[..., T], *arguments: object) -> T:
         """Call a function in a worker thread."""
+        return await self._runtime.run_timed(self, partial(function, *arguments))
+
+    def start(self) -> None:
+        """See Stopwatch."""
         self._since_us = self._runtime.now_us()
-        try:
-            result: T = await self._runtime.run_blocking(function, *arguments)
-        finally:
-            self._since_us = None
-        return result
+
+    def stop(self) -> None:
+        """See Stopwatch."""
+        self._since_us = None
 
     def note_progress(self) -> None:
         """Restart the timer from within a call, so that a long series of flushes doesn't look like a hung one."""
-        self._since_us = self._runtime.now_us()
+        self.start()

@@ -113,9 +113,13 @@ class Saver:
         self._work = self._runtime.signal()
 
     @property
-    def latest_save_us(self) -> int:
-        """How long the latest save took, or has taken so far."""
-        return self._runtime.now_us() - self._begun_us if self._busy else self.speed.latest_us
+    def held_up_us(self) -> int:
+        """How long the disk has been holding up the current save: in a call that hasn't returned, or by being full."""
+        if self._busy:
+            return self._runtime.now_us() - self._begun_us if self._storage.is_stuck else self.timer.waited_us
+        if self._queue and self.attachments is not None:
+            return self.attachments.disk_wait_us
+        return 0
 
     @property
     def is_fast(self) -> bool:

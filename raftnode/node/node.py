@@ -485,7 +485,7 @@ class Node:
             for sender in [*self._gate.held_proposals]:
                 self._proposer.receive(sender, self._gate.admit_proposals(sender, Proposals(())))
         if now_us >= self.raft.deadline_us:
-            self.raft.step(Timeout(), now_us)
+            self.raft.step(Timeout(self._saver.held_up_us), now_us)
 
     def _receive_message(self, sender: int, envelope: codec.Envelope, now_us: int) -> None:
         self.disk_space.hear(sender, envelope.flags & ~codec.WATCHING_FLAG)
@@ -578,8 +578,9 @@ class Node:
         if self.raft.is_leader:
             self.clock.lead()
         self._log("leader", leader=leader.server_id, term=leader.term, role=self.raft.role.value)
-        if has_led and self._saver.latest_save_us >= self.options.raft.election_timeout_us_max:
-            seconds = round(self._saver.latest_save_us / 1e6, 1)
+        flush_us = max(self._saver.held_up_us, self._saver.speed.latest_us)
+        if has_led and flush_us >= self.options.raft.election_timeout_us_max:
+            seconds = round(flush_us / 1e6, 1)
             self._log("this server doesn't lead any more", why=f"its disk hangs: a flush has taken {seconds} s")
         if self.raft.votes_are_slow:
             self._log("no leader yet", why="disks are slow, and each vote waits for two saves")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 import trio
 
@@ -11,7 +11,9 @@ from raftnode.eventloop.clock import BusyClock, WakingClock
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.eventloop.ticks import sleep_roughly
 from raftnode.node.node import MessageSender, Node
-from raftnode.runtime import RunBlocking, Signal
+from raftnode.runtime import RunBlocking, Signal, Stopwatch
+
+T = TypeVar("T")
 
 
 class RunnableTransport(MessageSender, Protocol):
@@ -46,6 +48,19 @@ class TrioRuntime:
         self.busy_us: Callable[[], int] = BusyClock().total_us
         self.signal: Callable[[], Signal] = trio.Event
         self.run_blocking = run_blocking
+
+    async def run_timed(self, stopwatch: Stopwatch, function: Callable[[], T]) -> T:
+        """See Runtime."""
+
+        def call() -> T:
+            stopwatch.start()
+            try:
+                return function()
+            finally:
+                stopwatch.stop()
+
+        result: T = await self.run_blocking(call)
+        return result
 
     async def sleep(self, microseconds: int) -> None:
         """See Runtime."""

@@ -86,6 +86,9 @@ class Persisted:
 class Timeout:
     """``Raft.deadline_us`` may have passed."""
 
+    disk_wait_us: int = 0
+    """How long the disk has been holding up the current save. Time spent waiting for a CPU doesn't count."""
+
 
 @immutable
 class ReadBarrier:

@@ -117,6 +117,8 @@ class DiskState:
         """The log is on disk up to here."""
         self.hard_state_due = False
         """The term or the vote has changed since a ready value last included them."""
+        self.wait_us = 0
+        """How long the disk had been holding up a save, as measured by the caller at the last timeout."""
         self._hard_state_saving: HardState | None = None
         self._saving_since_us = 0
         self._saves: deque[_Save] = deque()

@@ -285,7 +285,8 @@ class RaftCluster:
         for event in inbox:
             self._step(server, event)
         if self.now_us >= server.raft.deadline_us:
-            self._step(server, Timeout())
+            waits_for_disk = server.saving and not server.lacks_cpu
+            self._step(server, Timeout(self.now_us - server.save_began_us if waits_for_disk else 0))
             assert server.raft.deadline_us > self.now_us, "a deadline that doesn't move makes a busy loop"
         self._drain(server)
         if self._is_up(server) and server.raft.deadline_us != server.timer_us:
@@ -325,6 +326,8 @@ class RaftCluster:
         for asked in ready.entries_to_read:
             self.take(server.server_id, server.read_entries(asked, self.generator))
         if ready.must_save or ready.chunks_received or ready.messages_after_save:
+            if not server.saving:
+                server.save_began_us = self.now_us
             server.saving.append(ready)
             self._save(server)
         server.apply()
@@ -352,6 +355,7 @@ class RaftCluster:
         if not self._is_up(server):
             return
         server.disk_busy = False
+        server.save_began_us = self.now_us
         del server.saving[: len(group)]
         for ready in group:
             server.disk.save(ready)

@@ -136,6 +136,9 @@ class Server:
         self.saving: list[Ready] = []
         self.disk_busy = False
         self.disk_held = False
+        self.save_began_us = 0
+        self.lacks_cpu = False
+        """Whether its saves are late for lack of CPU time, so that they don't count as waiting for the disk."""
         self.loading: InstallSnapshot | None = None
         self.turn_scheduled = False
         self.checked = 0

@@ -34,6 +34,36 @@ def test_a_leader_whose_disk_hangs_hands_over(seed: int) -> None:
     cluster.run_until(lambda: cluster.settled)
 
 
+def test_a_leader_stays_while_its_saves_only_wait_for_a_cpu() -> None:
+    cluster = RaftCluster(FIVE)
+    cluster.run_until(lambda: has_leader(cluster))
+    assert cluster.leader is not None
+    leader, last_index = cluster.leader, cluster.leader.raft.log.last_index
+    leader.lacks_cpu = True
+    cluster.hold_disk(leader.server_id)
+    cluster.submit(leader.server_id, b"a change")
+    cluster.run(5_000 * MS)
+    assert cluster.leader is leader
+    assert leader.raft.log.last_index == last_index + 1
+    cluster.release_disk(leader.server_id)
+    cluster.run_until(lambda: cluster.settled)
+
+
+def test_a_leader_stays_if_its_flush_ends_before_it_gets_a_cpu_to_hear_of_that() -> None:
+    cluster = RaftCluster(FIVE)
+    cluster.run_until(lambda: has_leader(cluster))
+    assert cluster.leader is not None
+    leader, last_index = cluster.leader, cluster.leader.raft.log.last_index
+    cluster.hold_disk(leader.server_id)
+    cluster.submit(leader.server_id, b"a change")
+    cluster.run_until(lambda: leader.raft.log.last_index == last_index + 2)  # It has begun to compare the disks.
+    leader.lacks_cpu = True
+    cluster.run(5_000 * MS)
+    assert cluster.leader is leader
+    cluster.release_disk(leader.server_id)
+    cluster.run_until(lambda: cluster.settled)
+
+
 def test_a_leader_stays_while_all_disks_are_as_slow() -> None:
     """Every save takes several election timeouts. Handing over would take even longer, and help nobody."""
     cluster = RaftCluster(FIVE)

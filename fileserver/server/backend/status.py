@@ -51,7 +51,7 @@ def status_of(
 ) -> ServerStatus:
     """Return most of the status. ``clock_us`` is the cluster clock as this server extrapolates it."""
     raft = node.raft
-    disk_wait_seconds = max(node.disk_wait_us, blobs.writer.timer.waited_us) / 1_000_000
+    disk_wait_seconds = max(node.disk_wait_us, blobs.disk_wait_us) / 1_000_000
     failure = describe_hung_disk(raft.server_id, disk_wait_seconds)
     if failure is None and (error := _failure(node, store, blobs)):
         failure = error.message

@@ -199,6 +199,11 @@ class BlobStore:
         """Whether more blobs wait to be written than should."""
         return self.writer.is_behind
 
+    @property
+    def disk_wait_us(self) -> int:
+        """How long the current write or removal of a blob has been pending."""
+        return self.writer.timer.waited_us
+
     async def throttle(self) -> None:
         """Wait until some of them are written."""
         await self.writer.throttle()

@@ -343,8 +343,13 @@ class BlobWriter:
                 self.apply(Trigger.DROPPED, blob_id)
                 ids.append(blob_id)
         if ids:
-            await self._runtime.run_blocking(self._directory.remove, ids)
+            await self.timer.run(self._remove, ids)
         return bool(ids)
+
+    def _remove(self, ids: list[BlobId]) -> None:
+        for blob_id in ids:
+            self._directory.remove([blob_id])
+            self.timer.note_progress()
 
     def _is_saved(self, index: int) -> bool:
         """Return whether the log is saved up to a committed entry, or can't be until there is more room."""

@@ -3,8 +3,12 @@
 Entries are committed without the leader's disk, and its heartbeats go on. So nobody else would notice that the leader
 has to keep everything in memory that it can't save.
 
-A slow disk is no reason to hand over, since the next leader's may be as slow. So when a save has taken an election
-timeout, the leader appends an empty entry. If a majority saves that sooner, the other disks are better.
+A slow disk is no reason to hand over, since the next leader's may be as slow. So when the disk has held up a save
+for an election timeout, the leader appends an empty entry. If a majority saves that while the leader is still waiting,
+the other disks are better.
+
+A late save alone doesn't prove anything: on a busy machine, it spends most of its time waiting for a CPU, on its way to
+a thread and back. So the caller measures the wait for the disk itself, and reports it with each timeout.
 """
 
 from __future__ import annotations
@@ -31,9 +35,11 @@ class OwnDisk:
         if saved_index != self._saved_index or saved_index == raft.log.last_index:
             self._saved_index = saved_index
             self._since_us = raft.now_us
+        waited_us = min(raft.disk.wait_us, raft.now_us - self._since_us)
+        if waited_us < raft.options.election_timeout_us_max:
             self._probe_index = 0
-        is_late = raft.now_us - self._since_us >= raft.options.election_timeout_us_max
-        if not is_late or self._probe_index:
+            return False
+        if self._probe_index:
             return False
         self._probe_index = raft.log.last_index + 1
         return True

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import attrs
 import pytest
 import trio
+from trio.testing import MockClock
 
 from raftnode.disk_tasks.saver import SAVE_BYTES_MAX, SAVE_STRETCHES_MAX, DiskSpeed, Saver
 from raftnode.node.trio_runtime import TrioRuntime
@@ -16,6 +18,7 @@ from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState
 from statemachine.interface.messages import InstallSnapshot
 from statemachine.interface.ready import ChunkReceived, Ready
+from tests.stage3_raftnode.node.clusters import run_inline
 from tests.stage3_raftnode.storage.storage_tools import open_storage, recover, stretch
 
 CHUNK_BYTES = 200_000
@@ -42,7 +45,7 @@ class Saving:
 
 
 @asynccontextmanager
-async def open_saving() -> AsyncIterator[Saving]:
+async def open_saving(runtime: TrioRuntime | None = None) -> AsyncIterator[Saving]:
     disk = SimulatedDisk()
     storage, _ = open_storage(disk)
     saved: list[Ready] = []
@@ -53,7 +56,7 @@ async def open_saving() -> AsyncIterator[Saving]:
     def no_room(_why: str) -> None:
         storage.remove_spares()
 
-    saver = Saver(storage, saved.append, wake, no_room, 0, TrioRuntime())
+    saver = Saver(storage, saved.append, wake, no_room, 0, runtime or TrioRuntime())
     saving = Saving(disk, storage, saver, saved)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(saver.run)
@@ -85,6 +88,48 @@ async def test_a_vote_does_not_wait_for_a_snapshot_without_room() -> None:
         receiver, _ = saving.saver.take_receiver()
         assert receiver is not None
         receiver.abort()
+
+
+async def test_only_the_time_inside_a_flush_counts_as_waiting_for_the_disk(autojump_clock: MockClock) -> None:
+    held_up_us = {}
+
+    def take_a_second(where: str) -> None:
+        autojump_clock.jump(1)
+        held_up_us[where] = saving.saver.held_up_us
+
+    async def on_a_busy_machine(function: Callable[[], object]) -> object:
+        take_a_second("on the way to the thread")
+        result = function()
+        take_a_second("on the way back")
+        return result
+
+    async with open_saving(TrioRuntime(on_a_busy_machine)) as saving:
+        saving.disk.append = lambda *_buffers, **_options: take_a_second("in the flush")
+        saving.save(vote := Ready(hard_state=HardState(4, 3)))
+        await saving.until_saved(vote)
+    assert held_up_us == {"on the way to the thread": 0, "in the flush": 1_000_000, "on the way back": 0}
+
+
+async def test_a_save_that_waits_for_attachments_is_held_up_only_by_their_disk(autojump_clock: MockClock) -> None:
+    async with open_saving() as saving:
+        attachments = SimpleNamespace(is_behind=True, throttle=trio.sleep_forever, disk_wait_us=0)
+        saving.saver.attachments = attachments
+        saving.save(Ready(hard_state=HardState(4, 3)))
+        await trio.sleep(10)
+        assert saving.saver.held_up_us == 0
+        attachments.disk_wait_us = 700_000
+        assert saving.saver.held_up_us == 700_000
+
+
+async def test_a_save_is_held_up_as_long_as_the_disk_is_full(autojump_clock: MockClock) -> None:
+    async with open_saving(TrioRuntime(run_inline)) as saving:
+        saving.disk.space_bytes = saving.disk.used_bytes()
+        saving.save(ready := Ready(stretches=[stretch(1, 1, bytes(8 << 20))]))
+        await trio.sleep(2)
+        assert saving.saver.held_up_us == 2_000_000
+        saving.disk.space_bytes = None
+        await saving.until_saved(ready)
+        assert saving.saver.held_up_us == 0
 
 
 @pytest.mark.full

@@ -12,6 +12,7 @@ from trio.testing import MockClock
 
 from raftnode.buffers import Chunk
 from raftnode.node.trio_runtime import monotonic_us
+from raftnode.runtime import Stopwatch
 from raftnode.storage.errors import DiskFailed
 from raftnode.storage.simulated_disk import Call, SimulatedDisk
 from tests.stage3_raftnode.node.clusters import NodeCluster, Server, T, numbered, open_cluster
@@ -48,6 +49,16 @@ class SlowDisk(SimulatedDisk):
         with self._thread():
             return function(*arguments)
 
+    async def run_timed(self, stopwatch: Stopwatch, function: Callable[[], T]) -> T:
+        await trio.sleep(self.way_to_a_thread_seconds)
+        stopwatch.start()
+        try:
+            await trio.sleep(self.flush_seconds)
+            with self._thread():
+                return function()
+        finally:
+            stopwatch.stop()
+
     @contextmanager
     def _thread(self) -> Iterator[None]:
         self.in_thread = True
@@ -72,6 +83,8 @@ async def start_on_slow_disks(cluster: NodeCluster, clock: MockClock) -> dict[in
         server.run_blocking = disks[server_id].run_blocking
         server.now_us = disks[server_id].now_us
     await cluster.start()
+    for server_id, server in cluster.servers.items():
+        server.runtime.run_timed = disks[server_id].run_timed
     await cluster.wait_leader()
     return disks
 

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from typing import Any, Protocol, TypeVar
 
 from fileserver.lab.simulation.cluster.simulated_time import Action, SkewedClock
-from raftnode.runtime import RunBlocking, Signal
+from raftnode.runtime import RunBlocking, Signal, Stopwatch
 from raftnode.storage.errors import StorageError
 from raftnode.storage.simulated_disk import SimulatedCrash
 
@@ -25,6 +25,8 @@ class Host(Protocol):
     clock: SkewedClock
     busy_us: int
     """How long it has computed in total."""
+    thread_delay_us: int
+    """How long a blocking call waits for a CPU, both on its way to a thread and back."""
 
     def soon(self, action: Action) -> None:
         """Perform an action as soon as the server can."""
@@ -154,8 +156,25 @@ class SimulatedRuntime:
             task.drop()
 
     async def _run_blocking(self, function: Callable[..., T], *arguments: object) -> T:
+        await self._wait_for_cpu()
         result: T = await _Wait(None, None, lambda: function(*arguments))
+        await self._wait_for_cpu()
         return result
+
+    async def run_timed(self, stopwatch: Stopwatch, function: Callable[[], T]) -> T:
+        """See Runtime."""
+        await self._wait_for_cpu()
+        stopwatch.start()
+        try:
+            result: T = await _Wait(None, None, function)
+        finally:
+            stopwatch.stop()
+        await self._wait_for_cpu()
+        return result
+
+    async def _wait_for_cpu(self) -> None:
+        if self._host.thread_delay_us:
+            await self.sleep(self._host.thread_delay_us)
 
     async def sleep(self, microseconds: int) -> None:
         """See Runtime."""

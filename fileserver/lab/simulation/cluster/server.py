@@ -340,6 +340,7 @@ class SimulatedServer:
         self.damaged_views: dict[bytes, DamagedView] = {}
         """By the name of their checkpoint, since the last start."""
         self.busy_us = 0
+        self.thread_delay_us = 0
         self.apply_us = environment.options.apply_us
         """The processor time that it takes to apply an entry."""
         self._is_new = environment.options.founders

@@ -17,6 +17,7 @@ class FakeHost:
     loop: Loop
     clock: SkewedClock
     busy_us: int = 0
+    thread_delay_us: int = 0
 
     def soon(self, action: Action) -> None:
         self.loop.at(0, action)

@@ -1,7 +1,8 @@
-"""A leader whose flushes take ten seconds, while the disks of the others work."""
+"""A leader whose saves take seconds, while those of the others don't. It hands over only if its disk is to blame."""
 
 from __future__ import annotations
 
+from fileserver.model.status import ServerStatus
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
@@ -29,3 +30,25 @@ def test_another_server_leads_while_the_whole_server_waits(cluster: SimulatedClu
 @scenario(Settings(servers=5, request_timeout_us=60 * SECOND_US, in_place_bytes_max=0))
 def test_another_server_leads_though_heartbeats_would_go_on(cluster: SimulatedCluster) -> None:
     another_server_leads_within_seconds(cluster)
+
+
+@scenario(Settings(servers=5, request_timeout_us=60 * SECOND_US, in_place_bytes_max=0))
+def test_another_server_leads_if_the_disk_of_a_busy_leader_hangs(cluster: SimulatedCluster) -> None:
+    busy = cluster.server(cluster.wait_for_leader())
+    busy.thread_delay_us = SECOND_US // 10
+    another_server_leads_within_seconds(cluster)
+
+
+@scenario(Settings(in_place_bytes_max=0))
+def test_a_leader_stays_while_its_threads_wait_for_a_cpu(cluster: SimulatedCluster) -> None:
+    leader = cluster.wait_for_leader()
+    term = cluster.raft(leader).current_term
+    busy = cluster.server(leader)
+    busy.thread_delay_us = 4 * SECOND_US
+    for _ in range(40):
+        cluster.change(cluster.rng.choice(cluster.ids), within_us=SECOND_US)
+        cluster.run_for(SECOND_US // 4)
+        assert ServerStatus.parse(busy.backend.status()).disk_wait_seconds < 1
+    assert cluster.raft(leader).persisted_index < cluster.raft(leader).commit_index
+    assert (cluster.leader(), cluster.raft(leader).current_term) == (leader, term)
+    busy.thread_delay_us = 0
