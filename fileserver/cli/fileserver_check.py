@@ -33,8 +33,9 @@ CONFIGURATION_ADVICE: Final = (
     "the same ca.pem and ca.key."
 )
 CONTENT_ADVICE: Final = (
-    "Just start the server: it fetches these files from the others. If no running server has them, copy the files with "
-    "the same names from another server's content/. Otherwise write these paths again from a backup, or delete them."
+    "Just start the server, and run {verify}: the server then fetches these files from the others. If no "
+    "running server has them, copy the files with the same names from another server's content/. Otherwise write these "
+    "paths again from a backup, or delete them."
 )
 
 
@@ -108,7 +109,7 @@ def _describe(directory: Path, contents: DirectoryContents) -> None:
         if damage.is_in_log:
             print("    The log still has this content: remove the damaged file, and the server writes it again.")
     if not all(damage.is_in_log for damage in contents.damaged_content):
-        print(f"  {CONTENT_ADVICE}")
+        print(f"  {CONTENT_ADVICE.format(verify=as_typed('bin/fs verify'))}")
     for error in (*contents.harmless_damage, *contents.damaged_state):
         print(f"  {error}\n  The server doesn't need it, and replaces it: just start the server.")
     if contents.torn is not None:

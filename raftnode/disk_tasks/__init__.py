@@ -6,6 +6,7 @@
 * ``disk_space`` prepares space for the log, and deals with full disks.
 * ``log_end_recorder`` records how far the log goes.
 * ``scrubber`` finds damage in the log and the snapshots, and ``repairer`` replaces the damaged files.
+* ``scrub_schedule`` remembers when the next scrub is due.
 * ``saved_clock`` saves the cluster clock.
 
 The modules may import everything in ``raftnode`` but the node itself.

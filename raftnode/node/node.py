@@ -167,7 +167,7 @@ class Node:
         )
         if self.raft.configuration is not options.configuration:
             self.raft.choose_peers()
-        self.scrubber: Final = Scrubber(storage, options.scrub_pause_us, log, runtime)
+        self.scrubber: Final = Scrubber(storage, options.scrub_period_us, log, runtime)
         self._entry_reader = EntryReader(self.raft, storage, self._step, self.scrubber.suspect, runtime)
         clock_us = latest_time_us(recovered, self.raft.log, self.replica, self._entry_reader.backwards())
         self.clock: Final = ClusterClock(self._now_us, clock_us)

@@ -25,7 +25,7 @@ class NodeOptions:
     """How much log leads to a snapshot, roughly."""
     round_bytes_enough: int = ROUND_BYTES_ENOUGH
     """See :mod:`raftnode.sessions.log_appender`."""
-    scrub_pause_us: int = 60_000_000
-    """The shortest time between two checks of the log and the snapshots."""
+    scrub_period_us: int = 24 * 3600_000_000
+    """How often the log and the snapshots are read back."""
     in_place_bytes_max: int = 1 << 20
     """Larger saves are made in a worker thread even if the disk is fast."""

@@ -8,6 +8,7 @@ A directory contains::
     end-of-log                              how far the log goes
     *.damaged                               files that a repair has set aside until the server has caught up
     clock                                   the last reading of the cluster clock
+    scrub-log                               when the log and the snapshots are read back next
     reserve, reserve-*                      space for the next snapshot and segments, in case the disk fills up
     *.tmp                                   unfinished or recycled files, removed at the next start
 

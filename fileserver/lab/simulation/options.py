@@ -366,10 +366,10 @@ class RunOptions:
             unsaved_bytes_max=rng.choice((0, 3 * BLOCK_BYTES, 64 << 20)),
             written_at_once_bytes=rng.choice((1, 16 << 20)),
             scrubbed_bytes_per_second=rng.choice((4 << 20, 1 << 30)),
-            scrub_pause_us=rng.choice((2_000_000, 10_000_000, 3600_000_000)),
+            scrub_period_us=rng.choice((2_000_000, 10_000_000, 3600_000_000)),
             repair_pause_us=rng.choice((300_000, 3_000_000)),
         )
-        if blobs.scrub_pause_us == 10_000_000:
+        if blobs.scrub_period_us == 10_000_000:
             blobs = attrs.evolve(blobs, scrubbed_at_once_bytes=1)
         return attrs.evolve(self, blobs=blobs, blob_bytes=rng.choice((BLOCK_BYTES, 2 * BLOCK_BYTES, BLOB_BYTES_MAX)))
 

@@ -210,7 +210,7 @@ class _Recovery:
     def _check_blobs(self, servers: list[SimulatedServer]) -> None:
         """Wait until all damage is repaired. If the scrubber would take too long to find it, read everything."""
         options = self._options.blobs
-        is_scrubbed = options.scrub_pause_us < REPAIRED_US and options.scrubbed_at_once_bytes >= 1 << 30
+        is_scrubbed = options.scrub_period_us < REPAIRED_US
         for server in () if is_scrubbed else servers:
             server.runtime.start(partial(_read_blobs, server))
         until_us = self._loop.now_us + 2 * REPAIRED_US + options.repair_pause_us

@@ -24,13 +24,14 @@ from fileserver.host.blob_format import (
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
 from fileserver.model.versions import BLOB_FOLDERS_SINCE
 from fileserver.store.content.blob_counts import BlobCounts
-from raftnode.storage.errors import TEMPORARY_ERRORS, DiskFailed, DiskHealth
-from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
+from raftnode.disk_tasks.scrub_schedule import ScrubSchedule
+from raftnode.runtime import Runtime
+from raftnode.storage.errors import TEMPORARY_ERRORS, DiskHealth
+from raftnode.storage.filesystem import FileSystem, OpenMode, opened
 
 DIRECTORY_NAME: Final = "content"
 _TEMPORARY_NAME: Final = "next.tmp"
-_SCRUB_POSITION_NAME: Final = "scrub"
-"""A file of one byte beside the directory. It is only a hint, so it has no checksum and isn't flushed."""
+_SCRUB_SCHEDULE_NAME: Final = "scrub"
 
 
 class BlobDirectory:
@@ -210,25 +211,6 @@ class BlobDirectory:
             with self._health.critical("removing", path), suppress(FileNotFoundError):
                 self._filesystem.unlink(path)
 
-    def read_scrub_position(self) -> int:
-        """Return what `write_scrub_position` has saved, or 0 if that can't be read."""
-        try:
-            with opened(self._filesystem, self.path.with_name(_SCRUB_POSITION_NAME)) as handle:
-                return int.from_bytes(self._filesystem.read(handle, 1, 0))
-        except OSError:
-            return 0
-
-    def write_scrub_position(self, position: int) -> None:
-        """Save a number below 256, unless the disk is full or the process lacks resources. Raises DiskFailed."""
-        self._health.require()
-        path = self.path.with_name(_SCRUB_POSITION_NAME)
-        try:
-            handle = self._create(path)
-            try:
-                write_all(self._filesystem, handle, [bytes([position])], 0, flush=False)
-            finally:
-                self._filesystem.close(handle)
-        except OSError as error:
-            failure = None if error.errno in TEMPORARY_ERRORS else self._health.error_for("writing", path, error)
-            if isinstance(failure, DiskFailed):
-                raise failure from error
+    def scrub_schedule(self, period_us: int, runtime: Runtime) -> ScrubSchedule:
+        """Return the scrubber's schedule, whose file is beside the directory. This doesn't block."""
+        return ScrubSchedule(self._filesystem, self.path.with_name(_SCRUB_SCHEDULE_NAME), period_us, runtime)

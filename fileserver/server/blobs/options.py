@@ -21,10 +21,10 @@ class BlobOptions:
     written_at_once_bytes: int = 16 << 20
     """More than a follower gets between two saves of its log, so that slowing down is enough."""
     scrubbed_bytes_per_second: int = 16 << 20
-    scrubbed_at_once_bytes: int = 6 << 30
-    """A round of the scrubber begins no further slice after reading this much."""
-    scrub_pause_us: int = 3600_000_000
-    """The time between the end of one round and the next."""
+    scrubbed_at_once_bytes: int = 16 << 20
+    """The scrubber saves its position after reading this much."""
+    scrub_period_us: int = 7 * 24 * 3600_000_000
+    """How often all blobs are read back."""
     repair_pause_us: int = 10_000_000
     """How often to ask again for a blob that no other server could send."""
 

@@ -1,8 +1,8 @@
 """Reads all blobs slowly, so that damage is found while other servers still have good copies.
 
-The blobs are divided into `SLICES` by their numbers. Each hour, a *round* reads the next slices until it has read a few
-GiB or has finished the *pass*. So a small store is checked every hour, and one of a terabyte or more once a week. A
-restart continues the pass, since a server that restarts every day would otherwise never reach its end.
+A *pass* reads the blobs once a week, one of the `SLICES` after the other, and continues after a restart
+(:mod:`raftnode.disk_tasks.scrub_schedule`). Finding the blobs that have no file needs no disk, so that is done at each
+start and every hour.
 """
 
 from __future__ import annotations
@@ -19,12 +19,14 @@ from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.states import BlobStates, Trigger
 from fileserver.store.content.blob_counts import SLICES
 from fileserver.store.store import Store
+from raftnode.disk_tasks.scrub_schedule import ScrubPosition, ScrubSchedule
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime
 from raftnode.storage.filesystem import OpenMode
 
 FILE_BYTES_MIN: Final = 64 << 10
 """A smaller file counts as this much, since opening it costs more than reading it."""
+_PRESENCE_US: Final = 3600_000_000
 _REPORTED_AT_ONCE: Final = 100
 _SKIPPED_AT_ONCE: Final = 500
 _REPAIRS_MAX: Final = 50_000
@@ -33,7 +35,7 @@ _REPAIRS_MAX: Final = 50_000
 
 @attrs.define(eq=False)
 class Scrubber:
-    """Makes a round after a start, and then from time to time. It fills the cache on the way, if that has room."""
+    """Checks one server's blobs. It fills the cache on the way, if that has room."""
 
     _directory: BlobDirectory
     _store: Store
@@ -47,26 +49,34 @@ class Scrubber:
     """How many have been completed since the start."""
     has_checked_presence: bool = attrs.field(default=False, init=False)
     """Whether the files that were missing at the start have been reported."""
+    _unsaved_bytes: int = attrs.field(default=0, init=False)
+    """How much has been read since the position was saved."""
 
     async def run(self) -> None:
-        """Make rounds until cancelled. Raises DiskFailed."""
-        table = self._store.sealer.table
-        run_blocking = self._runtime.run_blocking
-        first = await run_blocking(self._directory.read_scrub_position) % SLICES if self._states.saved else 0
-        while True:
-            end = SLICES
-            if has_blobs := table.count or self._states.saved:
-                await self._catch_up()
-                await self._check_presence()
+        """Scrub until cancelled."""
+        presence_us = min(_PRESENCE_US, self._options.scrub_period_us)
+        while not (self._store.sealer.table.count or self._states.saved):
             self.has_checked_presence = True
-            if has_blobs:
-                end = await self._check_slices(first)
-            if end == SLICES:
+            self.passes += 1
+            await self._runtime.sleep(presence_us)
+        schedule = self._directory.scrub_schedule(self._options.scrub_period_us, self._runtime)
+        await schedule.load()
+        while True:
+            await self._catch_up()
+            await self._check_presence()
+            self.has_checked_presence = True
+            await self._follow(schedule, until_us=self._runtime.now_us() + presence_us)
+
+    async def _follow(self, schedule: ScrubSchedule, until_us: int) -> None:
+        while self._runtime.now_us() < until_us:
+            if schedule.is_due:
+                await self._check_slice(schedule)
+                if schedule.position.group < SLICES:
+                    continue
+                await schedule.finish_pass()
                 self.passes += 1
-            if end % SLICES != first:
-                first = end % SLICES
-                await run_blocking(self._directory.write_scrub_position, first)
-            await self._runtime.sleep(self._options.scrub_pause_us)
+            await self._runtime.sleep(schedule.save_us)
+            await schedule.save()
 
     async def _catch_up(self) -> None:
         """Wait until the log is applied. Before that, the store has blobs whose files were rightly removed."""
@@ -98,21 +108,23 @@ class Scrubber:
             if len(self._states.damaged) >= pending:
                 return
 
-    async def _check_slices(self, first: int) -> int:
-        """Read the files of one round, and return the number of the slice that follows them."""
-        read_bytes = 0
-        for number in range(first, SLICES):
-            if read_bytes >= self._options.scrubbed_at_once_bytes:
-                return number
-            for count, blob_id in enumerate(self._store.sealer.table.ids_in(number), 1):
-                if blob_id in self._states.saved:
-                    await self._check(blob_id)
-                    size_bytes = max(blob_id.size, FILE_BYTES_MIN)
-                    read_bytes += size_bytes
-                    await self._runtime.sleep(size_bytes * 1_000_000 // self._options.scrubbed_bytes_per_second)
-                elif count % _SKIPPED_AT_ONCE == 0:
-                    await self._runtime.sleep(0)
-        return SLICES
+    async def _check_slice(self, schedule: ScrubSchedule) -> None:
+        """Read the rest of the slice at the schedule's position, and move on to the next."""
+        group, first_number = schedule.position
+        ids = sorted(self._store.sealer.table.ids_in(group % SLICES))
+        for count, blob_id in enumerate(ids, 1):
+            if blob_id.number >= first_number and blob_id in self._states.saved:
+                await self._check(blob_id)
+                schedule.position = ScrubPosition(group, blob_id.number + 1)
+                size_bytes = max(blob_id.size, FILE_BYTES_MIN)
+                self._unsaved_bytes += size_bytes
+                if self._unsaved_bytes >= self._options.scrubbed_at_once_bytes:
+                    self._unsaved_bytes = 0
+                    await schedule.save()
+                await self._runtime.sleep(size_bytes * 1_000_000 // self._options.scrubbed_bytes_per_second)
+            elif count % _SKIPPED_AT_ONCE == 0:
+                await self._runtime.sleep(0)
+        schedule.position = ScrubPosition(group + 1, 0)
 
     async def _check(self, blob_id: BlobId) -> None:
         sealer = self._store.sealer

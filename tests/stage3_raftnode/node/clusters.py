@@ -157,6 +157,7 @@ class Server:
             raft=cluster.raft,
             snapshot_log_bytes=self.snapshot_log_bytes or cluster.snapshot_log_bytes,
             in_place_bytes_max=cluster.in_place_bytes_max,
+            scrub_period_us=cluster.scrub_period_us,
         )
         self.runtime = runtime = TrioRuntime(self.run_blocking)
         runtime.now_us = self.now_us
@@ -310,6 +311,7 @@ class NodeCluster:
     seed: int = 0
     snapshot_log_bytes: int = 64 << 20
     in_place_bytes_max: int = 1 << 20
+    scrub_period_us: int = attrs.fields(NodeOptions).scrub_period_us.default
     raft: Options = attrs.Factory(Options)
     founders: Sequence[int] = ()
     """The first members; by default all servers."""

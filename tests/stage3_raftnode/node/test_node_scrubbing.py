@@ -12,6 +12,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from raftnode.disk_tasks import scrubber
 from raftnode.storage import read_back
 from raftnode.storage.errors import Corrupt
 from raftnode.storage.simulated_disk import Call
@@ -58,14 +59,58 @@ async def assert_restarts_with_everything(cluster: NodeCluster, server: Server) 
 @pytest.mark.parametrize("harm", HARMS)
 @pytest.mark.parametrize("kind", ["oldest .seg", "newest .seg", "oldest .snap", "newest .snap"])
 async def test_a_single_server_repairs_each_file_by_itself(autojump_clock: MockClock, kind: str, harm: str) -> None:
-    async with open_cluster(1, snapshot_log_bytes=LOG_BYTES) as cluster:
+    async with open_cluster(1, snapshot_log_bytes=LOG_BYTES, scrub_period_us=50_000_000) as cluster:
         server = await with_two_snapshots(cluster)
+        await trio.sleep(11)  # The first pass is over.
         damage(server, file_of(server, kind), harm)
         await trio.sleep(15 if harm == "deleted" else 65)
         assert server.has_said("file repaired")
         await server.append(b"after")
         await cluster.until(lambda: len(server.storage.snapshots.paths()) == 2)
         await assert_restarts_with_everything(cluster, server)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_a_server_reads_its_files_once_per_period(autojump_clock: MockClock, restarts: bool) -> None:
+    async with open_cluster(1, snapshot_log_bytes=LOG_BYTES, scrub_period_us=600_000_000) as cluster:
+        server = await with_two_snapshots(cluster)
+        await trio.sleep(11)  # The first pass is over.
+        damage(server, file_of(server, "oldest .snap"), "flipped")
+        for _ in range(5):
+            assert not server.has_said("a file is damaged")
+            if restarts:
+                await server.kill()
+                await server.start()
+            await trio.sleep(125)
+        assert server.has_said("file repaired")
+
+
+@pytest.mark.full
+async def test_a_pass_continues_after_a_restart(autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with open_cluster(1, snapshot_log_bytes=LOG_BYTES) as cluster:
+        server = await with_two_snapshots(cluster)
+        sizes = [sum(file.check(server.disk)) for file in server.storage.files().values()]
+        # Each run has time for the largest file, but not for all.
+        monkeypatch.setattr(scrubber, "BYTES_PER_SECOND", max(sizes) // 10)
+        assert sum(sizes) > 1.5 * max(sizes)
+        read_bytes = []
+        for _ in range(len(sizes) + 2):
+            await server.kill()
+            await server.start()
+            await trio.sleep(10 + 12)
+            read_bytes.append(server.node.scrubber.read_bytes)
+        assert read_bytes[0] < sum(sizes) <= sum(read_bytes)
+        assert read_bytes[-1] == 0
+
+
+async def test_a_small_file_is_repaired_between_passes(autojump_clock: MockClock) -> None:
+    async with open_cluster(1) as cluster:
+        server = await cluster.wait_leader()
+        await trio.sleep(11)
+        damage(server, server.directory / "end-of-log", "flipped", offset=50)
+        await trio.sleep(61)
+        assert server.has_said("file repaired")
 
 
 @pytest.mark.parametrize("harm", HARMS)

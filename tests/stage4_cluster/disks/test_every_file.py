@@ -23,7 +23,7 @@ from tests.support.operations.upgrades import AT_PREVIOUS_VERSION
 from tests.support.prepared_servers import Site
 
 LARGE = noise(1, 300_000)
-WITHOUT_STATE = re.compile(r".*\.log|.*\.tmp|pid|reserve.*|scrub").fullmatch
+WITHOUT_STATE = re.compile(r".*\.log|.*\.tmp|pid|reserve.*|scrub|scrub-log").fullmatch
 """Files whose content nothing relies on, so their damage needs no report."""
 REWRITTEN_ANYWAY = re.compile(r"clock|lock|end-of-log").fullmatch
 """Files that are empty, or that the next write may repair before they are checked."""

@@ -246,6 +246,18 @@ async def test_damaged_and_removed_files_are_repaired(make_cluster: MakeCluster)
 
     await eventually("the file is repaired although no client reads it", is_repaired)
 
+    async def has_scrubbed() -> bool:
+        return (await scrape(cluster, 2)).value("quintet_content_scrubs_total") == 1
+
+    await eventually("the next scrub is a week away", has_scrubbed)
+    await cluster.stop(2)
+    damage(unread)
+    assert "fs verify" in run_program("fileserver", "check", cluster.place(2)).stdout
+    await cluster.start(2)
+    fs(cluster, "verify")
+    await eventually("the advice repairs the file", is_repaired)
+    assert (await scrape(cluster, 2)).value("quintet_content_scrubs_total") == 0
+
 
 @pytest.fixture
 def image(tmp_path: Path) -> Iterator[Path]:

@@ -689,8 +689,8 @@ class SimulatedServer:
             page_files=rng.choice((2, 3, 8)),
         )
 
-    def _scrub_pause_us(self) -> int:
-        """Return the pause for this boot. Where files get damaged, a repair or the next start may come first."""
+    def _scrub_period_us(self) -> int:
+        """Return the period for this boot. Where files get damaged, a repair or the next start may come first."""
         if not _DAMAGING_FAULTS & {*self.options.faults}:
             return 3600 * TICK_US
         rng = Random(f"scrubbing {self.environment.seed} {self.server_id} {self.boots}")
@@ -717,7 +717,7 @@ class SimulatedServer:
                         snapshot_log_bytes=self.options.snapshot_log_bytes,
                         round_bytes_enough=self.options.round_bytes_enough,
                         in_place_bytes_max=self.options.in_place_bytes_max,
-                        scrub_pause_us=self._scrub_pause_us(),
+                        scrub_period_us=self._scrub_period_us(),
                         versions=served_versions(self.release.number),
                     ),
                     self.storage,

@@ -254,7 +254,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("written-bytes", _Part.BLOBS, "written_at_once_bytes", _SIZE),
         Setting("scrub-rate", _Part.BLOBS, "scrubbed_bytes_per_second", _SIZE),
         Setting("scrub-bytes", _Part.BLOBS, "scrubbed_at_once_bytes", _Whole(1, 1 << 40)),
-        Setting("scrub-pause-us", _Part.BLOBS, "scrub_pause_us", _TIME),
+        Setting("scrub-pause-us", _Part.BLOBS, "scrub_period_us", _TIME),
         Setting("repair-pause-us", _Part.BLOBS, "repair_pause_us", _TIME),
         Setting("heartbeat-us", _Part.RAFT, "heartbeat_us", _TIME),
         Setting("election-us-min", _Part.RAFT, "election_timeout_us_min", _TIME),

@@ -1,4 +1,4 @@
-"""The scrubber reads a bounded amount each hour, reaches every file, and continues after a restart."""
+"""The scrubber reads every file once a week, and continues after a restart."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from fileserver.store.content.blob_counts import SLICES
 from fileserver.store.store import Store
 from raftnode.node.trio_runtime import TrioRuntime
 from raftnode.storage.errors import DiskHealth
-from raftnode.storage.filesystem import OpenMode
+from raftnode.storage.filesystem import OpenMode, opened
 from raftnode.storage.simulated_disk import Call, SimulatedDisk
 
 pytestmark = pytest.mark.full
@@ -31,6 +31,7 @@ pytestmark = pytest.mark.full
 DATA = b"ten bytes."
 IDS = [BlobId(number, len(DATA), crc32c(DATA)) for number in range(1, 2 * SLICES + 1)]
 HOUR = 3600
+DAY = 24 * HOUR
 PLACE = Path("/server")
 
 
@@ -53,61 +54,64 @@ async def at_once(function, *arguments):
     return function(*arguments)
 
 
-async def scrub(directory: Directory, rounds: int, files_at_once: int) -> tuple[int, list[BlobId]]:
-    """Start as a server does, and return the number of passes and the damaged blobs after some rounds."""
+async def scrub(directory: Directory, seconds: float, **limits: int) -> tuple[int, list[BlobId]]:
+    """Start as a server does, and return the number of passes and the damaged blobs after some time."""
     store, states, runtime = Store(), BlobStates(directory.recover()), TrioRuntime(at_once)
     store.sealer.next_number = len(IDS) + 1
     blobs = [*map(store.sealer.table.open, IDS)]
     node = SimpleNamespace(read_barrier=lambda passed: passed(), disk_space=SimpleNamespace(may_lack_attachments=False))
-    options = BlobOptions(memory_bytes=0, scrubbed_at_once_bytes=files_at_once * FILE_BYTES_MIN)
+    options = BlobOptions(memory_bytes=0, **limits)
     cache = BlobCache(store.sealer.table, lambda: 0)
     writer = BlobWriter(
         directory, store, node, states, cache, FetchQueue(runtime), options, runtime, lambda *_, **__: None
     )
     reader = BlobReader(directory, states, cache, writer, runtime)
     scrubber = Scrubber(directory, store, node, states, cache, reader, options, runtime)
-    with trio.move_on_after((rounds - 0.5) * HOUR):
+    with trio.move_on_after(seconds):
         await scrubber.run()
     del blobs
     return scrubber.passes, [*states.damaged]
 
 
-async def test_a_small_store_is_checked_completely_in_every_round(autojump_clock) -> None:
+@pytest.mark.parametrize(("days", "passes"), [(6.9, 1), (7.1, 2)])
+async def test_each_file_is_read_once_a_week(days: float, passes: int, autojump_clock) -> None:
     directory = Directory()
-    assert await scrub(directory, rounds=2, files_at_once=1000) == (2, [])
+    assert await scrub(directory, days * DAY) == (passes, [])
+    assert sorted(directory.checked) == sorted(passes * IDS)
+
+
+async def test_hourly_restarts_neither_prevent_nor_repeat_a_pass(autojump_clock) -> None:
+    directory = Directory()
+    hours = [hour for hour in range(8 * 24) if (await scrub(directory, HOUR))[0]]
+    assert hours == [0, pytest.approx(7 * 24, abs=4)]
     assert sorted(directory.checked) == sorted(2 * IDS)
-    assert "scrub" not in directory.disk.names(PLACE)
 
 
-async def test_a_store_of_any_size_is_checked_once_within_a_week(autojump_clock) -> None:
+async def test_a_server_that_restarts_within_each_slice_still_finishes_its_pass(autojump_clock) -> None:
     directory = Directory()
-    assert SLICES < 7 * 24
-    assert await scrub(directory, rounds=SLICES, files_at_once=1) == (1, [])
+    one_file_per_second = {"scrubbed_bytes_per_second": FILE_BYTES_MIN, "scrubbed_at_once_bytes": FILE_BYTES_MIN}
+    passes = [(await scrub(directory, 0.5, **one_file_per_second))[0] for _ in range(len(IDS) + 5)]
+    assert sum(passes) == 1
     assert sorted(directory.checked) == IDS
 
 
-async def test_a_server_that_restarts_after_each_round_still_finishes_its_passes(autojump_clock) -> None:
+async def test_a_missing_file_is_found_at_each_start(autojump_clock) -> None:
     directory = Directory()
-    passes = [(await scrub(directory, rounds=1, files_at_once=100))[0] for _ in range(6)]
-    assert passes == [0, 0, 1, 0, 0, 1]
-    assert sorted(directory.checked) == sorted(2 * IDS)
-
-
-async def test_a_missing_file_is_found_in_the_first_round(autojump_clock) -> None:
-    directory = Directory()
+    assert await scrub(directory, HOUR) == (1, [])
     directory.remove([IDS[100]])
-    assert await scrub(directory, rounds=1, files_at_once=1) == (0, [IDS[100]])
+    assert await scrub(directory, 1) == (0, [IDS[100]])
 
 
-@pytest.mark.parametrize("position", [0, SLICES - 1, SLICES, 255])
-async def test_any_saved_position_leads_to_a_complete_pass(position: int, autojump_clock) -> None:
+async def test_the_position_of_an_earlier_release_leads_to_a_complete_pass(autojump_clock) -> None:
     directory = Directory()
-    directory.write_scrub_position(position)
-    await scrub(directory, rounds=2, files_at_once=1000)
-    assert {*directory.checked} == {*IDS}
+    with opened(directory.disk, PLACE / "scrub", OpenMode.CREATE) as handle:
+        directory.disk.write(handle, [bytes([SLICES - 1])], 0, flush=True)
+    await scrub(directory, HOUR)
+    assert sorted(directory.checked) == IDS
 
 
 async def test_a_full_disk_does_not_stop_the_scrubber(autojump_clock) -> None:
     directory = Directory()
-    directory.disk.fail(Call.WRITE, errno.ENOSPC, times=100)
-    assert await scrub(directory, rounds=3, files_at_once=100) == (1, [])
+    directory.disk.fail(Call.WRITE, errno.ENOSPC, times=10**6)
+    assert await scrub(directory, 7 * DAY) == (1, [])
+    assert sorted(directory.checked) == IDS
