@@ -3,7 +3,7 @@
 :class:`~raftnode.storage.storage.Storage` is the entrance, and all that the rest of the program needs. Behind it:
 
 * ``recovery`` opens a directory. ``findings`` decides what to start from, ``log_recovery`` tells torn writes from
-  damage, and ``repair`` continues a damaged log.
+  damage, ``log_cases`` classifies the damage, and ``repair`` continues a damaged log.
 * ``log_end`` records how far the log goes, whenever ``log_end_keeper`` says so.
 * ``segmented_log`` appends to the log, in files that ``segments`` creates and recycles. ``log_index`` finds single
   entries again.

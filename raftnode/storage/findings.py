@@ -1,14 +1,10 @@
 """Decides what a directory can start from, and what it has lost. Nothing here changes a file.
 
-A server's start, ``fileserver check`` and ``fileserver recover`` all act on this one decision. A directory is complete
-if the newest run of intact frames (:mod:`raftnode.storage.log_recovery`) meets these conditions:
+A server's start, ``fileserver check`` and ``fileserver recover`` all act on this one decision. The table in
+:mod:`raftnode.storage.log_cases` says whether a directory is complete.
 
-* It reaches the recorded end (:mod:`raftnode.storage.log_end`).
-* It doesn't start later than right after the newest good snapshot.
-* It reaches the end of each damaged snapshot that is newer, since the server may have acknowledged that one.
-
-Damage to anything earlier doesn't matter. If the log ends before the snapshot, or has another entry at the snapshot's
-end, it dates from before the snapshot was received from the leader. It is stale, and is emptied.
+If the log ends before the snapshot, or has another entry at the snapshot's end, it dates from before the snapshot was
+received from the leader. It is stale, and is emptied.
 
 An incomplete directory needs a :class:`Repair`, which keeps the newest run that continues the snapshot. That is a state
 which the server was in before, so it is consistent, but it usually lacks acknowledged entries.
@@ -24,6 +20,7 @@ import attrs
 from raftnode.storage.bad_blocks import UNREADABLE
 from raftnode.storage.errors import Corrupt, DiskHealth, LogCorrupt, SnapshotCorrupt
 from raftnode.storage.filesystem import FileSystem
+from raftnode.storage.log_cases import LogCase, diagnose
 from raftnode.storage.log_end import LogEnd, read_record
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.log_recovery import FoundLog, LoadLimit, find_log
@@ -50,6 +47,7 @@ class Repair:
 class Findings:
     """What is in a directory."""
 
+    case: LogCase
     snapshots: FoundSnapshots
     log: FoundLog | None
     """The run that continues the snapshot, if any."""
@@ -154,7 +152,8 @@ def _decide(
         if kept.first_index == covered.log_index + 1:
             kept.base_term = covered.term
     repair = None
-    if damage := _find_damage(directory, snapshots, newest, recorded):
+    case, damage = diagnose(directory, snapshots, newest, recorded)
+    if damage is not None:
         kept_entry = covered if kept is None or _is_stale(kept, covered) else kept.last_entry
         end = _former_end(runs, snapshots, recorded, kept_entry, max(numbers, default=0))
         unusable = [segment_path(directory, number) for number in later]
@@ -164,6 +163,7 @@ def _decide(
     elif kept is not None and kept.bad_offset is not None:
         skipped.append(LogCorrupt(kept.segments[-1].path, kept.bad_offset, UNREADABLE))
     return Findings(
+        case=case,
         snapshots=snapshots,
         log=kept,
         recorded=recorded,
@@ -180,44 +180,6 @@ def _last_entry_of(snapshots: FoundSnapshots) -> EntryId:
 
 def _is_stale(log: FoundLog, covered: EntryId) -> bool:
     return log.first_index <= covered.log_index and log.term_at(covered.log_index) != covered.term
-
-
-def _find_damage(
-    directory: Path, snapshots: FoundSnapshots, log: FoundLog | None, recorded: LogEnd | None
-) -> Corrupt | None:
-    """Return why the directory is incomplete, or None if it isn't. ``log`` is the newest run."""
-    if log is None:
-        if snapshots.good or snapshots.damaged:
-            return LogCorrupt(directory, 0, "there are snapshots, but no log")
-        return None if recorded is None else LogCorrupt(segment_path(directory, recorded.segment), 0, "it is missing")
-    if log.damage is not None:
-        return log.damage
-    if recorded is not None and (lost_end := _find_lost_end(log, recorded)):
-        return lost_end
-    covered_index = _last_entry_of(snapshots).log_index
-    has_gap = log.first_index > covered_index + 1
-    for index, term, damage in snapshots.damaged:
-        if index > covered_index and (has_gap or log.term_at(index) != term):
-            return damage
-    if not has_gap and log.is_hard_state_known:
-        return None
-    if log.earlier is not None and log.earlier.damage is not None:
-        return log.earlier.damage
-    first = log.segments[0]
-    end = f"the snapshot ends with entry {covered_index}" if snapshots.good else "there is no snapshot"
-    why = f"it or a snapshot is missing: {first.path.name} starts with entry {log.first_index}, and {end}"
-    return LogCorrupt(segment_path(directory, first.number - 1), 0, why)
-
-
-def _find_lost_end(log: FoundLog, recorded: LogEnd) -> LogCorrupt | None:
-    if log.hard_state.current_term > recorded.hard_state.current_term:
-        return None  # The log has moved on since, perhaps under a release that ignores the record.
-    last = log.segments[-1]
-    if last.number < recorded.segment:
-        return LogCorrupt(segment_path(last.path.parent, last.number + 1), 0, "it is missing")
-    if log.sequence < recorded.sequence:
-        return LogCorrupt(last.path, last.size_bytes, "there is no valid frame, although the log went further")
-    return None
 
 
 def _former_end(

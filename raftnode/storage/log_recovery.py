@@ -13,7 +13,8 @@ they are left over from a recycled segment. In earlier segments no search is nee
 says where the log ended. Anything after that is a save that failed on a full disk and was repeated in the next segment.
 
 Damage and missing segments divide the log into *runs* of intact frames. An intact log is a single run.
-:mod:`raftnode.storage.findings` decides which run to use, and whether anything is lost.
+:mod:`raftnode.storage.log_cases` decides whether anything is lost, and :mod:`raftnode.storage.findings` which run to
+use.
 """
 
 from __future__ import annotations
@@ -69,6 +70,8 @@ class FoundLog:
     """The ``check`` of the last frame."""
     sequence: int
     """The sequence number of the next frame."""
+
+    # The files, and where writing continues.
     salt: int = 0
     """The last segment's salt."""
     format_version: int = FORMAT_VERSION
@@ -79,12 +82,16 @@ class FoundLog:
     bad_offset: int | None = None
     """The offset of the first unreadable page after the last segment's frames."""
     torn: Torn | None = None
+
+    # The damage around the run.
     damage: LogCorrupt | None = None
     """The damage at which the run ends. A segment with a damaged header is a run without segments."""
     earlier: FoundLog | None = None
     """The previous run."""
     is_hard_state_known: bool = True
     """False if a later hard state may have been in the damaged frames before this run."""
+
+    # The entries.
     base_term: int = 0
     """The term of the entry before the first one, if that is known."""
     covered_index: int = 0
@@ -105,6 +112,11 @@ class FoundLog:
     def last_entry(self) -> EntryId:
         """The entry with which the run ends."""
         return EntryId(self.terms[-1][1] if self.terms else self.base_term, self.next_index - 1)
+
+    @property
+    def earlier_damage(self) -> LogCorrupt | None:
+        """The damage at which the previous run ends."""
+        return None if self.earlier is None else self.earlier.damage
 
     def runs(self) -> list[FoundLog]:
         """Return this run and the earlier ones, the newest first."""
