@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import time
+import weakref
 from typing import Final
 
 import trio
@@ -45,16 +46,16 @@ class BusyClock:
 
     def __init__(self, path: str = _SCHEDULER_STATISTICS) -> None:
         self._path = path
+        self._descriptor: int | None = None
         self._queued_ns = 0
 
     def total_us(self) -> int:
-        """Return the total so far, which never decreases."""
+        """Return the total so far, which never decreases. Always call this from the same thread."""
         # Only Linux has the file, and the process may be out of file descriptors.
         with contextlib.suppress(OSError, ValueError):
-            descriptor = os.open(self._path, os.O_RDONLY)
-            try:
-                _running_ns, queued_ns, *_ = os.read(descriptor, 128).split()
-            finally:
-                os.close(descriptor)
+            if self._descriptor is None:  # Looking up a path in /proc costs several times as much as the read.
+                self._descriptor = os.open(self._path, os.O_RDONLY)
+                weakref.finalize(self, os.close, self._descriptor)
+            _running_ns, queued_ns, *_ = os.pread(self._descriptor, 128, 0).split()
             self._queued_ns = int(queued_ns)
         return (time.thread_time_ns() + self._queued_ns) // 1_000

@@ -12,5 +12,9 @@ def test_time_in_the_run_queue_counts_and_is_kept_while_the_statistics_are_unrea
     statistics.write_text("1 60000000000 3\n")
     busy_us = clock.total_us()
     assert busy_us >= cpu_us + 60_000_000
+    statistics.write_text("2 120000000000 4\n")
+    assert clock.total_us() >= busy_us + 60_000_000
+    busy_us = clock.total_us()
+    statistics.write_text("")
     statistics.unlink()
     assert clock.total_us() >= busy_us
