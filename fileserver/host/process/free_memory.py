@@ -38,7 +38,8 @@ _USUAL_MOUNTS: Final = (
     (1, "/", "/sys/fs/cgroup/memory"),
 )
 _LIMIT_FILES: Final = {1: ("memory.limit_in_bytes",), 2: ("memory.max", "memory.high")}
-_NEVER_OVERCOMMIT: Final = "2"
+_NEVER_OVERCOMMIT: Final = 2
+_READ_BYTES: Final = 16 << 10
 
 
 @attrs.frozen(slots=True)
@@ -60,6 +61,8 @@ class FreeMemory:
         """
         self._root: Final = root
         self._mounts: Final = [*_mounts(root)] or _USUAL_MOUNTS
+        self._memberships: list[str] = []
+        self._groups: list[tuple[int, Path]] = []
         if self._of_mac() is None:
             self._of_machine()
 
@@ -79,7 +82,7 @@ class FreeMemory:
         machine = self._of_machine()
         limits = [machine, *self._of_process()]
         for version, group in self._control_groups():
-            stated = [_number_in(group / name) for name in _LIMIT_FILES[version]]
+            stated = [_number_in(f"{group}/{name}") for name in _LIMIT_FILES[version]]
             if version == 1:
                 # A container can't see the groups around its own, but this has the lowest of their limits.
                 stated.append(_statistics(group).get("hierarchical_memory_limit"))
@@ -87,9 +90,16 @@ class FreeMemory:
                 limits.append(_left(min(binding), _used_bytes(group, version)))
         return limits
 
-    def _control_groups(self) -> Iterator[tuple[int, Path]]:
-        """Yield the version and the directory of this process's control groups, and of the visible ones around them."""
-        for line in _lines(self._root / "proc/self/cgroup"):
+    def _control_groups(self) -> list[tuple[int, Path]]:
+        """Return the version and the directory of this process's control groups, and of visible ones around them."""
+        memberships = _lines(f"{self._root}/proc/self/cgroup")
+        if memberships != self._memberships:  # A process is hardly ever moved, and working with paths is slow.
+            self._groups = [*self._groups_of(memberships)]
+            self._memberships = memberships
+        return self._groups
+
+    def _groups_of(self, memberships: list[str]) -> Iterator[tuple[int, Path]]:
+        for line in memberships:
             _, controllers, path = line.split(":", 2)
             if not controllers:
                 own_version = 2
@@ -110,18 +120,17 @@ class FreeMemory:
         return None if numbers is None else Memory(*numbers)
 
     def _of_machine(self) -> Memory:
-        kibibytes = _numbers(self._root / "proc/meminfo")
+        kibibytes = _numbers(f"{self._root}/proc/meminfo")
         if "MemAvailable:" not in kibibytes:
             raise OSError(errno.ENOTSUP, "no MemAvailable in /proc/meminfo")
         free = kibibytes["MemAvailable:"]
         with suppress(OSError):  # MemAvailable lacks ZFS's cache, which grows until hardly any memory is left.
-            lines = _lines(self._root / "proc/spl/kstat/zfs/arcstats")
+            lines = _lines(f"{self._root}/proc/spl/kstat/zfs/arcstats")
             zfs = {line.partition(" ")[0]: line.rpartition(" ")[2] for line in lines}
             if zfs.get("memory_all_bytes") == str(kibibytes["MemTotal:"] * 1024):  # LXC shows only its own share.
                 free += max(int(zfs["size"]) - int(zfs["c_min"]), 0) // 1024
-        with suppress(OSError):
-            if (self._root / "proc/sys/vm/overcommit_memory").read_text(encoding="ascii").strip() == _NEVER_OVERCOMMIT:
-                free = min(free, max(kibibytes["CommitLimit:"] - kibibytes["Committed_AS:"], 0))
+        if _number_in(f"{self._root}/proc/sys/vm/overcommit_memory") == _NEVER_OVERCOMMIT:
+            free = min(free, max(kibibytes["CommitLimit:"] - kibibytes["Committed_AS:"], 0))
         return Memory(free * 1024, kibibytes["MemTotal:"] * 1024)
 
     def _of_process(self) -> Iterator[Memory]:
@@ -171,29 +180,41 @@ def _used_bytes(group: Path, version: int) -> int:
 def _statistics(group: Path) -> dict[str, int]:
     """Return a group's memory.stat. Sandboxes such as gVisor have limits without it."""
     try:
-        return _numbers(group / "memory.stat")
+        return _numbers(f"{group}/memory.stat")
     except OSError:
         return {}
 
 
-def _number_in(path: Path) -> int | None:
+def _number_in(path: str | Path) -> int | None:
     """Return the number in a file; None if it is missing or says "max"."""
     try:
-        return int(path.read_bytes())
+        return int(_read(path))
     except (OSError, ValueError):
         return None
 
 
-def _lines(path: Path) -> list[str]:
+def _lines(path: str | Path) -> list[str]:
     """Return the lines of a file that not every kernel has."""
     try:
         # The kernel doesn't escape a carriage return in a path, so only a line feed ends a line.
-        return [os.fsdecode(line) for line in path.read_bytes().split(b"\n") if line]
+        return [os.fsdecode(line) for line in _read(path).split(b"\n") if line]
     except FileNotFoundError:
         return []
 
 
-def _numbers(path: Path) -> dict[str, int]:
+def _numbers(path: str | Path) -> dict[str, int]:
     """Return the first number of each line by the line's first word."""
-    lines = (line.split() for line in path.read_text(encoding="ascii").splitlines())
+    lines = (line.split() for line in _read(path).decode("ascii").splitlines())
     return {line[0]: int(line[1]) for line in lines}
+
+
+def _read(path: str | Path) -> bytes:
+    """Return a file's content, with half the system calls of `Path.read_bytes`. Raises OSError."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        content = b""
+        while piece := os.read(descriptor, _READ_BYTES):
+            content += piece
+        return content
+    finally:
+        os.close(descriptor)

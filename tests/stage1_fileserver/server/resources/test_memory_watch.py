@@ -74,6 +74,14 @@ def test_the_limit_of_a_control_group(system: Path, mount: str, limited: str) ->
     assert FreeMemory(system).read() == Memory(GIB, 2 * GIB)
 
 
+def test_a_move_to_another_control_group_is_noticed(system: Path) -> None:
+    free = FreeMemory(system)
+    write_tree(system, {"sys/fs/cgroup/small/memory.max": f"{GIB}\n"})
+    assert free.read().total_bytes == 16 * GIB
+    write_tree(system, {"proc/self/cgroup": "0::/small\n"})
+    assert free.read().total_bytes == GIB
+
+
 def test_the_limit_of_a_control_group_of_version_1(system: Path) -> None:
     group = "sys/fs/cgroup/memory/some/one"
     write_tree(
