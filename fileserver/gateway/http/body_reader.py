@@ -16,6 +16,8 @@ from fileserver.host.http.heads import Body
 from fileserver.host.http.limits import LINGER_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
 
 CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
+GRACE_SECONDS: Final = 0.005
+"""Most clients send a body right behind its head, but in several pieces."""
 
 
 class BodyReader:
@@ -62,6 +64,18 @@ class BodyReader:
         if not wire.is_reading:
             wire.parse()
         return data
+
+    async def arrives_soon(self, body: Body) -> bool:
+        """See `Request.arrives_soon`."""
+        if body.awaits_continue or not 0 < body.missing_bytes <= SMALL_BYTES_MAX - body.size_bytes:
+            return body.is_complete
+        began = monotonic()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(GRACE_SECONDS):
+                while not body.is_complete:
+                    await self._wire.next_event()
+        self.waited_us += int((monotonic() - began) * 1e6)
+        return body.is_complete
 
     async def skip_if_small(self, body: Body) -> None:
         """Try to discard a body that the API hasn't read, so that the connection can carry another request."""

@@ -30,6 +30,10 @@ class Peer(Protocol):
         """Return a future that completes when these attributes may have changed."""
 
 
+async def _never_arrives() -> bool:
+    return False
+
+
 @attrs.define(slots=True, weakref_slot=False)
 class Request:
     """A request whose head has arrived."""
@@ -59,6 +63,8 @@ class Request:
     admit: Callable[[int], None] = lambda _size_bytes: None
     """Counts a body that takes more memory than a streamed one. Raises Problem if there is no room for it."""
     peer: Peer | None = None
+    arrives_soon: Callable[[], Awaitable[bool]] = _never_arrives
+    """Gives a small body a few milliseconds to arrive, without inviting it. Returns whether all of it is there."""
     paused_us: int = 0
     """How long the request has waited because its client asked for that. Metrics and logs don't count it as latency."""
     bucket_in_host: str = ""

@@ -67,6 +67,7 @@ class Responder:
             head.repeated,
             reservation.admit,
             wire,
+            partial(self._bodies.arrives_soon, body),
         )
         wire.phase = Phase.ANSWERING
         wire.deadline = NO_DEADLINE

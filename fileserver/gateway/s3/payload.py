@@ -1,6 +1,7 @@
 """Receives and verifies a request's body. Nothing is changed before all of it has been verified.
 
-No body is waited for unless its sender has the permission for the change.
+No body is waited for beyond a few milliseconds unless its sender has the permission for the change. Asking for that
+costs a read barrier, so it is skipped for a body that is already there: the change itself is checked in any case.
 
 Small content is collected in memory, so it shares connections with other requests and can be sent again. Large content
 is passed on while it arrives and is hashed in a thread, in a transaction that is committed only if it is right.
@@ -78,7 +79,7 @@ class Payload:
 
     async def _require_permission(self) -> None:
         """Raise DeniedError before the body takes memory, or is invited with 100 Continue."""
-        if not self._request.has_arrived:
+        if not (self._request.has_arrived or await self._request.arrives_soon()):
             await self._upstream.call(self._permission)
 
     async def _collect(self, size_max: int) -> bool:

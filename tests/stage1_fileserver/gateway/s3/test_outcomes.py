@@ -136,3 +136,33 @@ def test_a_download_fails_if_the_server_cannot_read_on():
 
     with pytest.raises(NotAppliedError, match="closed the connection"):
         asyncio.run(download())
+
+
+@pytest.mark.parametrize(("is_soon", "expected"), [(True, [b"put-object"]), (False, [b"may-write", b"put-object"])])
+def test_the_permission_is_asked_for_in_advance_only_if_the_body_is_slow(is_soon, expected):
+    words = []
+
+    def reply_to(line):
+        words.extend(word for word in line.split() if word in (b"may-write", b"put-object"))
+        if b"put-object" in line:
+            return b"OK 1\r\n"
+        return OK if line.startswith((b"act-as", b"continue-as", b"get-key", b"may-write")) else None
+
+    async def put():
+        upstreams, pieces = s3_upstreams(CONFIG, connecting_to(reply_to, [])), iter([b"x", b""])
+        api = S3Api(CONFIG, upstreams, Guard(Origins(CONFIG), upstreams.status))
+
+        async def receive():
+            return next(pieces)
+
+        async def arrives_soon():
+            return is_soon
+
+        headers = {"content-length": "1"}
+        request = Request("PUT", b"/b/k", b"", headers, receive, has_arrived=False, arrives_soon=arrives_soon)
+        response = await api.handle(request)
+        upstreams.close()
+        return response.status
+
+    assert asyncio.run(put()) == 200
+    assert words == expected
