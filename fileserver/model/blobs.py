@@ -88,13 +88,27 @@ class Blob:
     """By number."""
     was_read: bool = attrs.field(default=False, repr=False, eq=False)
     """Whether it has been read from memory since the cache last looked."""
-    digest: bytes = attrs.field(default=b"", repr=False, eq=False)
-    """Only a medium blob has one, by which commands compare it with other content. It is replicated."""
+    known_digest: bytes = attrs.field(default=b"", repr=False, eq=False)
+    pending_digest: Callable[[], bytes] | None = attrs.field(default=None, repr=False, eq=False)
+    """Computes the digest of a blob that was just sealed, and remembers it. Any thread may call this in advance."""
+
+    @property
+    def digest(self) -> bytes:
+        """Only a medium blob has one, by which commands compare it with other content. It is replicated."""
+        if self.pending_digest is not None:
+            self.settle_digest()
+        return self.known_digest
+
+    def settle_digest(self) -> None:
+        """Compute the digest if necessary, and release the bytes that were kept for that."""
+        if self.pending_digest is not None:
+            self.known_digest = self.pending_digest()
+            self.pending_digest = None
 
     @property
     def is_medium(self) -> bool:
         """Whether the blob stands in for a loose piece, and counts like one for quotas and the history."""
-        return bool(self.digest)
+        return bool(self.known_digest or self.pending_digest)
 
     @property
     def is_in_memory(self) -> bool:

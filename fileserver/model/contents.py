@@ -81,7 +81,7 @@ def partial_extents(pieces: Iterable[Piece]) -> list[Extent]:
         if type(piece) is Extent
         and piece.end - piece.start < piece.blob.id.size
         and piece.blob is not ZEROS
-        and not piece.blob.digest
+        and not piece.blob.is_medium
     ]
 
 

@@ -31,6 +31,7 @@ class BlobCache:
 
     def add(self, blob: Blob, blocks: Mapping[int, bytes] = {}) -> None:
         """Count a blob that is on disk, after adding blocks to it."""
+        blob.settle_digest()  # Otherwise evicting it would free no memory.
         blob.blocks.update(blocks)
         self._table.hold(blob)
         self.forget(blob.id)

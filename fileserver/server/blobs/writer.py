@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain, islice
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 import attrs
 
@@ -49,7 +49,16 @@ _REMOVED_AT_ONCE: Final = 256
 _FREED_AT_ONCE: Final = 500
 """One change can free any number of blobs. Handling this many takes a few milliseconds."""
 
-_Batch: TypeAlias = Sequence[tuple[BlobId, Sequence[bytes]]]
+
+class _Unsaved(NamedTuple):
+    """What a thread needs of a blob. The object itself would keep the blob from being freed."""
+
+    id: BlobId
+    blocks: Sequence[bytes]
+    pending_digest: Callable[[], bytes] | None
+
+
+_Batch: TypeAlias = Sequence[_Unsaved]
 
 
 @attrs.define(eq=False)
@@ -249,8 +258,8 @@ class BlobWriter:
             disk_full = DiskFull(str(error))  # Its traceback would keep the batch in memory.
         except OSError:
             pass  # Too many files are open, for example.
-        for (blob_id, _), damage in zip(batch, outcomes, strict=False):
-            self._written(blob_id, damage)
+        for unsaved, damage in zip(batch, outcomes, strict=False):
+            self._written(unsaved.id, damage)
         self._is_reserve_used_up = uses_reserve and disk_full is not None
         if uses_reserve and disk_full is None and self._states.unsaved:
             disk_full = self.disk_full  # A batch saved in the reserve says nothing about the free space.
@@ -271,7 +280,8 @@ class BlobWriter:
         room_bytes = self._options.written_at_once_bytes
         for blob_id in ids:
             if (blob := self._table.get(blob_id)) is not None:
-                batch.append((blob_id, [*map(blob.blocks.__getitem__, blob_id.block_numbers)]))
+                blocks = [*map(blob.blocks.__getitem__, blob_id.block_numbers)]
+                batch.append(_Unsaved(blob_id, blocks, blob.pending_digest))
                 room_bytes -= blob_id.size
                 if room_bytes <= 0 or len(batch) == _WRITTEN_AT_ONCE:
                     break
@@ -290,7 +300,9 @@ class BlobWriter:
         """Write blobs in a worker thread. Add an outcome for each: empty, or how its blocks are damaged."""
         written = []
         try:
-            for blob_id, blocks in batch:
+            for blob_id, blocks, pending_digest in batch:
+                if pending_digest is not None:
+                    pending_digest()  # Hashing releases the GIL, so here it doesn't hold up the event loop.
                 try:
                     write(blob_id, blocks)
                     written.append("")

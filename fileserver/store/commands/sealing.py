@@ -68,10 +68,9 @@ def seal(command: Seal, state: State) -> None:
         shared = {extent.blob.digest: extent.blob for extent in extents}
 
     def blob_for(piece: bytes) -> Extent:
-        digest = digest_of(piece)
-        if digest in shared:
-            return shared[digest].whole()
-        return state.sealer.seal_medium(piece, digest)
+        if shared and (blob := shared.get(digest_of(piece))) is not None:
+            return blob.whole()
+        return state.sealer.seal_medium(piece)
 
     if _has_record(holder):
         head_bytes = undo.head_bytes(holder.content)

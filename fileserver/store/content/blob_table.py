@@ -11,6 +11,7 @@ import sys
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache, partial
 from itertools import chain, groupby
 from typing import Final
 
@@ -235,18 +236,21 @@ class Sealer:
             pieces += self.seal_all(loaded_pieces(run)) if is_sealed else run
         return content if tuple(pieces) == content else tuple(pieces)
 
-    def seal_all(self, pieces: Sequence[bytes]) -> Iterator[Extent]:
+    def seal_all(self, pieces: Sequence[bytes], digest: Callable[[], bytes] | None = None) -> Iterator[Extent]:
         """Create blobs of some bytes, and yield them. They don't depend on how the bytes are cut into pieces."""
         for blocks in group_up_to(BLOB_BYTES_MAX, as_blocks(pieces)):
             blob = self._create(sum(map(len, blocks)), checksum_of(blocks))
             blob.blocks = dict(enumerate(blocks))
+            blob.pending_digest = digest
             self.table.on_sealed(blob)
             yield blob.whole()
 
-    def seal_medium(self, piece: bytes, digest: bytes = b"") -> Extent:
-        """Create a medium blob of one loose piece, and return it."""
-        (extent,) = self.seal_all([piece])
-        extent.blob.digest = digest or digest_of(piece)
+    def seal_medium(self, piece: bytes) -> Extent:
+        """Create a medium blob of one loose piece, and return it.
+
+        Its digest is computed on demand. Usually the thread that writes the blob is first, which spares the event loop.
+        """
+        (extent,) = self.seal_all([piece], cache(partial(digest_of, piece)))
         return extent
 
     def promise(self, size: int, checksum: int) -> Extent:

@@ -55,7 +55,7 @@ def sealed(content: Content, head_bytes: int, seal: Callable[[bytes], Extent]) -
 def cut_extents(content: Content) -> list[Extent]:
     """Return the extents that have only a part of a medium blob."""
     pieces = pieces_of(content)
-    return [it for it in pieces if type(it) is Extent and it.blob.digest and it.end - it.start < it.blob.id.size]
+    return [it for it in pieces if type(it) is Extent and it.end - it.start < it.blob.id.size and it.blob.is_medium]
 
 
 def hidden_bytes(content: Content) -> int:

@@ -238,7 +238,7 @@ class PieceReader:
             if {*map(type, digests)} != {bytes}:
                 raise ValueError("the digest of a blob is not a byte string")
             for blob, digest in zip(blobs, digests, strict=True):
-                blob.digest = digest
+                blob.known_digest = digest
         extents = map(Extent, blobs, repeat(0), sizes)
         self._plain_ropes += map(tuple, map(islice, repeat(extents), lengths))
 
@@ -271,7 +271,7 @@ class PieceReader:
             raise ValueError(f"an extent is invalid: {fields!r:.80}")
         blob = self._sealer.table.open(BlobId(number, size, checksum))
         self.blobs[blob.id] = blob
-        blob.digest = digest
+        blob.known_digest = digest
         if len(self._rope) < _SHARED_EXTENTS_MIN:
             return Extent(blob, start, end)
         # Copies that were appended to are different ropes with the same extents.

@@ -20,6 +20,8 @@ from fileserver.server.blobs.fetch_queue import FETCHERS, FetchQueue, FirstPeer
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.states import Trigger
 from fileserver.server.blobs.sweeper import Sweeper
+from fileserver.store.content import blob_table
+from fileserver.store.content.medium import digest_of
 from fileserver.store.store import Store
 from raftnode.network.inbox import Inbox
 from raftnode.node.trio_runtime import TrioRuntime
@@ -74,6 +76,35 @@ async def largest_step(count: Callable[[], int], end: int) -> int:
         await trio.lowlevel.checkpoint()
         largest = max(largest, abs(count() - before))
     return largest
+
+
+async def test_the_thread_that_writes_a_medium_blob_computes_its_digest(
+    nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server, place, hashed_in = Server(0), ["the loop"], []
+
+    async def in_thread(function, *arguments):
+        await trio.lowlevel.checkpoint()
+        place.append("a thread")
+        try:
+            return function(*arguments)
+        finally:
+            place.pop()
+
+    def noted_digest_of(piece: bytes) -> bytes:
+        hashed_in.append(place[-1])
+        return digest_of(piece)
+
+    server.runtime.run_blocking = in_thread
+    monkeypatch.setattr(blob_table, "digest_of", noted_digest_of)
+    needed_early, other = (server.store.sealer.seal_medium(piece).blob for piece in (b"early", b"other"))
+    assert other.is_medium
+    assert needed_early.digest == digest_of(b"early")
+    nursery.start_soon(server.blobs.writer.run)
+    await server.blobs.flush()
+    assert (other.blocks, other.pending_digest) == ({}, None), "an evicted blob holds on to none of its bytes"
+    assert other.digest == digest_of(b"other")
+    assert hashed_in == ["the loop", "a thread"]
 
 
 async def test_blobs_that_one_change_frees_are_released_in_steps(nursery: trio.Nursery) -> None:

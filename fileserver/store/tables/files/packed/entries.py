@@ -165,6 +165,6 @@ def _decode_rope(encoded: bytes, ids: Iterator[BlobId], blobs: BlobTable) -> Rop
             pieces.append(piece)
         else:
             blob = blobs.open(next(ids))
-            (blob.digest,) = piece
+            (blob.known_digest,) = piece
             pieces.append(blob.whole())
     return tuple(pieces)
