@@ -69,11 +69,18 @@ class BodyReader:
         """See `Request.arrives_soon`."""
         if body.awaits_continue or not 0 < body.missing_bytes <= SMALL_BYTES_MAX - body.size_bytes:
             return body.is_complete
+        is_over = False
+
+        def end_grace() -> None:
+            nonlocal is_over
+            is_over = True
+            self._wire.wake()
+
         began = monotonic()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(GRACE_SECONDS):
-                while not body.is_complete:
-                    await self._wire.next_event()
+        timer = asyncio.get_running_loop().call_later(GRACE_SECONDS, end_grace)  # Much cheaper than `asyncio.timeout`.
+        while not (body.is_complete or is_over):
+            await self._wire.next_event()
+        timer.cancel()
         self.waited_us += int((monotonic() - began) * 1e6)
         return body.is_complete
 
