@@ -11,7 +11,6 @@ import sys
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import cache, partial
 from itertools import chain, groupby
 from typing import Final
 
@@ -215,6 +214,18 @@ class BlobTable:
 
 
 @attrs.define(eq=False)
+class _LazyDigest:
+    """A `Blob.pending_digest`. If two threads call it at once, both compute the same value."""
+
+    _piece: bytes
+    _digest: bytes = b""
+
+    def __call__(self) -> bytes:
+        self._digest = self._digest or digest_of(self._piece)
+        return self._digest
+
+
+@attrs.define(eq=False)
 class Sealer:
     """Creates blobs. Every server does so at the same points of the log, and gives them the same numbers."""
 
@@ -250,7 +261,7 @@ class Sealer:
 
         Its digest is computed on demand. Usually the thread that writes the blob is first, which spares the event loop.
         """
-        (extent,) = self.seal_all([piece], cache(partial(digest_of, piece)))
+        (extent,) = self.seal_all([piece], _LazyDigest(piece))
         return extent
 
     def promise(self, size: int, checksum: int) -> Extent:
