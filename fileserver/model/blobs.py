@@ -1,7 +1,7 @@
 """Blobs: the units in which large content is saved, cached and fetched from other servers.
 
 A blob never changes, and has the same id on every server. Its bytes may or may not be in this server's memory, so
-applying the log must never look at them. Content refers to a blob through an `Extent`, and a blob exists as long as
+applying the log must never depend on them. Content refers to a blob through an `Extent`, and a blob exists as long as
 anything refers to it: a file, the history, a view or a reply that is being sent.
 
 A *hole* is an extent of `ZEROS`, a blob that every server knows. It has no file, and is in no table or cache.

@@ -26,7 +26,7 @@ from itertools import accumulate
 from struct import Struct
 from typing import Final
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
+from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, Extent
 from fileserver.model.commands import ANY_VERSION, Seal, Unseal
 from fileserver.model.contents import FEW_PIECES, Content, Piece, extents_of, join_all, pieces_of
 from fileserver.model.files import File, Name
@@ -65,12 +65,11 @@ def seal(command: Seal, state: State) -> None:
     shared = {}
     if twin is not None:
         extents = extents_of(pieces_of(twin.content)[:FEW_PIECES])
-        shared = {extent.blob.digest: extent.blob for extent in extents}
+        shared = {extent.blob.digest: extent.blob for extent in extents if extent.blob.is_medium}
 
     def blob_for(piece: bytes) -> Extent:
-        if shared and (blob := shared.get(digest_of(piece))) is not None:
-            return blob.whole()
-        return state.sealer.seal_medium(piece)
+        blob = _equal_blob(shared, piece)
+        return state.sealer.seal_medium(piece) if blob is None else blob.whole()
 
     if _has_record(holder):
         head_bytes = undo.head_bytes(holder.content)
@@ -81,6 +80,18 @@ def seal(command: Seal, state: State) -> None:
         state.kept.sealable.skip((holder.name, holder.id))
     else:
         state.table.sealable.skip(command.name)
+
+
+def _equal_blob(by_digest: dict[bytes, Blob], piece: bytes) -> Blob | None:
+    """Return the blob that has the digest of a piece, if any.
+
+    Equal bytes have equal digests, and comparing is far cheaper than hashing. So a cached blob only saves time, and
+    servers get the same result whatever they have in memory.
+    """
+    for blob in by_digest.values():
+        if blob.id.size == len(piece) and blob.blocks.get(0) == piece:
+            return blob
+    return by_digest.get(digest_of(piece)) if by_digest else None
 
 
 def pack_ranges(extents: Iterable[Extent]) -> bytes:

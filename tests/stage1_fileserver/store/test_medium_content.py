@@ -172,8 +172,12 @@ def test_a_copy_replaces_an_equal_blob_because_that_may_be_lost() -> None:
     assert store.lookup(b"a").content == picture(1)
 
 
-def test_only_equal_content_shares_the_blob_of_a_twin() -> None:
+@pytest.mark.parametrize("is_cached", [True, False])
+def test_only_equal_content_shares_the_blob_of_a_twin(is_cached: bool) -> None:
     store = sealed_store(write(b"a", picture(1)))
+    if not is_cached:
+        (extent,) = extents_of(store.lookup(b"a").content)
+        extent.blob.blocks = {}
     run(
         store,
         write(b"b", picture(1)),
