@@ -140,6 +140,10 @@ class Reason(Enum):
     MEMORY_FULL_ELSEWHERE = "the memory of another server is nearly full: delete files, or give it more (see status)"
     DISK_FULL = "no room on the disk of the leader, or on a majority's"
     DISK_EXHAUSTED = "no room on the disk of the leader, or on a majority's, not even for deletes: make room there"
+    ALLOWANCE_USED_UP = (
+        "no room on the disk for further kept versions or idempotency keys: free disk space, "
+        "remove kept versions for good with bin/fs purge, or delete fewer files under a retention rule at once"
+    )
     STAGING_MEMORY_FULL = "other transactions and large files use all memory for uploads"
     LISTING_MEMORY_FULL = "this server has too little memory for so long a listing now: get it in pages, or try later"
     TOO_MANY_KEYS = "the idempotency keys of the last hour fill their share of memory: slow down, or add memory"
@@ -302,7 +306,7 @@ NO_UPLOAD: Final = Invalid(Reason.NO_UPLOAD)
 LEASE_LOST: Final = Invalid(Reason.LEASE_LOST)
 LOCKED: Final = Invalid(Reason.LOCKED)
 STAGING_LOST: Final = NotApplied(Reason.STAGING_LOST)
-SHORTAGES: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE, Reason.DISK_FULL)
+SHORTAGES: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE, Reason.DISK_FULL, Reason.ALLOWANCE_USED_UP)
 """The reasons for which a cluster refuses to grow, but still accepts deletes."""
 OVERLOADED: Final = Busy(Reason.OVERLOADED)
 IMPORTING: Final = Busy(Reason.IMPORTING, retry_seconds=5)

@@ -73,11 +73,15 @@ _LITTLE_ROOM_BYTES: Final = 10 << 30
 _LITTLE_ROOM_SHARE: Final = 1 / 10
 _FEW_INODES: Final = 1_000_000
 _NO_ROOM_BYTES: Final = 64 * _MIB
+_SPARE_BYTES: Final = 32 * _MIB
+"""What to free beyond the missing reserve, for the changes that are waiting and the log's next segments."""
 _FREE_INODES: Final = (
     "Each file or kept version above 4 KiB takes an inode. Delete or purge some, or move the server to a file system "
     "with more inodes, such as XFS. `du --inodes -x` on that machine shows what uses them."
 )
 _MAKE_ROOM: Final = "Delete files, purge kept versions or enlarge the disk. `bin/fs status --disk` shows what fills it."
+_ENLARGE_DISK: Final = "Enlarge that disk, or remove other programs' files from it."
+_PURGE: Final = "`bin/fs purge -r FOLDER` removes the kept versions of a folder for good."
 UNLOCK_ADVICE: Final = (
     "Protected versions can't be purged: `bin/fs keep` lists the locks, and "
     "`bin/fs --user operator keep PREFIX --unlock` on a server's machine lifts them."
@@ -219,8 +223,7 @@ def _room(status: ServerStatus, server: str) -> _Found:
     free_bytes = status.disk.free_bytes or 0
     size_bytes = status.disk.size_bytes
     if status.read_only:
-        works = "Even deletes and lock renewals fail" if status.refuses_deletes else "Reads and deletes still work"
-        advice = f"{works}. Make room on the full disks, and changes resume by themselves."
+        advice = f"{_what_works_on_full_disks(status)}. Make room on the full disks, and changes resume by themselves."
         yield "read_only", "the cluster refuses changes, because disks are full", advice
     if status.disk_full:
         kept_bytes = status.space.kept_bytes
@@ -243,6 +246,14 @@ def _room(status: ServerStatus, server: str) -> _Found:
         message = f"the memory of {server} is nearly full, so the cluster refuses changes"
         advice = "Delete small files or purge kept versions, or give the server more memory."
         yield "memory_full", message, _with_unlocking(advice, status)
+
+
+def _what_works_on_full_disks(status: ServerStatus) -> str:
+    if status.refuses_deletes:
+        return "Even deletes and lock renewals fail"
+    if status.allowance_used_up:
+        return "Reads and purges still work, but deletes under a retention rule and new idempotency keys fail"
+    return "Reads and deletes still work"
 
 
 def _growth(status: ServerStatus, server: str) -> _Found:
@@ -284,18 +295,27 @@ def _describe_inodes(status: ServerStatus) -> str:
 
 
 def _how_to_free_space(status: ServerStatus) -> str:
-    """Advise deleting the cluster's files only if they can account for the used space."""
+    space = status.space
+    needed_mib = math.ceil((space.missing_reserve_bytes + _SPARE_BYTES) / _MIB)
     if status.refuses_deletes:
-        return "Enlarge that disk, or remove other programs' files from it. Deletes resume once 32 MiB are free."
+        return f"{_ENLARGE_DISK} Deletes resume once {needed_mib:,} MiB are free."
     if _lacks_inodes(status):
         return _with_unlocking(_FREE_INODES, status)
+    advice = [_CLEAR_DISK if _holds_mostly_other_data(status) else _with_unlocking(_MAKE_ROOM, status)]
+    if status.allowance_used_up or space.missing_reserve_bytes:
+        advice.append(f"The server recovers once {needed_mib:,} MiB are free.")
+        if space.kept_versions:
+            advice.append(_PURGE)
+    return " ".join(advice)
+
+
+def _holds_mostly_other_data(status: ServerStatus) -> bool:
+    """Return whether the server's own files can't account for the used space."""
     space = status.space
     stored_bytes = status.bytes + space.kept_bytes + space.history_bytes + space.upload_bytes + space.log_bytes
-    own_bytes = max(stored_bytes, status.content.disk_bytes)
+    own_bytes = max(stored_bytes, space.snapshot_bytes, status.content.disk_bytes)
     used_bytes = (status.disk.size_bytes or 0) - (status.disk.free_bytes or 0)
-    if used_bytes > _COPIES_MAX * own_bytes:
-        return _CLEAR_DISK
-    return _with_unlocking(_MAKE_ROOM, status)
+    return used_bytes - space.reserve_bytes > _COPIES_MAX * own_bytes
 
 
 def _content(status: ServerStatus, server: str) -> _Found:

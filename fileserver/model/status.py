@@ -90,6 +90,10 @@ class Overhead(_JsonObject):
     kept_bytes: int = 0
     upload_bytes: int = 0
     log_bytes: int = 0
+    snapshot_bytes: int = 0
+    reserve_bytes: int = 0
+    missing_reserve_bytes: int = 0
+    """How much free space would complete the reserve, once its allowance is used up."""
     locked_rules: int = 0
     """How many rules are locked or have Object Lock. It is only sent if there are any."""
     locked_bytes: int = 0
@@ -188,6 +192,8 @@ class ServerStatus(_JsonObject):
     disk_full: bool = False
     read_only: bool = False
     refuses_deletes: bool = False
+    allowance_used_up: bool = False
+    """Whether full disks refuse deletes under a retention rule, and new idempotency keys."""
     memory_full: bool = False
     failure: str | None = None
     users: int | None = None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -193,9 +194,9 @@ class AloneBackend:
         """Call back once the store's clock has reached the deadline of a file."""
         self._clock_waiters.add(deadline_us, callback)
 
-    def has_room_for_clients(self) -> bool:
-        """See Backend. This server has no disk."""
-        return True
+    def allowance_left_bytes(self) -> int:
+        """See Backend. This server has no disk that could be full."""
+        return sys.maxsize
 
     def refusal(self) -> Error | None:
         """Return why changes are refused while memory is short."""

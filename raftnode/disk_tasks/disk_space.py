@@ -6,7 +6,8 @@ leader with a full disk hands over to a server with room. The refusal outlasts t
 use up the reserve. The server keeps trying to top it up, so it recovers by itself.
 
 Deletes and renewals go on, because snapshots keep freeing the log's space. If they arrive faster than that, they wait,
-so that the leader and a majority always have room for elections.
+so that the leader and a majority always have room for elections. The leader also says when it, or a majority, has used
+up the allowance. Changes that enlarge the state are then refused, even if they add no content.
 
 The same messages say whose memory is nearly full. Every server applies all changes, so a single one is enough to refuse
 those that need more memory. And they say who lacks attachments, so that the last complete server isn't removed.
@@ -16,10 +17,12 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Awaitable, Callable, Set
+from typing import NamedTuple
 
 import attrs
 
 from raftnode.runtime import Runtime, Say, Signal
+from raftnode.storage.shortage import Shortage
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import Event, TransferLeadership
 from statemachine.raft import Raft
@@ -32,7 +35,7 @@ PAUSE_US_MAX = 60_000_000
 """How long deletes wait for a snapshot to free the log's space. After that, they are refused."""
 
 
-class Shortage(enum.IntFlag):
+class _Flags(enum.IntFlag):
     """What its sender lacks, which every message says."""
 
     DISK_FULL = 1
@@ -49,12 +52,24 @@ class Shortage(enum.IntFlag):
     """The sender leads and refuses changes, except for deletes."""
     INCOMPLETE = 64
     """The sender lacks attachments of entries that it has, for example because its disk was full."""
+    NO_ALLOWANCE = 128
+    """The sender's disk is full, and its state must not grow any further. Release 0.10.0 never says so."""
+    REFUSES_ENLARGING = 256
+    """The sender leads, and its allowance or those of a majority are used up."""
 
 
-KNOWN_FLAGS = ~Shortage(0)
+_KNOWN_FLAGS = ~_Flags(0)
 """Later versions may send further flags, which are ignored."""
-_NO_REFUSAL = Shortage(0)
-_REFUSAL_FLAGS = Shortage.REFUSES_CHANGES | Shortage.TAKES_DELETES
+_NO_REFUSAL = _Flags(0)
+_REFUSAL_FLAGS = _Flags.REFUSES_CHANGES | _Flags.TAKES_DELETES | _Flags.REFUSES_ENLARGING
+
+
+class ReserveUsage(NamedTuple):
+    """What the reserve holds and lacks, and what the newest snapshot takes."""
+
+    held_bytes: int
+    missing_bytes: int
+    snapshot_bytes: int
 
 
 @attrs.define(eq=False)
@@ -70,14 +85,15 @@ class DiskSpace:
     _shorten_log: Callable[[], Awaitable[None]]
     """Gives up what the newest snapshot covers, while the disk stays full."""
     _runtime: Runtime
-    _flags_of: dict[int, Shortage] = attrs.field(factory=dict, init=False)
+    _flags_of: dict[int, _Flags] = attrs.field(factory=dict, init=False)
     """The flags that each server sent last. Until then, a server is assumed to have room."""
     _has_flags: bool = attrs.field(default=False, init=False)
     """Whether any server has sent a flag that can lead to a refusal."""
-    _last_refusal: Shortage = attrs.field(default=_NO_REFUSAL, init=False)
+    _last_refusal: _Flags = attrs.field(default=_NO_REFUSAL, init=False)
     _wanted: Signal = attrs.field(init=False)
-    _pause_ends_us: int | None = attrs.field(default=None, init=False)
+    _paused_since_us: int | None = attrs.field(default=None, init=False)
     """Set while the leader says that there is no room for deletes."""
+    _pause_us: int = attrs.field(default=PAUSE_US_MAX, init=False)
     _are_attachments_waiting: bool = attrs.field(default=False, init=False)
     has_refused_content: bool = attrs.field(default=False, init=False)
     """Whether content was refused that would fit without the history. The application sets and clears this."""
@@ -95,7 +111,8 @@ class DiskSpace:
         """Prepare the next segment and top up the reserve if necessary. Call this when the log has grown."""
         storage = self._storage
         is_wanted = storage.needs_next or not storage.reserve.is_whole
-        if is_wanted and not (self._was_full and storage.is_using_reserve):  # That is retried regularly anyway.
+        is_retried_anyway = self._was_full and storage.shortage() >= Shortage.RESERVE
+        if is_wanted and not is_retried_anyway:
             self._wanted.set()
 
     def set_attachments_lack_room(self, lack_room: bool) -> None:
@@ -109,49 +126,52 @@ class DiskSpace:
 
     def set_snapshot_lacks_room(self, lacks_room: bool) -> None:
         """Note whether a snapshot is waiting for room, which further changes must not take."""
-        if lacks_room != self._storage.snapshot_lacks_room:
-            self._storage.snapshot_lacks_room = lacks_room
+        self._storage.set_snapshot_lacks_room(lacks_room)
+        self._pause_us = 0 if lacks_room else PAUSE_US_MAX  # No snapshot is about to free the log's space.
+        if lacks_room or self._was_full:
             self._wanted.set()
 
     def hear(self, sender: int, flags: int) -> None:
         """Note the flags of a message from another server."""
         if flags != self._flags_of.get(sender):
-            self._flags_of[sender] = Shortage(flags & KNOWN_FLAGS.value)
+            self._flags_of[sender] = _Flags(flags & _KNOWN_FLAGS.value)
             # Every server starts out incomplete, and a follower may not hear from another one after the election.
-            self._has_flags = any(each & ~Shortage.INCOMPLETE for each in self._flags_of.values())
+            self._has_flags = any(each & ~_Flags.INCOMPLETE for each in self._flags_of.values())
 
     def disconnected(self, server: int) -> None:
         """Forget that a server's memory was full: it may have ended because of that."""
-        self.hear(server, self._flags_of.get(server, Shortage(0)) & ~Shortage.MEMORY_FULL)
+        self.hear(server, self._flags_of.get(server, _Flags(0)) & ~_Flags.MEMORY_FULL)
 
     def own_flags(self) -> int:
         """Return the flags to send to other servers."""
-        is_full = self._storage.disk_full
+        shortage = self._storage.shortage()
+        is_full = bool(shortage)
         has_shortage = is_full or self.is_memory_full or self.is_incomplete
         if not (has_shortage or self._has_flags or self._last_refusal):
             return 0
         leads = self._raft.is_leader
         refusal = self._refusal()
         return (
-            (is_full and Shortage.DISK_FULL.value)
-            | (is_full and self._storage.has_room_for_deletes and Shortage.ROOM_FOR_DELETES.value)
+            (is_full and _Flags.DISK_FULL.value)
+            | (is_full and self._storage.has_room_for_deletes and _Flags.ROOM_FOR_DELETES.value)
+            | (shortage >= Shortage.ALLOWANCE and _Flags.NO_ALLOWANCE.value)
             | (leads and refusal.value)
-            | (self.is_memory_full and Shortage.MEMORY_FULL.value)
-            | (self.is_incomplete and Shortage.INCOMPLETE.value)
-            | (leads and self.refuses_growth and Shortage.REFUSES_GROWTH.value)
+            | (self.is_memory_full and _Flags.MEMORY_FULL.value)
+            | (self.is_incomplete and _Flags.INCOMPLETE.value)
+            | (leads and self.refuses_growth and _Flags.REFUSES_GROWTH.value)
         )
 
     def why_attachments_would_be_lost(self, remaining: Set[int]) -> str | None:
         """Return why the cluster can't do with only these voters yet, if so."""
         raft = self._raft
         voters = raft.configuration.voters
-        flags_of = self._flags_of | {raft.server_id: Shortage(self.own_flags())}
-        incomplete = {server for server, flags in flags_of.items() if Shortage.INCOMPLETE in flags}
+        flags_of = self._flags_of | {raft.server_id: _Flags(self.own_flags())}
+        incomplete = {server for server, flags in flags_of.items() if _Flags.INCOMPLETE in flags}
         # A silent server may be dead. A new one gets its vote only after it has fetched the attachments.
         running = remaining & {raft.server_id, *filter(self._keeps_up, raft.answering)}
         if voters <= remaining or (running | (remaining - voters)) - incomplete:
             return None
-        if voters <= incomplete and any(Shortage.DISK_FULL not in flags_of[server] for server in running & voters):
+        if voters <= incomplete and any(_Flags.DISK_FULL not in flags_of[server] for server in running & voters):
             return None  # A server with room lacks only what nobody can send.
         return (
             "only the servers that would be removed have all large files: "
@@ -166,49 +186,69 @@ class DiskSpace:
     @property
     def refuses_changes(self) -> bool:
         """Whether to refuse new changes, because the leader says that disks are full."""
-        if not (self._has_flags or self._last_refusal or self._storage.disk_full):
+        if not (self._has_flags or self._last_refusal or self._storage.shortage()):
             return False
-        return Shortage.REFUSES_CHANGES in self._refusal()
+        return _Flags.REFUSES_CHANGES in self._refusal()
 
     @property
     def takes_deletes(self) -> bool:
         """Whether changes that free space are exempt from `refuses_changes`."""
-        return Shortage.TAKES_DELETES in self._refusal()
+        return _Flags.TAKES_DELETES in self._refusal()
 
     @property
     def pauses_changes(self) -> bool:
         """Whether new changes have to wait until a snapshot has freed the log's space."""
-        ends_us = self._pause_ends_us if self.refuses_changes else None
-        return ends_us is not None and self._runtime.now_us() < ends_us and not self._storage.snapshot_lacks_room
+        since_us = self._paused_since_us if self.refuses_changes else None
+        return since_us is not None and self._runtime.now_us() < since_us + self._pause_us
 
     @property
     def refuses_deletes(self) -> bool:
         """Whether even the reserve is used up, and no snapshot has helped."""
         return self.refuses_changes and not self.takes_deletes and not self.pauses_changes
 
-    def _refusal(self) -> Shortage:
+    def _refusal(self) -> _Flags:
         """Return what the leader says about changes and deletes; during an election, what the last leader said."""
         leader = self._raft.leader_id
         if leader == self._raft.server_id:
-            deletes = Shortage.TAKES_DELETES if self._has_room_for_deletes() else _NO_REFUSAL
-            self._last_refusal = Shortage.REFUSES_CHANGES | deletes if self._is_short() else _NO_REFUSAL
+            self._last_refusal = self._own_refusal()
         elif leader is not None:
             flags = self._flags_of.get(leader)
             self._last_refusal = flags & _REFUSAL_FLAGS if flags else _NO_REFUSAL  # Operations on enums are slow.
-        if self._last_refusal != Shortage.REFUSES_CHANGES:
-            self._pause_ends_us = None
-        elif self._pause_ends_us is None:
-            self._pause_ends_us = self._runtime.now_us() + PAUSE_US_MAX
+        if not self._last_refusal or _Flags.TAKES_DELETES in self._last_refusal:
+            self._paused_since_us = None
+        elif self._paused_since_us is None:
+            self._paused_since_us = self._runtime.now_us()
         return self._last_refusal
 
-    def _has_room_for_deletes(self) -> bool:
+    def _own_refusal(self) -> _Flags:
+        """Decide as the leader which changes to refuse."""
+        if not self._is_short():
+            return _NO_REFUSAL
+        refusal = _Flags.REFUSES_CHANGES
+        if self._has_room_for_deletes():
+            refusal |= _Flags.TAKES_DELETES
+        if self.shortage() >= Shortage.ALLOWANCE or not self._is_quorum_without(self._saying(_Flags.NO_ALLOWANCE)):
+            refusal |= _Flags.REFUSES_ENLARGING
+        return refusal
+
+    def _saying(self, flag: _Flags) -> set[int]:
+        return {server for server, flags in self._flags_of.items() if flag in flags}
+
+    def _is_quorum_without(self, servers: Set[int]) -> bool:
         configuration = self._raft.configuration
-        exhausted = {
-            server
-            for server, flags in self._flags_of.items()
-            if Shortage.DISK_FULL in flags and Shortage.ROOM_FOR_DELETES not in flags
-        }
-        return self._storage.has_room_for_deletes and configuration.is_quorum(configuration.electors - exhausted)
+        return configuration.is_quorum(configuration.electors - servers)
+
+    def _has_room_for_deletes(self) -> bool:
+        exhausted = self._saying(_Flags.DISK_FULL) - self._saying(_Flags.ROOM_FOR_DELETES)
+        return self._storage.has_room_for_deletes and self._is_quorum_without(exhausted)
+
+    @property
+    def allowance_left_bytes(self) -> int:
+        """How much the state may still grow without any free space. This server's disk stands in for the others."""
+        reserve = self._storage.reserve
+        if _Flags.REFUSES_ENLARGING in self._refusal() or self.shortage() >= Shortage.ALLOWANCE:
+            return 0
+        return reserve.allowance_left_bytes if self.shortage() == Shortage.RESERVE else reserve.unused_allowance_bytes
 
     @property
     def refuses_growth(self) -> bool:
@@ -217,18 +257,22 @@ class DiskSpace:
             return self.is_memory_full
         leader = self._raft.leader_id
         if leader == self._raft.server_id:
-            return any(Shortage.MEMORY_FULL in flags for flags in self._flags_of.values())
-        return leader is not None and Shortage.REFUSES_GROWTH in self._flags_of.get(leader, Shortage(0))
+            return bool(self._saying(_Flags.MEMORY_FULL))
+        return leader is not None and _Flags.REFUSES_GROWTH in self._flags_of.get(leader, _Flags(0))
 
-    @property
-    def capacity_bytes(self) -> int:
-        """The size of this server's disk at its start."""
-        return self._storage.reserve.disk_bytes
+    def shortage(self) -> Shortage:
+        """Return what this server's disk has run out of."""
+        return self._storage.shortage()
+
+    def usage(self) -> ReserveUsage:
+        """Describe the reserve and the snapshot, for the status."""
+        reserve = self._storage.reserve
+        return ReserveUsage(reserve.size_bytes, reserve.missing_bytes, reserve.saved_snapshot_bytes)
 
     @property
     def is_full(self) -> bool:
         """Whether this server's disk has only its reserve left."""
-        return self._storage.disk_full
+        return bool(self._storage.shortage())
 
     @property
     def may_lack_attachments(self) -> bool:
@@ -236,35 +280,24 @@ class DiskSpace:
         raft = self._raft
         return self.is_full and raft.server_id in raft.configuration.voters and not raft.may_have_forgotten
 
-    @property
-    def is_using_reserve(self) -> bool:
-        """Whether the space that is left belongs to the reserve, so that uploads may not be written."""
-        return self._storage.is_using_reserve
-
     def release_for_attachments(self, size_bytes: int) -> bool:
         """Free some of the reserve for attachments that the next snapshot needs; False if none is left. This blocks."""
         return self._storage.reserve.release_for_attachment(size_bytes)
 
     @property
-    def is_stuck(self) -> bool:
-        """Whether this server's disk has no room even for changes already in flight."""
-        return self._storage.is_stuck
-
-    @property
     def is_left_behind(self) -> bool:
         """Whether this server can't save what the others have committed, because its disk is full."""
         raft = self._raft
-        return self._storage.is_stuck and not raft.is_leader and raft.known_commit_index > raft.log.last_index
+        return self.shortage() == Shortage.LOG and not raft.is_leader and raft.known_commit_index > raft.log.last_index
 
     def _is_short(self) -> bool:
         """Return whether the leader has to refuse changes: its own disk is full, or too few others have room."""
-        if self._storage.disk_full:
+        if self.is_full:
             return True
-        full = {server for server, flags in self._flags_of.items() if Shortage.DISK_FULL in flags}
+        full = self._saying(_Flags.DISK_FULL)
         if self._last_refusal:  # A new leader doesn't know yet whether the other followers have room.
             full.update(server for server, progress in self._raft.progress.items() if not progress.match_index)
-        configuration = self._raft.configuration
-        return bool(full) and not configuration.is_quorum(configuration.electors - full)
+        return bool(full) and not self._is_quorum_without(full)
 
     async def run(self) -> None:
         """Prepare segments and top up the reserve. Keep trying while the disk is full. Raises DiskFailed."""
@@ -274,11 +307,11 @@ class DiskSpace:
             self._wanted = self._runtime.signal()
             if self._storage.needs_next:
                 await self._runtime.run_blocking(self._storage.prepare_next)
-            if self._storage.disk_full or not self._storage.reserve.is_whole:
+            if self.is_full or not self._storage.reserve.is_whole:
                 await self._runtime.run_blocking(self._storage.top_up_reserve)
             if self._storage.attachments_lack_room and not self._are_attachments_waiting:
                 await self._look_for_free_space()
-            if self._storage.disk_full:
+            if self.is_full:
                 if not self._was_full:
                     why = "only the space that is reserved for the log and the next snapshot is left"
                     self._say("the disk is full: no new changes are taken until there is room", why=why)
@@ -304,7 +337,7 @@ class DiskSpace:
         with_room = [
             (progress.match_index, server)
             for server, progress in self._raft.progress.items()
-            if server in self._flags_of and Shortage.DISK_FULL not in self._flags_of[server]
+            if server in self._flags_of and _Flags.DISK_FULL not in self._flags_of[server]
         ]
         if with_room:
             self._hand_over_at_us = self._runtime.now_us() + HAND_OVER_US

@@ -28,6 +28,7 @@ from raftnode.disk_tasks.disk_timer import DiskTimer
 from raftnode.histogram import Histogram
 from raftnode.runtime import Runtime, Signal
 from raftnode.storage.errors import DiskFull
+from raftnode.storage.shortage import Shortage
 from raftnode.storage.snapshots import SnapshotReceiver
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState, Stretch
@@ -116,7 +117,8 @@ class Saver:
     def held_up_us(self) -> int:
         """How long the disk has been holding up the current save: in a call that hasn't returned, or by being full."""
         if self._busy:
-            return self._runtime.now_us() - self._begun_us if self._storage.is_stuck else self.timer.waited_us
+            lacks_room = self._storage.shortage() == Shortage.LOG
+            return self._runtime.now_us() - self._begun_us if lacks_room else self.timer.waited_us
         if self._queue and self.attachments is not None:
             return self.attachments.disk_wait_us
         return 0
@@ -273,7 +275,7 @@ class Saver:
         if chunk.offset == 0:
             self._abort_receiving()
             self._receiving_index = chunk.last_included_index
-            in_reserve = self._storage.disk_full or self._has_lacked_room
+            in_reserve = bool(self._storage.shortage()) or self._has_lacked_room
             self._has_lacked_room = False
             self._receiver = self._storage.snapshots.receive(
                 chunk.last_included_index, chunk.last_included_term, in_reserve=in_reserve

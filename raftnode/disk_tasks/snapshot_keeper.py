@@ -15,11 +15,12 @@ get the snapshot. In memory, only the newest entries are kept; the others are re
 after that. Otherwise a follower that needs longer than it takes to make two more snapshots would have to start again
 and again. It does have to if the log becomes larger than `FOLLOWERS_LOG` allows, or if the disk is full.
 
-**The reserve** (:mod:`raftnode.storage.reserve`) grows with the state, so that it can always hold the next snapshot.
+**The reserve** (:mod:`raftnode.storage.reserve`) grows with the state, so that it can hold the next snapshot. Growth is
+only estimated, so once it is a noticeable share of the disk, a snapshot measures it.
 
 **On full disks,** deletes and renewals would use up the log's space long before a snapshot is due. So the log moves to
 a new file, an early snapshot is written into the reserve, and all older files refill the reserve. That leaves no
-previous snapshot to fall back on.
+previous snapshot to fall back on. A snapshot that doesn't fit is tried again when it has a better chance.
 
 **Damage.** A follower that asks for a snapshot again after receiving all of it couldn't use it. Then the
 scrubber checks the file (:mod:`raftnode.disk_tasks.scrubber`).
@@ -37,15 +38,14 @@ would. Meanwhile (:attr:`SnapshotKeeper.installing`), nothing is applied and no 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
-from operator import sub
 from pathlib import Path
-from typing import NamedTuple
 
 import attrs
 
 from raftnode.attachments import Attachments, Survey
+from raftnode.disk_tasks.reserve_sizer import ReserveSizer, Totals
 from raftnode.disk_tasks.saver import Saver
 from raftnode.runtime import Runtime, Say, Signal
 from raftnode.sessions.entries import NEEDED_AT_START
@@ -53,7 +53,8 @@ from raftnode.sessions.replica import Replica
 from raftnode.storage.errors import DiskFailed, DiskFull, SnapshotCorrupt, SnapshotGone
 from raftnode.storage.log_recovery import LoadLimit
 from raftnode.storage.reserve import RESERVE_BYTES
-from raftnode.storage.snapshots import SnapshotMeta, SnapshotReceiver, SnapshotStore
+from raftnode.storage.shortage import Shortage
+from raftnode.storage.snapshots import SnapshotMeta, SnapshotReceiver, SnapshotStore, SnapshotWriter
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import Event, LimitMemory, SnapshotInstalled, SnapshotRefused, SnapshotTaken
 from statemachine.interface.messages import ServerId
@@ -84,6 +85,12 @@ large state would be written again for every few entries."""
 MEMORY_DROPPED_FRACTION = 4
 """If there is more, a quarter of that is dropped."""
 NO_ROOM_PAUSE_US = 5_000_000
+NO_ROOM_PAUSE_US_MAX = 600_000_000
+"""The totals miss some ways in which the state can shrink, so a snapshot that didn't fit is retried after this time."""
+POLL_US = 500_000
+ESTIMATED_BYTES_MIN = 16 << 20
+ESTIMATED_DISK_FRACTION = 64
+"""Growth by this amount, this part of the disk and half of the last snapshot, whichever is most, leads to another."""
 EARLY_LOG_BYTES_MIN = RESERVE_BYTES // 4
 """On full disks, this much log leads to a snapshot, or half of a segment from the reserve if that is more."""
 CATCH_UP_US = 2_000_000
@@ -93,27 +100,6 @@ SLICE_US = 2_000
 """How long the state is read or loaded before other tasks get a turn."""
 WRITE_BYTES = 1 << 20
 """About how much is written at once."""
-UNMEASURED_LOG_BYTES_MAX = RESERVE_BYTES // 16
-"""After this much log, the reserve is sized again. Until then, its margin for changes in flight covers the growth."""
-EMPTY_SNAPSHOT_BYTES = 1024
-STEP_FRACTION = 16
-STEP_BYTES_MAX = 16 << 10
-"""A snapshot can grow in a step, because one change may alter the encoding of its whole chunk."""
-
-
-class StateMeasures(NamedTuple):
-    """What the application knows about the space that its snapshots need."""
-
-    totals: Sequence[int] = ()
-    """A snapshot grows by no more bytes than the log or one of these does, whichever is more."""
-    growth_bytes: int = 0
-    """How much it can still grow by the changes that a full disk accepts."""
-    attachments: int = 0
-    """How many files may have to be created for it."""
-    repeated: Sequence[int] = ()
-    """Totals of what a snapshot saves a second time. Their growth comes on top of the log's."""
-    omitted_bytes: int = 0
-    """How much the last snapshot may have omitted as duplicates or defaults, which the next one has to write out."""
 
 
 @attrs.define(eq=False)
@@ -141,10 +127,10 @@ class SnapshotKeeper:
     attachments: Attachments | None = attrs.field(default=None, init=False)
     _count_changes: Callable[[], int] = attrs.field(default=lambda: 0, init=False)
     _covered_changes: int = attrs.field(default=0, init=False)
-    _measure_state: Callable[[], StateMeasures] = attrs.field(default=StateMeasures, init=False)
-    _has_changed_much: Callable[[], bool] = attrs.field(default=lambda: True, init=False)
-    _measured_at_bytes: int = attrs.field(default=0, init=False)
-    _covered_measures: StateMeasures = attrs.field(factory=StateMeasures, init=False)
+    _sizer: ReserveSizer = attrs.field(init=False)
+    _resize_at_bytes: int = attrs.field(default=0, init=False)
+    """At which `_counted_bytes` to size the reserve again."""
+    _due_growth_bytes: int = attrs.field(init=False)
     _snapshot_bytes: int = attrs.field(default=0, init=False)
     _unfreed_log_bytes: int = attrs.field(default=0, init=False)
     """How much log the last early snapshot has left, because there was no room for a new segment."""
@@ -174,6 +160,7 @@ class SnapshotKeeper:
         self._memory_bytes_max = self._log_bytes_max // MEMORY_FRACTION
         self._wanted = self._runtime.signal()
         self._received = self._runtime.signal()
+        self._sizer = ReserveSizer(self._storage)
         latest = self._storage.snapshots.latest
         self._set_due(0 if latest is None else latest.size_bytes)
         self._size_reserve()
@@ -186,40 +173,26 @@ class SnapshotKeeper:
             wanted_bytes = max(wanted_bytes, snapshot_bytes // AMPLIFICATION_MAX)
         self._due_log_bytes = max(self._log_bytes_max, wanted_bytes)
         self._lead_bytes_max = max(self._memory_bytes_max, snapshot_bytes // LEAD_FRACTION)
+        disk_share_bytes = self._storage.reserve.disk_bytes // ESTIMATED_DISK_FRACTION
+        self._due_growth_bytes = max(ESTIMATED_BYTES_MIN, disk_share_bytes, snapshot_bytes // 2)
 
-    def _size_reserve(self) -> int:
-        """Tell the reserve how large a snapshot of the current state can be, and return that size.
+    def _size_reserve(self) -> None:
+        self._sizer.resize(self._sizer.read(self._applied_bytes), is_snapshot_running=self._is_making)
+        self._resize_at_bytes = self._counted_bytes + self._sizer.step_bytes
 
-        The files that a snapshot replaces have to become the reserve for the one after it. Where the state has grown by
-        more than the log, they are too small for that, so this growth counts twice.
-        """
-        measures = self._measure_state()
-        self._measured_at_bytes = self._applied_bytes
-        logged_bytes = self._applied_bytes - self._covered_bytes
-        covered = self._covered_measures
-        grown_bytes: int = max(map(sub, measures.totals, covered.totals), default=0)
-        repeated_bytes: int = sum(max(growth, 0) for growth in map(sub, measures.repeated, covered.repeated))
-        unlogged_bytes = max(grown_bytes - logged_bytes, repeated_bytes) + self.count_uncovered_changes() * CHANGE_BYTES
-        margin_bytes = 2 * unlogged_bytes + measures.omitted_bytes
-        step_bytes = min(self._snapshot_bytes // STEP_FRACTION, STEP_BYTES_MAX)
-        estimated_bytes = EMPTY_SNAPSHOT_BYTES + self._snapshot_bytes + step_bytes + logged_bytes + margin_bytes
-        reserve = self._storage.reserve
-        reserve.holds_second = not self._snapshot_bytes
-        reserve.margin_bytes = margin_bytes
-        reserve.growth_bytes = measures.growth_bytes
-        reserve.inodes.wanted = measures.attachments
-        reserve.expect_snapshot(estimated_bytes)
-        return estimated_bytes
+    @property
+    def _counted_bytes(self) -> int:
+        """The applied log, with a minimum for each change, since one short entry can delete or expire thousands."""
+        return self._applied_bytes + self._count_changes() * CHANGE_BYTES
 
-    def measure_state_with(self, measure: Callable[[], StateMeasures], has_changed_much: Callable[[], bool]) -> None:
-        """Size the reserve by the application's measures too. Call this before applying the log.
-
-        ``has_changed_much`` is called after each batch, and returns whether the last measures are outdated.
-        """
-        self._measure_state = measure
-        self._has_changed_much = has_changed_much
-        self._covered_measures = measure()
+    def measure_state_with(self, measure: Callable[[], Totals]) -> None:
+        """Size the reserve by the application's totals too. Call this before applying the log."""
+        self._sizer.measure_with(measure)
         self._size_reserve()
+
+    def would_free_space(self) -> bool:
+        """Return whether a snapshot would free enough space to be worth writing."""
+        return self._sizer.count_freeable_bytes(self._sizer.read(self._applied_bytes)) >= self._early_log_bytes
 
     @property
     def _early_log_bytes(self) -> int:
@@ -232,12 +205,16 @@ class SnapshotKeeper:
         latest = self._raft.snapshot
         if latest is not None and self._replica.applied_index <= latest.last_included_index:
             return False
-        has_grown = storage.log_bytes - self._unfreed_log_bytes >= self._early_log_bytes
+        # A snapshot also frees the allowance that the totals have overstated.
+        grown_bytes = max(storage.log_bytes - self._unfreed_log_bytes, self._sizer.grown_bytes)
+        has_grown = grown_bytes >= self._early_log_bytes
         return self._raft.leader_id is not None and (has_grown or not storage.has_room_for_deletes)
 
     @property
     def _is_due(self) -> bool:
-        if self._storage.disk_full and self._is_due_early:
+        if self._storage.shortage() and self._is_due_early:
+            return True
+        if self._sizer.grown_bytes >= self._due_growth_bytes:
             return True
         attachments = self.attachments
         due_bytes = self._due_log_bytes
@@ -270,7 +247,7 @@ class SnapshotKeeper:
     def check(self, applied_bytes: int) -> None:
         """Make a snapshot if it is due, and limit the log's memory. Call this after applying entries."""
         self._applied_bytes += applied_bytes
-        if self._has_changed_much() or self._applied_bytes - self._measured_at_bytes >= UNMEASURED_LOG_BYTES_MAX:
+        if self._counted_bytes >= self._resize_at_bytes or self._storage.shortage():
             self._size_reserve()
         log = self._raft.log
         if log.memory_bytes > self._memory_bytes_max:
@@ -312,7 +289,15 @@ class SnapshotKeeper:
 
     def tasks(self) -> tuple[Callable[[], Awaitable[None]], ...]:
         """Return the tasks to run until cancelled. They raise DiskFailed."""
-        return self._make_when_wanted, self._install_when_received
+        return self._make_when_wanted, self._install_when_received, self._trim_after_replay
+
+    async def _trim_after_replay(self) -> None:
+        """Free what an earlier run has held in excess. Until the log is replayed, the size of the state isn't known."""
+        last_index = self._raft.log.last_index
+        while self._replica.applied_index < last_index:
+            await self._runtime.sleep(POLL_US)
+        self._size_reserve()
+        await self._runtime.run_blocking(self._storage.reserve.trim)
 
     # Making snapshots
 
@@ -329,13 +314,27 @@ class SnapshotKeeper:
                 with self._making():
                     await self._make_anywhere()
             except DiskFull as error:
-                self._is_requested = True
                 self._say("no room for a snapshot", why=str(error))
                 self._set_lacks_room(True)
-                await self._runtime.sleep(NO_ROOM_PAUSE_US)
-                self._wanted.set()  # Changes are refused, so none will trigger the next attempt.
+                await self._until_snapshot_may_fit()
+                self.request()  # Changes are refused, so none will trigger the next attempt.
             else:
                 self._set_lacks_room(False)
+                self._size_reserve()
+
+    async def _until_snapshot_may_fit(self) -> None:
+        """Wait until there is more space or less state, so that a full disk isn't rewritten over and over."""
+        storage = self._storage
+        self._size_reserve()
+        held_bytes = storage.reserve.size_bytes
+        failed = self._sizer.read(self._applied_bytes)
+        until_us = self._runtime.now_us() + NO_ROOM_PAUSE_US_MAX
+        await self._runtime.sleep(NO_ROOM_PAUSE_US)
+        while storage.shortage() >= Shortage.SNAPSHOT and self._runtime.now_us() < until_us:
+            has_shrunk = self._sizer.read(self._applied_bytes).net_growth_since(failed) < 0
+            if has_shrunk or storage.reserve.size_bytes > held_bytes or self._is_requested:
+                return
+            await self._runtime.sleep(POLL_US)
 
     async def _until_ready(self) -> None:
         while self._replica.is_halfway or self._is_making:
@@ -351,7 +350,7 @@ class SnapshotKeeper:
 
     async def _make_anywhere(self) -> None:
         """Make a snapshot in the free space, or else in the reserve. Raises DiskFull, DiskFailed."""
-        if not self._storage.disk_full:
+        if not self._storage.shortage():
             with suppress(DiskFull):
                 await self._make(in_reserve=False)
                 return
@@ -363,7 +362,7 @@ class SnapshotKeeper:
         await self._drop_covered()
         await self._runtime.run_blocking(storage.reserve.favour_snapshot, self._snapshot_bytes)
         is_worth_retiring = storage.last_segment_bytes >= self._early_log_bytes // 2
-        can_retire = not (storage.is_stuck or storage.snapshot_lacks_room)  # Each attempt would waste a segment.
+        can_retire = storage.shortage() < Shortage.SNAPSHOT  # Each attempt would waste a segment.
         has_retired = is_worth_retiring and can_retire and await self._saver.retire_log()
         last_index = self._raft.log.last_index
         await self._until_caught_up(last_index)
@@ -382,7 +381,6 @@ class SnapshotKeeper:
         if not self._is_making:
             with self._making():
                 await self._drop_covered()
-            self._size_reserve()  # Even a small delete may end the shortage.
             self.check(0)
 
     async def _until_caught_up(self, index: int) -> None:
@@ -423,8 +421,7 @@ class SnapshotKeeper:
         """Make a snapshot, and then shorten the log. Raises DiskFull, DiskFailed."""
         covered_bytes = self._applied_bytes
         changes = self._count_changes()
-        measures = self._measure_state()
-        estimate = {"estimated_bytes": self._size_reserve(), "log_bytes": covered_bytes - self._covered_bytes}
+        reading = self._sizer.read(covered_bytes)
         attachment_bytes = 0 if self.attachments is None else self.attachments.created_bytes
         self._storage.snapshots.needed = frozenset(
             (snapshot.last_included_index, snapshot.last_included_term)
@@ -442,13 +439,13 @@ class SnapshotKeeper:
         self._covered_bytes = covered_bytes
         self._covered_changes = changes
         self._covered_attachment_bytes = attachment_bytes
-        self._covered_measures = measures
+        self._sizer.note_snapshot(meta.size_bytes, reading)
         self._unfreed_log_bytes = 0
         self._size_reserve()
         await self._runtime.run_blocking(self._storage.reserve.trim)
         if previous_index < meta.index:  # Otherwise the new snapshot has replaced a damaged one.
             await self._runtime.run_blocking(self._storage.compact, min(previous_index + 1, first_index_kept))
-        self._say("snapshot made", index=meta.index, bytes=meta.size_bytes, **estimate)
+        self._say("snapshot made", index=meta.index, bytes=meta.size_bytes)
 
     def _first_index_kept(self, latest_index: int, previous_index: int) -> int:
         """Return from which index on followers still get entries instead of the snapshot."""
@@ -464,7 +461,7 @@ class SnapshotKeeper:
         usual_bytes = 2 * self._due_log_bytes  # It reaches back to the previous snapshot.
         snapshot_bytes = 0 if snapshot is None else snapshot.size
         bytes_max = usual_bytes + FOLLOWERS_LOG * snapshot_bytes
-        if self._storage.disk_full or self._storage.inner_log_bytes > bytes_max:
+        if self._storage.shortage() or self._storage.inner_log_bytes > bytes_max:
             return []
         return self._raft.answering
 
@@ -490,8 +487,7 @@ class SnapshotKeeper:
         self._is_reading_state = True
         self._begun_at_bytes = self._applied_bytes
         try:
-            while group := await self._next_chunks(chunks):
-                await self._runtime.run_blocking(_append_all, writer.append, group)
+            await self._write_chunks(writer, chunks, in_reserve=in_reserve)
             self._is_reading_state = False
             if self.attachments is not None:
                 await self.attachments.flush()
@@ -502,6 +498,20 @@ class SnapshotKeeper:
             chunks.close()
             writer.abort()
             raise
+
+    async def _write_chunks(self, writer: SnapshotWriter, chunks: Iterator[bytes], *, in_reserve: bool) -> None:
+        """Write all chunks. If not even the reserve holds them, measure their size. Raises DiskFull, DiskFailed."""
+        size_bytes = 0
+        try:
+            while group := await self._next_chunks(chunks):
+                size_bytes += sum(map(len, group))
+                await self._runtime.run_blocking(_append_all, writer.append, group)
+        except DiskFull:
+            while in_reserve and (group := await self._next_chunks(chunks)):
+                size_bytes += sum(map(len, group))
+            raise
+        finally:
+            self._sizer.note_unsaved_snapshot(size_bytes)
 
     async def _next_chunks(self, chunks: Iterator[bytes]) -> list[bytes]:
         """Return about `WRITE_BYTES` of chunks, or none at the end."""
@@ -549,7 +559,7 @@ class SnapshotKeeper:
         self._step(SnapshotInstalled(meta.index, meta.term, meta.size_bytes, self._replica.members))
         self._covered_bytes = self._applied_bytes
         self._covered_changes = self._count_changes()
-        self._covered_measures = self._measure_state()
+        self._sizer.note_snapshot(meta.size_bytes, self._sizer.read(self._applied_bytes))
         self._size_reserve()
         self._restored()
         self._say("snapshot installed", index=meta.index, bytes=meta.size_bytes)
@@ -618,7 +628,7 @@ class SnapshotKeeper:
         except DiskFull:
             has_all = False
         if not has_all:
-            await self._runtime.sleep(NO_ROOM_PAUSE_US if self._storage.disk_full else FETCH_PAUSE_US)
+            await self._runtime.sleep(NO_ROOM_PAUSE_US if self._storage.shortage() else FETCH_PAUSE_US)
         self.installing = True
         return has_all
 

@@ -28,10 +28,11 @@ from raftnode.disk_tasks.disk_space import DiskSpace
 from raftnode.disk_tasks.entry_reader import EntryReader
 from raftnode.disk_tasks.log_end_recorder import keep_log_end
 from raftnode.disk_tasks.repairer import Repairer
+from raftnode.disk_tasks.reserve_sizer import Totals
 from raftnode.disk_tasks.saved_clock import keep_clock, latest_time_us
 from raftnode.disk_tasks.saver import DiskSpeed, Saver
 from raftnode.disk_tasks.scrubber import Scrubber
-from raftnode.disk_tasks.snapshot_keeper import SnapshotKeeper, StateMeasures, load_at_start
+from raftnode.disk_tasks.snapshot_keeper import SnapshotKeeper, load_at_start
 from raftnode.network import codec
 from raftnode.network.date_report import DateReport
 from raftnode.network.inbox import Inbox, LinkChange
@@ -266,9 +267,13 @@ class Node:
         """Make snapshots after many changes too, since a short entry can contain thousands."""
         self._snapshots.count_changes_with(count_changes)
 
-    def measure_state_with(self, measure: Callable[[], StateMeasures], has_changed_much: Callable[[], bool]) -> None:
+    def measure_state_with(self, measure: Callable[[], Totals]) -> None:
         """Hold disk space for a state that grows faster than the log, as it does with copies and compressed entries."""
-        self._snapshots.measure_state_with(measure, has_changed_much)
+        self._snapshots.measure_state_with(measure)
+
+    def would_snapshot_free_space(self) -> bool:
+        """Return whether a snapshot would free enough disk space to be worth writing."""
+        return self._snapshots.would_free_space()
 
     def count_uncovered_changes(self) -> int:
         """Count the changes since the last snapshot."""

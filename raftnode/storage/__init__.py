@@ -7,7 +7,7 @@
 * ``log_end`` records how far the log goes, whenever ``log_end_keeper`` says so.
 * ``segmented_log`` appends to the log, in files that ``segments`` creates and recycles. ``log_index`` finds single
   entries again.
-* ``reserve`` holds disk space for the next snapshot and segments.
+* ``reserve`` holds disk space for the next snapshot and segments, and ``shortage`` names the states of a full disk.
 * ``snapshots`` writes, receives and reads snapshots.
 * ``read_back`` checks the files of a running server.
 * ``log_format``, ``snapshot_format`` and ``checksums`` define the files. They are pure: bytes in, values out.

@@ -82,8 +82,8 @@ class FileSystem(Protocol):
     def capacity_bytes(self, directory: Path) -> int:
         """Return the size of the file system that has a directory."""
 
-    def take_space(self, handle: int, size_bytes: int) -> None:
-        """Extend a file to ``size_bytes`` with any content that occupies disk space. This doesn't flush.
+    def take_space(self, handle: int, start: int, size_bytes: int) -> None:
+        """Give a file of ``size_bytes`` any content from ``start`` on that occupies disk space. This doesn't flush.
 
         If this fails, any part may have been done.
         """
@@ -216,12 +216,13 @@ class OsFileSystem:
         status = os.statvfs(directory)
         return status.f_blocks * status.f_frsize
 
-    def take_space(self, handle: int, size_bytes: int) -> None:
+    def take_space(self, handle: int, start: int, size_bytes: int) -> None:
         """See FileSystem."""
-        start = self.size(handle)
+        if _occupies(handle, size_bytes):  # A full XFS refuses to allocate even the blocks that a file has.
+            return
         try:
             portable.allocate(handle, size_bytes - start, start)
-            if os.fstat(handle).st_blocks * _STAT_BLOCK_BYTES >= size_bytes:  # ZFS only pretends to allocate.
+            if _occupies(handle, size_bytes):  # ZFS only pretends to allocate.
                 return
         except OSError as error:
             if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL):
@@ -308,6 +309,12 @@ class VerifyingFileSystem(OsFileSystem):
     def open(self, path: Path, mode: OpenMode) -> int:
         """See FileSystem."""
         return super().open(path, OpenMode.VERIFY if mode is OpenMode.READ else mode)
+
+
+def _occupies(handle: int, size_bytes: int) -> bool:
+    """Return True if a file surely has this much content and space. Compressing file systems understate the space."""
+    status = os.fstat(handle)
+    return min(status.st_size, status.st_blocks * _STAT_BLOCK_BYTES) >= size_bytes
 
 
 @contextlib.contextmanager

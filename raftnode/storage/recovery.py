@@ -11,7 +11,7 @@ from pathlib import Path
 
 import attrs
 
-from raftnode.storage import repair
+from raftnode.storage import repair, reserve
 from raftnode.storage.clock_file import CLOCK_NAME, NO_READING, read_clock
 from raftnode.storage.errors import DiskFailed, DiskHealth, StorageError
 from raftnode.storage.filesystem import FileSystem
@@ -19,7 +19,6 @@ from raftnode.storage.findings import Repair, examine
 from raftnode.storage.log_end import LogEndFile
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.log_recovery import LoadLimit, Torn
-from raftnode.storage.reserve import make_room_for_repair, remove_earlier_reserve
 from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.snapshots import SnapshotMeta, SnapshotStore
 from statemachine.interface.events import EntryId, HardState, Stretch
@@ -84,9 +83,10 @@ def recover(
     _remove(filesystem, [directory / name for name in names if _is_temporary(name)])
     if CLOCK_NAME in names and clock == NO_READING:  # A part of a bad block can't be overwritten.
         filesystem.unlink(directory / CLOCK_NAME)
-    remove_earlier_reserve(filesystem, directory)
+    if {*reserve.NAMES}.intersection(names) == {reserve.RESERVE_NAME}:
+        reserve.free_reserve(filesystem, directory)  # It is that of 0.9.0, and the log has to get its share first.
     if repaired is not None:
-        make_room_for_repair(filesystem, directory)
+        reserve.free_reserve(filesystem, directory, only=reserve.FREED_FOR_REPAIR)
         repair.carry_out(filesystem, directory, identity, end_file, findings)
         del findings  # The log may be large.
         findings = examine(filesystem, directory, identity, distrusted, limit)

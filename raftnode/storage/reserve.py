@@ -13,16 +13,21 @@ The disk is *full* while the reserve can't be topped up. Snapshots and segments 
 those that they replace become the reserve in turn. The blocks and inodes never return to the file system, so neither
 uploads nor other programs can take them. Only what the new file needs beyond the old one has to be allocated again.
 
+The space for the snapshot includes an *allowance*, by which the state may grow on a full disk. Growth uses it up twice:
+once in the new snapshot, and once more because the snapshot that it replaces is too small to hold the next one. The
+application stops the growth when half of the allowance is gone. The other half is for what it can't refuse or foresee.
+
 File systems such as ZFS never overwrite data in place, so each write takes new space there. The reserve then shrinks
 to make room for it.
 
-The content doesn't matter, and needs no flush: allocating it takes the space, and each start tops it up again.
+The content doesn't matter, and needs no flush: allocating it takes the space, and each start allocates it again.
 """
 
 from __future__ import annotations
 
 import contextlib
 import errno
+import sys
 import threading
 from collections.abc import Callable, Collection, Iterator
 from functools import partial
@@ -30,6 +35,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+from raftnode.storage import reserved_inodes
 from raftnode.storage.errors import FULL_ERRORS, TEMPORARY_ERRORS
 from raftnode.storage.filesystem import FileSystem, OpenMode, opened, write_all
 from raftnode.storage.reserved_inodes import ReservedInodes
@@ -43,33 +49,29 @@ _SEGMENT_NAMES: Final = ("reserve-log-1", "reserve-log-2")
 _INODE_NAME: Final = "reserve-inode"
 _SECOND_NAME: Final = "reserve-second"
 NAMES: Final = (SMALL_NAME, _INODE_NAME, *_SEGMENT_NAMES, RESERVE_NAME, _SECOND_NAME)
-"""In the order in which they get free space."""
+"""In the order in which they get free space, once each has the bare minimum."""
+FREED_FOR_REPAIR: Final = (SMALL_NAME, _INODE_NAME, _SEGMENT_NAMES[-1])
+"""A few inodes and one segment. The space for the snapshot that heals the server stays."""
 _BLOCK_BYTES: Final = 4096
 _STEP_DISK_FRACTION: Final = 1024
+_ALLOWANCE_DISK_FRACTION: Final = 32
 _WIPED_AT_ONCE_BYTES: Final = 1 << 20
 _lending: Final = threading.Lock()
 """Keeps `Reserve.top_up` from taking the space of `small_file_lent`."""
 
 
-def remove_earlier_reserve(filesystem: FileSystem, directory: Path) -> None:
-    """Remove the single file of an earlier release, so that the log gets its share of that first. Raises OSError."""
-    if {*NAMES}.intersection(filesystem.list_directory(directory)) == {RESERVE_NAME}:
-        filesystem.unlink(directory / RESERVE_NAME)
+def free_reserve(filesystem: FileSystem, directory: Path, only: Collection[str] | None = None) -> None:
+    """Remove the reserve, or some of its files, while the log is closed. Opening it takes back what is left.
 
-
-def remove_reserve(filesystem: FileSystem, directory: Path) -> None:
-    """Free all space for a start that needs it. Opening the log takes back the rest. Raises OSError."""
-    _remove(filesystem, directory, NAMES)
-
-
-def make_room_for_repair(filesystem: FileSystem, directory: Path) -> None:
-    """Free a few inodes and one segment, but keep the space for the snapshot that heals the server. Raises OSError."""
-    _remove(filesystem, directory, (SMALL_NAME, _INODE_NAME, _SEGMENT_NAMES[-1]))
-
-
-def _remove(filesystem: FileSystem, directory: Path, names: Collection[str]) -> None:
-    for name in sorted({*names}.intersection(filesystem.list_directory(directory))):
-        filesystem.unlink(directory / name)
+    Raises OSError.
+    """
+    for name in sorted(filesystem.list_directory(directory)):
+        is_ours = name in NAMES or name.startswith(reserved_inodes.PREFIX)
+        if is_ours and (only is None or name in only):
+            # XFS frees a deleted file's blocks only in the background, so truncate it first.
+            with contextlib.suppress(OSError), opened(filesystem, directory / name, OpenMode.WRITE) as handle:
+                filesystem.truncate(handle, 0)
+            filesystem.unlink(directory / name)
 
 
 @contextlib.contextmanager
@@ -109,11 +111,21 @@ def _grow(filesystem: FileSystem, handle: int, target_bytes: int) -> None:
     step_bytes = target_bytes
     while (size_bytes := filesystem.size(handle)) < target_bytes:
         try:
-            filesystem.take_space(handle, min(size_bytes + step_bytes, target_bytes))
+            filesystem.take_space(handle, size_bytes, min(size_bytes + step_bytes, target_bytes))
         except OSError as error:
             step_bytes = min(step_bytes, target_bytes - size_bytes) // 2
             if error.errno not in FULL_ERRORS or step_bytes < _BLOCK_BYTES // 2:
                 raise
+
+
+def _fill_holes(filesystem: FileSystem, handle: int) -> None:
+    """Allocate a file again, since a sparse copy has its length but no blocks. Raises OSError."""
+    try:
+        filesystem.take_space(handle, 0, filesystem.size(handle))
+    except OSError as error:
+        if error.errno not in FULL_ERRORS:
+            raise
+        filesystem.truncate(handle, 0)  # Growing it again shows how much space it really has.
 
 
 class Reserve:
@@ -127,15 +139,10 @@ class Reserve:
         self._snapshot_bytes = 0
         self.disk_bytes: Final = filesystem.capacity_bytes(directory)
         self.inodes: Final = ReservedInodes(filesystem, directory)
-        self.growth_bytes = 0
-        """How much the state can grow on a full disk. This is held twice, since each snapshot replaces another."""
-        self.margin_bytes = 0
-        """The part of the expected snapshot that is a generous guess."""
-        self.holds_second = False
-        """Whether to hold the space for two snapshots, because there is no old one to reuse.
-
-        Otherwise the second would need the log's space, which other programs can take on its way to the reserve.
-        """
+        self.allowance_left_bytes = self.unused_allowance_bytes
+        """How much the state may still grow on a full disk. :mod:`raftnode.disk_tasks.reserve_sizer` sets this."""
+        self.saved_snapshot_bytes = 0
+        """The size of the newest snapshot."""
         self._lock = threading.RLock()
         self.log_segment_bytes = 0
         """The size of the log's largest segment so far. A busy log has large ones, and many changes in flight."""
@@ -144,7 +151,7 @@ class Reserve:
     # Sizes
 
     def expect_snapshot(self, size_bytes: int) -> None:
-        """Note how large a snapshot of the current state would be, at most."""
+        """Note how much space a snapshot of the current state needs."""
         self._snapshot_bytes = size_bytes
         self._wanted = self._compute_wanted()
 
@@ -152,23 +159,35 @@ class Reserve:
         """Note the size of a snapshot that was just written or received."""
         self.expect_snapshot(max(self._snapshot_bytes, size_bytes))
 
+    @property
+    def allowance_bytes(self) -> int:
+        """The size of the allowance: that of the snapshot, from 4 to 64 MiB, but less on a small disk."""
+        useful_bytes = min(max(self._snapshot_bytes, 4 * RESERVE_BYTES), 64 * RESERVE_BYTES)
+        affordable_bytes = max(self.disk_bytes // _ALLOWANCE_DISK_FRACTION, RESERVE_BYTES // 2)
+        return min(useful_bytes, affordable_bytes)
+
+    @property
+    def unused_allowance_bytes(self) -> int:
+        """How much growth a complete reserve permits: half of the allowance, for two snapshots."""
+        return self.allowance_bytes // 4
+
     def _compute_wanted(self) -> dict[str, int]:
-        segment_bytes = RESERVE_BYTES // 2
-        # Deletes mustn't enlarge the segments, which would then take the snapshot's space on a full disk.
-        final_snapshot_bytes = self._snapshot_bytes - self.margin_bytes + self.growth_bytes
-        scaled_bytes = max(self.log_segment_bytes // 8, final_snapshot_bytes // 16)
-        while segment_bytes < min(scaled_bytes, 16 * RESERVE_BYTES):
-            segment_bytes *= 2
+        # A full disk takes a snapshot for every half segment of log, so the segments grow with the snapshot.
+        scaled_bytes = max(self.log_segment_bytes // 8, self.saved_snapshot_bytes // 16)
+        segment_bytes = min(max(scaled_bytes, RESERVE_BYTES // 2), 16 * RESERVE_BYTES)
         # Changes in flight still reach the state after the disk is found full.
         in_flight_bytes = max(RESERVE_BYTES // 8, min(self.log_segment_bytes // 4, 4 * RESERVE_BYTES))
         # While a snapshot is written, the log may fill its two segments. Refilling them must leave enough for the next.
         refill_bytes = len(_SEGMENT_NAMES) * segment_bytes
+        # Without an old snapshot to reuse, the second one would need the log's space, which other programs can take on
+        # its way to the reserve.
+        second_bytes = 0 if self.saved_snapshot_bytes else self._snapshot_bytes
         return {
             SMALL_NAME: _small_bytes(),
             _INODE_NAME: min(RESERVE_BYTES, 1),
             **dict.fromkeys(_SEGMENT_NAMES, segment_bytes),
-            RESERVE_NAME: self._snapshot_bytes + 2 * self.growth_bytes + in_flight_bytes + refill_bytes,
-            _SECOND_NAME: self._snapshot_bytes if self.holds_second else 0,
+            RESERVE_NAME: self._snapshot_bytes + self.allowance_bytes + in_flight_bytes + refill_bytes,
+            _SECOND_NAME: second_bytes,
         }
 
     def _target_bytes(self, name: str) -> int:
@@ -184,7 +203,7 @@ class Reserve:
 
         Each step costs a thread switch and an allocation, so a busy log on a large disk takes larger ones.
         """
-        useful_bytes = max(RESERVE_BYTES, min(self.log_segment_bytes, 16 * RESERVE_BYTES))
+        useful_bytes = max(RESERVE_BYTES, min(4 * self.log_segment_bytes, 16 * RESERVE_BYTES))
         affordable_bytes = max(RESERVE_BYTES // 8, self.disk_bytes // _STEP_DISK_FRACTION)
         return min(useful_bytes, affordable_bytes)
 
@@ -201,6 +220,16 @@ class Reserve:
                 return False
         return self.inodes.held >= self.inodes.wanted
 
+    @property
+    def size_bytes(self) -> int:
+        """How much space is held."""
+        return sum(self._sizes.values())
+
+    @property
+    def missing_bytes(self) -> int:
+        """How much free space a complete top-up would take."""
+        return sum(max(self._target_bytes(name) - self._sizes[name], 0) for name in NAMES)
+
     def log_bytes(self, *, from_snapshot: bool) -> int:
         """Return how much is held for the log, with or without the space for the snapshot."""
         return sum(self._sizes[name] for name in _SEGMENT_NAMES) + (self._sizes[RESERVE_NAME] if from_snapshot else 0)
@@ -215,11 +244,28 @@ class Reserve:
         """
         with self._lock, _lending:
             self._wanted = self._compute_wanted()
+            for name, size_bytes in self._essentials().items():
+                if self._sizes[name] < size_bytes:
+                    _has_resources_for(partial(self._top_up, name, size_bytes))
             successes = [_has_resources_for(partial(self._top_up, name)) for name in NAMES]
             successes.append(_has_resources_for(self.inodes.top_up))
             return all(successes) or self.is_whole
 
-    def _top_up(self, name: str) -> None:
+    def _essentials(self) -> dict[str, int]:
+        """Return what gets free space first.
+
+        A busy log takes every segment that it is offered. If it got the space that the next snapshot needs, nothing
+        could free the log again.
+        """
+        largest_segment = max(_SEGMENT_NAMES, key=self._sizes.__getitem__)
+        return {
+            SMALL_NAME: self._wanted[SMALL_NAME],
+            _INODE_NAME: self._wanted[_INODE_NAME],
+            largest_segment: self.segment_bytes // 2,
+            RESERVE_NAME: self._snapshot_bytes,
+        }
+
+    def _top_up(self, name: str, limit_bytes: int = sys.maxsize) -> None:
         if not self._wanted[name]:
             return
         filesystem = self._filesystem
@@ -229,24 +275,24 @@ class Reserve:
             self._sizes[name] = 0
             handle = filesystem.open(self._directory / name, OpenMode.CREATE)
         try:
+            if filesystem.size(handle) > self._sizes[name]:  # The file is from an earlier run.
+                _fill_holes(filesystem, handle)
             if filesystem.size(handle) < self._wanted[name]:
-                _grow(filesystem, handle, self._target_bytes(name))
+                _grow(filesystem, handle, min(self._target_bytes(name), limit_bytes))
         finally:
             self._sizes[name] = filesystem.size(handle)
             filesystem.close(handle)
 
-    def replace_deleted(self, names: Collection[str]) -> None:
-        """Recreate the files that a listing of the directory lacks, before uploads take their space. Raises OSError.
-
-        An outdated listing only causes a needless top-up.
-        """
+    def is_among(self, names: Collection[str]) -> bool:
+        """Return whether a listing of the directory has all files. An outdated one only causes a needless `repair`."""
         with self._lock:
-            has_space = all(name in names for name in NAMES if self._sizes[name])
-            has_inodes = self.inodes.are_among(names)
-            if not has_inodes:
-                self.inodes.forget()
-            if not (has_space and has_inodes):
-                self.top_up()
+            return all(name in names for name in NAMES if self._sizes[name]) and self.inodes.are_among(names)
+
+    def repair(self) -> None:
+        """Replace what somebody has deleted or truncated, before uploads take that space. Raises OSError."""
+        with self._lock:
+            self.inodes.forget()
+            self.top_up()
 
     def has_room_beside(self) -> bool:
         """Return whether `RESERVE_BYTES` are free, by taking them for a moment. Raises OSError."""
@@ -257,7 +303,7 @@ class Reserve:
                     size_bytes = filesystem.size(handle)
                     try:
                         if RESERVE_BYTES:
-                            filesystem.take_space(handle, size_bytes + RESERVE_BYTES)
+                            filesystem.take_space(handle, size_bytes, size_bytes + RESERVE_BYTES)
                     finally:
                         filesystem.truncate(handle, size_bytes)
             except OSError as error:
@@ -363,12 +409,12 @@ class Reserve:
         return {smaller: 0, larger: self.segment_bytes // 2}
 
     def trim(self) -> None:
-        """Free what is no longer needed, now that a snapshot has shown the size of the state."""
+        """Free what is no longer needed, once the size of the state is known."""
         for name in NAMES:
             self._release(name, self._sizes[name], kept_bytes=self._target_bytes(name))
         with self._lock:
             self.inodes.trim()
-        if not self.holds_second:
+        if self.saved_snapshot_bytes:
             with self._lock, contextlib.suppress(OSError):
                 self._filesystem.unlink(self._directory / _SECOND_NAME)
 

@@ -55,6 +55,7 @@ from raftnode.storage.segments import (
     take_blank,
     write_blank,
 )
+from raftnode.storage.shortage import Shortage
 from statemachine.interface.events import EntryId, HardState, Stretch
 
 BIG_SAVE_BYTES = 128 * 1024
@@ -132,9 +133,8 @@ class SegmentedLog:
         self._is_reserve_short = False
         self._no_room_to_prepare = False
         self._no_room_to_save = False
+        self._no_room_for_snapshot = False
         self._failed_saves = 0
-        self.snapshot_lacks_room = False
-        """Whether the last snapshot didn't even fit into the reserve. Only deletes can help, so they get its space."""
         self._closed = False
         with contextlib.suppress(OSError):
             self._is_reserve_short = not self.reserve.top_up()
@@ -260,24 +260,33 @@ class SegmentedLog:
         with self._segments_lock:
             return sum(segment.size_bytes for segment in self._segments[1:-1])
 
-    @property
-    def disk_full(self) -> bool:
-        """Whether the reserve couldn't be topped up, or is even used up."""
-        return self._is_reserve_short or self._no_room_to_prepare or self._no_room_to_save
+    def shortage(self) -> Shortage:
+        """Return what the disk has run out of, apart from the space for attachments."""
+        if self._no_room_to_save:
+            return Shortage.LOG
+        if not (self._is_reserve_short or self._no_room_to_prepare):
+            return Shortage.FREE_SPACE if self._no_room_for_snapshot else Shortage.NONE
+        if self._no_room_for_snapshot:
+            return Shortage.SNAPSHOT
+        return Shortage.RESERVE if self.reserve.allowance_left_bytes > 0 else Shortage.ALLOWANCE
+
+    def set_snapshot_lacks_room(self, lacks_room: bool) -> None:
+        """Note whether the last snapshot didn't fit. Only deletes can help then, so the log may use its space."""
+        self._no_room_for_snapshot = lacks_room
 
     @property
-    def is_stuck(self) -> bool:
-        """Whether the last save found the disk full."""
-        return self._no_room_to_save
+    def _is_using_reserve(self) -> bool:
+        return self.shortage() >= Shortage.RESERVE
 
     @property
     def has_room_for_deletes(self) -> bool:
         """Whether the log can take a few more entries, and still has room for elections then."""
-        room_bytes = self._prepared_bytes + self.reserve.log_bytes(from_snapshot=self.snapshot_lacks_room)
+        room_bytes = self.prepared_bytes + self.reserve.log_bytes(from_snapshot=self._no_room_for_snapshot)
         return room_bytes >= reserve.RESERVE_BYTES // 4 and not self._no_room_to_save
 
     @property
-    def _prepared_bytes(self) -> int:
+    def prepared_bytes(self) -> int:
+        """The unused space in the newest segment and the next one."""
         position = self._position
         blank = self._blank
         return max(position.capacity_bytes - position.offset, 0) + (0 if blank is None else blank.size_bytes)
@@ -323,7 +332,7 @@ class SegmentedLog:
             with self._prepare_lock:  # Preparing a segment has taken space too, if it is in progress.
                 self._no_room_to_prepare = True
                 self._failed_saves += 1
-                can_wait = bool(stretches) and self._failed_saves <= _PATIENT_SAVES and not self.snapshot_lacks_room
+                can_wait = bool(stretches) and self._failed_saves <= _PATIENT_SAVES and not self._no_room_for_snapshot
                 self._write_with_reserve(body, from_snapshot=not can_wait)
         self._no_room_to_save = False
         self._failed_saves = 0
@@ -417,7 +426,7 @@ class SegmentedLog:
         if self._blank is None:
             with self._preparing():
                 self._blank = take_blank(self._filesystem, self._directory, self.reserve)
-        may_fit = body.frame_bytes <= self._prepared_bytes + self.reserve.log_bytes(from_snapshot=from_snapshot)
+        may_fit = body.frame_bytes <= self.prepared_bytes + self.reserve.log_bytes(from_snapshot=from_snapshot)
         while True:
             try:
                 self._write(body)
@@ -497,7 +506,7 @@ class SegmentedLog:
     def prepare_next(self) -> None:
         """Prepare the file for the next segment. Return at once if that is done, or being done in another thread.
 
-        If the disk is full, set ``disk_full`` instead of raising an error. Raises DiskFailed.
+        If the disk is full, note the `shortage` instead of raising an error. Raises DiskFailed.
         """
         if not self._prepare_lock.acquire(blocking=False):
             return
@@ -544,7 +553,7 @@ class SegmentedLog:
                 raise self._health.failed("preparing a segment in", self._directory, error) from error
 
     def top_up_reserve(self) -> None:
-        """Take the space that the reserve lacks, and set ``disk_full`` accordingly. Raises DiskFailed."""
+        """Take the space that the reserve lacks, and update the `shortage`. Raises DiskFailed."""
         with self._prepare_lock:
             self._health.require()
             if not self._closed:
@@ -608,7 +617,7 @@ class SegmentedLog:
             except DiskFull:
                 self._no_room_to_save = False  # No save waits for room.
                 return False
-            if self.disk_full:
+            if self._is_using_reserve:
                 self._free_unused_end(retired)
                 self._top_up_reserve()
         return True
@@ -641,7 +650,7 @@ class SegmentedLog:
         # Oldest first: then a crash leaves no gap, or one that recovery knows to be harmless.
         for segment in removable:
             with self._health.critical("removing", segment.path), contextlib.suppress(FileNotFoundError):
-                if self.disk_full:
+                if self._is_using_reserve:
                     self.reserve.absorb(segment.path)
                 else:
                     self._spares.keep(segment.path)
@@ -661,7 +670,9 @@ class SegmentedLog:
             blank, self._blank = self._blank, None
             position = self._position
             try:
-                if self._health.failure is None and self.disk_full:  # Others would take any space that is freed.
+                if (
+                    self._health.failure is None and self._is_using_reserve
+                ):  # Others would take any space that is freed.
                     if blank is not None:
                         self._filesystem.close(blank.handle)
                         self.reserve.absorb(blank.path)
@@ -688,7 +699,7 @@ def _write_again(filesystem: FileSystem, directory: Path, handle: int, frame: by
     except OSError as error:
         if error.errno not in FULL_ERRORS:
             raise
-        reserve.remove_reserve(filesystem, directory)
+        reserve.free_reserve(filesystem, directory)
         write_all(filesystem, handle, [frame], offset, flush=True)
 
 

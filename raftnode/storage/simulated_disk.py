@@ -41,7 +41,7 @@ APPEND_BLOCK_BYTES = 512
 """Appends are padded to a multiple of this. That is less than on a real disk, to leave more old data in place."""
 
 RANDOM_BYTES = 4096
-NOMINAL_BYTES = 128 << 20
+NOMINAL_BYTES = 16 << 20
 """The capacity that a disk without a limit reports. Faults set a limit later, and the slack that the reserve holds on a
 larger disk would absorb most of them."""
 
@@ -413,10 +413,12 @@ class SimulatedDisk:
         """See FileSystem."""
         return NOMINAL_BYTES if self.space_bytes is None else self.space_bytes
 
-    def take_space(self, handle: int, size_bytes: int) -> None:
+    def take_space(self, handle: int, start: int, size_bytes: int) -> None:
         """See FileSystem. The space survives a power cut, since a real journal commits it within seconds."""
         _, file = self._opened(handle)
-        start = len(file.visible)
+        start = max(start, len(file.visible))  # Simulated files have no holes.
+        if start >= size_bytes:
+            return
         try:
             write_all(self, handle, [bytes(size_bytes - start)], start, flush=False)
         finally:

@@ -49,6 +49,7 @@ from raftnode.storage.read_back import Damage, WrittenFile, WrittenSnapshot
 from raftnode.storage.recovery import Recovered, recover
 from raftnode.storage.reserve import Reserve
 from raftnode.storage.segmented_log import SegmentedLog
+from raftnode.storage.shortage import Shortage
 from raftnode.storage.snapshots import SnapshotStore
 from statemachine.interface.events import HardState, Stretch
 
@@ -132,6 +133,7 @@ class Storage:
             snapshots.reserve = log.reserve
             snapshots.remove_old()  # A power failure can bring them back.
             if recovered.snapshot is not None:  # Take back the space of an unfinished snapshot before others do.
+                log.reserve.saved_snapshot_bytes = recovered.snapshot.size_bytes
                 log.reserve.expect_snapshot(recovered.snapshot.size_bytes)
                 log.top_up_reserve()
         except OSError as error:
@@ -149,15 +151,16 @@ class Storage:
         """Whether it is time to call prepare_next. Stays true while the disk is full: try again later."""
         return self._log.needs_next
 
-    @property
-    def disk_full(self) -> bool:
-        """Whether only the reserve is left: it couldn't be topped up, or something didn't fit beside it."""
-        return self._log.disk_full or self.attachments_lack_room or self._log.snapshot_lacks_room
+    def shortage(self) -> Shortage:
+        """Return what the disk has run out of."""
+        shortage = self._log.shortage()
+        if not shortage and self.attachments_lack_room:
+            return Shortage.FREE_SPACE
+        return shortage
 
-    @property
-    def is_using_reserve(self) -> bool:
-        """Whether the reserve needs whatever becomes free, so that nothing else should be written."""
-        return self._log.disk_full
+    def set_snapshot_lacks_room(self, lacks_room: bool) -> None:
+        """Note whether the last snapshot didn't even fit into the reserve."""
+        self._log.set_snapshot_lacks_room(lacks_room)
 
     @property
     def has_room_for_deletes(self) -> bool:
@@ -165,23 +168,14 @@ class Storage:
         return self._log.has_room_for_deletes
 
     @property
-    def snapshot_lacks_room(self) -> bool:
-        """Whether the last snapshot didn't even fit into the reserve."""
-        return self._log.snapshot_lacks_room
-
-    @snapshot_lacks_room.setter
-    def snapshot_lacks_room(self, lacks_room: bool) -> None:
-        self._log.snapshot_lacks_room = lacks_room
-
-    @property
-    def is_stuck(self) -> bool:
-        """Whether the last save failed because even that reserve is used up."""
-        return self._log.is_stuck
-
-    @property
     def log_bytes(self) -> int:
         """The size of the log."""
         return self._log.size_bytes
+
+    @property
+    def prepared_log_bytes(self) -> int:
+        """The space that the log has taken and not yet used."""
+        return self._log.prepared_bytes
 
     @property
     def last_segment_bytes(self) -> int:
@@ -254,7 +248,8 @@ class Storage:
         with contextlib.suppress(OSError):  # The process may lack resources.
             names = set(self.filesystem.list_directory(self.directory))
             missing = [path for path in paths if path.name not in names]
-            self.reserve.replace_deleted(names)
+            if not self.reserve.is_among(names):
+                self.reserve.repair()
         return missing
 
     def _missing(self, paths: Collection[Path]) -> list[Path]:
@@ -285,12 +280,12 @@ class Storage:
     def prepare_next(self) -> None:
         """Prepare the next segment of the log. Call this in a worker thread; saves can go on.
 
-        If the disk is full, set ``disk_full`` instead of raising an error. Raises DiskFailed.
+        If the disk is full, note the `shortage` instead of raising an error. Raises DiskFailed.
         """
         self._log.prepare_next()
 
     def top_up_reserve(self) -> None:
-        """Take the space that the reserve lacks, and update ``disk_full``. Call this in a thread. Raises DiskFailed."""
+        """Take what the reserve lacks, and update the `shortage`. Call this in a thread. Raises DiskFailed."""
         self._log.top_up_reserve()
 
     def has_free_space(self) -> bool:

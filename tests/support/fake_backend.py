@@ -11,7 +11,6 @@ from fileserver.model.blobs import Extent
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.versions import SUPPORTED_VERSION
-from fileserver.server.backend.snapshot_sizes import NEW_CLIENTS_BYTES
 from fileserver.server.frontends.client_loop import NewConversation
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.service.access import AccessControl, AuditLog
@@ -48,6 +47,7 @@ class ManualBackend:
         """With a list here, blobs and their callbacks wait in it."""
         self.administered: list[AdminRequest] = []
         self.refused: Error | None = None
+        self.allowance_bytes = 1 << 40
         self.status_calls = 0
 
     def submit(self, batch: ChangeBatch) -> None:
@@ -100,8 +100,8 @@ class ManualBackend:
     def refusal(self) -> Error | None:
         return self.refused
 
-    def has_room_for_clients(self) -> bool:
-        return self.store.clients.size_bytes < NEW_CLIENTS_BYTES
+    def allowance_left_bytes(self) -> int:
+        return self.allowance_bytes
 
     def upgrade_needed(self, proposal: Proposal) -> Error | None:
         version = self.store.cluster_version

@@ -54,6 +54,7 @@ _MEANINGFUL_HEADERS: Final = frozenset(
         *("expires-in", "file-mode", "keep-attributes", "content-encoding"),
     )
 )
+_FULL_DISK: Final = (Reason.DISK_FULL, Reason.ALLOWANCE_USED_UP)
 _TEMPORARY: Final = (HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
 
 
@@ -116,7 +117,7 @@ async def _attempt(handling: Awaitable[Response], request: Request, upstream: Ke
         raise
     except (Problem, ClientError) as error:
         problem = problems.problem_for(error)
-        if isinstance(error, ClientError) and error.reason is Reason.DISK_FULL and not upstream.has_receipt:
+        if isinstance(error, ClientError) and error.reason in _FULL_DISK and not upstream.has_receipt:
             await upstream.find_receipt()
         if upstream.has_receipt or problem.status in _TEMPORARY:
             raise

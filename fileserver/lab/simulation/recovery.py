@@ -158,7 +158,7 @@ class _Recovery:
     def _room_us(self) -> int:
         """Return how long a server may wait that had no room for a snapshot, before it makes or asks for it again."""
         running = [server for server in self._servers if server.up]
-        may_wait = any(it.node.raft.incoming is not None or it.storage.snapshot_lacks_room for it in running)
+        may_wait = any(it.node.raft.incoming is not None or it.storage.shortage() for it in running)
         return NO_ROOM_PAUSE_US if may_wait else 0
 
     def _entries_us(self) -> int:

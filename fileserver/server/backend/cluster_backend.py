@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Final, assert_never
 
 from fileserver.config import ClusterConfig, ConfigError
@@ -27,7 +28,6 @@ from fileserver.server.backend.pending_blobs import PendingBlobs
 from fileserver.server.backend.pending_changes import PendingChanges
 from fileserver.server.backend.pending_queries import PendingQueries
 from fileserver.server.backend.request_clock import RequestClock
-from fileserver.server.backend.snapshot_sizes import SnapshotSizes
 from fileserver.server.backend.status import status_of
 from fileserver.server.backend.unavailability import redirect_to_leader, upgrade_needed
 from fileserver.server.blobs.blob_store import BlobStore
@@ -37,6 +37,8 @@ from fileserver.server.resources.disk_usage import DiskUsage
 from fileserver.server.resources.growth_watch import GrowthWatch
 from fileserver.server.resources.memory_watch import MemoryWatch
 from fileserver.server.resources.sealing import sealing_begins_bytes
+from fileserver.server.resources.store_totals import read_totals
+from fileserver.server.service import kept_deletes
 from fileserver.server.service.accounting.answer_times import AnswerTimes
 from fileserver.server.service.backend import ClockCallback
 from fileserver.server.service.batches import Barrier, ChangeBatch, QueryBatch
@@ -112,9 +114,9 @@ class ClusterBackend:
         self._queries: Final = PendingQueries(node, store, self._clock, self.answer_times)
         self._next_check_bytes = 0
         self._clock_waiters: Final = ClockWaiters()
-        self._sizes: Final = SnapshotSizes(store, blobs, node, sealing_begins_bytes(node, blobs.options.memory_bytes))
         node.count_changes_with(store.count_changes)
-        node.measure_state_with(self._sizes.measure, self._sizes.has_changed_much)
+        unsealed_bytes_max = sealing_begins_bytes(node, blobs.options.memory_bytes)
+        node.measure_state_with(partial(read_totals, store, blobs.writer, unsealed_bytes_max))
 
     # For the owner
 
@@ -284,9 +286,15 @@ class ClusterBackend:
         memory_full = NotApplied(Reason.MEMORY_FULL_ELSEWHERE) if node.disk_space.refuses_growth else None
         return self._redirect() or self._clock.unavailable or self.memory.refusal or memory_full
 
-    def has_room_for_clients(self) -> bool:
+    def allowance_left_bytes(self) -> int:
         """See Backend."""
-        return self._sizes.has_room_for_clients()
+        disk_space = self._node.disk_space
+        if disk_space.refuses_changes or disk_space.is_full:
+            return disk_space.allowance_left_bytes
+        if self.disk.has_room(2 * kept_deletes.KEPT_BYTES_MAX):
+            return kept_deletes.KEPT_BYTES_MAX
+        free_bytes = self.disk.free_bytes or 0
+        return disk_space.allowance_left_bytes + free_bytes // 2  # It takes the space in two snapshots.
 
     def _refusal_on_full_disks(self) -> Error:
         """Return `DISK_FULL` only if deletes can be executed, since the service lets those pass."""

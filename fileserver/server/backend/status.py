@@ -31,6 +31,7 @@ from fileserver.store.store import Store
 from raftnode.histogram import Histogram
 from raftnode.node.node import Node
 from raftnode.node.peer_status import PeerStatus
+from raftnode.storage.shortage import Shortage
 from statemachine.raft import Raft
 from statemachine.roles.role import Role
 
@@ -56,6 +57,7 @@ def status_of(
     if failure is None and (error := _failure(node, store, blobs)):
         failure = error.message
     servers = _status_of_members(node, config, protection_of)
+    reserve = node.disk_space.usage()
     return ServerStatus(
         id=raft.server_id,
         cluster=config.cluster,
@@ -83,6 +85,7 @@ def status_of(
         disk_full=node.disk_space.is_full,
         read_only=node.refuses_changes,
         refuses_deletes=node.disk_space.refuses_deletes,
+        allowance_used_up=node.refuses_changes and node.disk_space.allowance_left_bytes <= 0,
         memory_full=memory.refusal is not None,
         failure=failure,
         users=len(store.users.by_name),
@@ -114,6 +117,9 @@ def status_of(
             kept_bytes=store.kept.charged_bytes,
             upload_bytes=store.multipart.content_bytes + sum(staged.size for staged in store.stagings.staged()),
             log_bytes=node.log_bytes,
+            snapshot_bytes=reserve.snapshot_bytes,
+            reserve_bytes=reserve.held_bytes,
+            missing_reserve_bytes=reserve.missing_bytes if node.disk_space.shortage() >= Shortage.ALLOWANCE else 0,
             **_protected_space(store, is_disk_full=node.disk_space.is_full).json,
         ),
         content=ContentStatus(

@@ -37,6 +37,7 @@ from raftnode.disk_tasks.disk_timer import DiskTimer
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Say
 from raftnode.storage.errors import DiskFull
+from raftnode.storage.shortage import Shortage
 
 RETRY_US: Final = 250_000
 _WRITTEN_AT_ONCE: Final = 64
@@ -243,13 +244,13 @@ class BlobWriter:
 
     async def _write_unsaved(self) -> bool:
         """Write a batch, and return whether that has worked."""
-        disk_space = self._node.disk_space
-        uses_reserve = bool(self._sealed) and (self.disk_full is not None or disk_space.is_using_reserve)
+        is_reserve_short = self._node.disk_space.shortage() >= Shortage.RESERVE
+        uses_reserve = bool(self._sealed) and (self.disk_full is not None or is_reserve_short)
         batch = self._next_batch(self._sealed if uses_reserve else self._waiting_ids())
         outcomes: list[str] = []
         disk_full = None
         try:
-            if batch and disk_space.is_using_reserve and not uses_reserve:
+            if batch and is_reserve_short and not uses_reserve:
                 disk_full = DiskFull("the rest of the disk is reserved for the log and the next snapshot")
             elif batch:
                 write = self._write_with_reserve if uses_reserve else self._directory.write
@@ -365,4 +366,4 @@ class BlobWriter:
 
     def _is_saved(self, index: int) -> bool:
         """Return whether the log is saved up to a committed entry, or can't be until there is more room."""
-        return self._node.raft.persisted_index >= index or self._node.disk_space.is_stuck
+        return self._node.raft.persisted_index >= index or self._node.disk_space.shortage() == Shortage.LOG

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
-from raftnode.storage import reserve, reserved_inodes
 from raftnode.storage.errors import FULL_ERRORS, DiskFull
+from raftnode.storage.filesystem import OsFileSystem
+from raftnode.storage.reserve import free_reserve
 
 _Result = TypeVar("_Result")
 
@@ -27,12 +26,5 @@ def retry_without_reserve(directory: Path, step: Callable[[], _Result]) -> _Resu
     except OSError as error:
         if error.errno not in FULL_ERRORS:
             raise
-    paths = [directory / name for name in reserve.NAMES]
-    paths += directory.glob(f"{reserved_inodes.PREFIX}*")
-    for path in paths:
-        with suppress(OSError):
-            # XFS frees a deleted file's blocks only in the background, so truncate it first.
-            os.close(os.open(path, os.O_WRONLY | os.O_TRUNC | os.O_NOFOLLOW))
-        with suppress(OSError):
-            path.unlink()
+    free_reserve(OsFileSystem(), directory)
     return step()

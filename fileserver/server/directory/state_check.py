@@ -103,5 +103,5 @@ def scrub(directory: Path) -> list[Damage]:
 def scrub_with_reserve(storage: Storage) -> list[Damage]:
     """Do what `scrub` does, and refill a reserve that somebody has truncated, which no listing shows."""
     with suppress(OSError):  # Writing the log reports a failing disk.
-        storage.reserve.top_up()
+        storage.reserve.repair()
     return scrub(storage.directory)

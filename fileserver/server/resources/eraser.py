@@ -41,7 +41,8 @@ class Eraser:
         while True:
             await self._runtime.sleep(LOOK_US)
             # On a full disk, the log needs what room is left, and the reclaimer makes more.
-            if self._store.purges.due_count(self._node.clock.now_us()) > self._erased and not self._storage.disk_full:
+            is_due = self._store.purges.due_count(self._node.clock.now_us()) > self._erased
+            if is_due and not self._storage.shortage():
                 await self._erase()
 
     @property
@@ -59,7 +60,7 @@ class Eraser:
         while not await self._node.retire_log():
             await self._runtime.sleep(PAUSE_US_MIN)
         while self._erased < count:
-            spent_us = 0 if self._storage.disk_full else sum([await self._snapshot() for _ in range(SNAPSHOTS)])
+            spent_us = 0 if self._storage.shortage() else sum([await self._snapshot() for _ in range(SNAPSHOTS)])
             await self._runtime.sleep(LOOK_US)  # The log is shortened just after a snapshot.
             if await self._runtime.run_blocking(self._storage.has_erased, index):
                 await self._note(count)
@@ -74,7 +75,7 @@ class Eraser:
         self._node.request_snapshot()
         while (latest := self._node.raft.snapshot) is None or latest.last_included_index < index:
             await self._runtime.sleep(POLL_US)
-            if not self._storage.disk_full:
+            if not self._storage.shortage():
                 spent_us += POLL_US
             if not spent_us % PAUSE_US_MIN:  # The request may have found no room, or another snapshot being installed.
                 self._node.request_snapshot()

@@ -81,8 +81,8 @@ class Backend(Protocol):
     def refusal(self) -> Error | None:
         """Return why no change can be accepted now, if so: for example overload, or a full disk."""
 
-    def has_room_for_clients(self) -> bool:
-        """Return whether full disks have space reserved for further clients and idempotency keys."""
+    def allowance_left_bytes(self) -> int:
+        """Return how much the store may grow by changes that add no content, if disks are full or nearly so."""
 
     def upgrade_needed(self, proposal: Proposal, /) -> Error | None:
         """Return an error if a proposal needs a higher cluster version than the one in use."""

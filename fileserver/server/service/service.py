@@ -57,6 +57,7 @@ from fileserver.model.files import SHORT_NAME_BYTES_MAX
 from fileserver.model.queries import GetStatus, Query, SignIn
 from fileserver.model.users import ANONYMOUS, OPERATOR
 from fileserver.model.versions import PREVIOUS_VERSION
+from fileserver.server.service import kept_deletes
 from fileserver.server.service.access import AccessControl, is_operator
 from fileserver.server.service.accounting.activity import Activity
 from fileserver.server.service.accounting.slow_turns import SUSPECT_US, SlowTurns
@@ -65,7 +66,7 @@ from fileserver.server.service.batches import Barrier, ChangeBatch, QueryBatch
 from fileserver.server.service.caller import Caller
 from fileserver.server.service.counters import LOADING, awaits_loading
 from fileserver.server.service.metadata import metadata_bytes_in
-from fileserver.server.service.new_clients import FULL_DISK_BURST, FULL_DISK_PER_SECOND, NewClients
+from fileserver.server.service.new_clients import NewClients
 from fileserver.server.service.queries.links import LinkSigner
 from fileserver.server.service.queries.reader import Admit, Reader
 from fileserver.server.service.queries.streams import Streams
@@ -85,6 +86,7 @@ from fileserver.store.commands.shortcut import client_key
 
 _T = TypeVar("_T")
 _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
+_ALLOWANCE_USED_UP: Final = NotApplied(Reason.ALLOWANCE_USED_UP)
 _TOO_MANY_KEYS: Final = Busy(Reason.TOO_MANY_KEYS)
 _BY_PREFIX: Final = (RenameAll, DeleteAll)
 _SETTINGS: Final = (SetRule, LockRule, SetObjectLock, Unlock, SetLifecycle, SetBucket)
@@ -152,9 +154,12 @@ class Service:
         self.recent_commands: Final = frozenset(
             kind
             for kind, declaration in DECLARATIONS.items()
-            if declaration.since > PREVIOUS_VERSION or kind is AddToCounter
+            if declaration.since > PREVIOUS_VERSION or kind in (AddToCounter, DeleteAll)
         )
-        """The commands that always have to pass `refusal`: the cluster version may be too low, or a counter on disk."""
+        """The commands that always have to pass `refusal`.
+
+        The cluster version may be too low, a counter may be on disk, or a folder may not fit into the kept versions.
+        """
         self.relay: Callable[..., None] | None = None
         """Takes a caller, its request to relay, and a function for the reply. None without other servers."""
         self._backend: Final = backend
@@ -173,7 +178,6 @@ class Service:
         self._other_queries: dict[Barrier, QueryBatch] = {}
         self._refusal: Error | None = None
         self._new_clients: Final = NewClients()
-        self._clients_on_full_disks: Final = NewClients(FULL_DISK_BURST, FULL_DISK_PER_SECOND)
         self._keys_bytes_max: Final = keys_bytes_max
         self._rations_keys = False
         self._seen_version = self.store.version
@@ -235,7 +239,6 @@ class Service:
         self.access.answer_failed_sign_ins()
         self.activity.tick()
         self._new_clients.tick()
-        self._clients_on_full_disks.tick()
         self._rations_keys = self.store.clients.estimate_bytes(self.clock_us()) >= self._keys_bytes_max
         self.access.counts.forget_others(self.store.users.by_name)
 
@@ -255,6 +258,8 @@ class Service:
                 return LOADING
         refusal = self._refusal
         if refusal is None:
+            if any(type(each) is DeleteAll for each in proposal.commands) and self._keeps_too_much(caller, proposal):
+                return _ALLOWANCE_USED_UP
             return self._key_refusal(caller, proposal) if self._rations_keys else None
         if isinstance(refusal, NotApplied) and self._is_repetition(caller, proposal):
             # The change was applied, so "not applied" would be wrong.
@@ -270,21 +275,32 @@ class Service:
             needs_disk = not declarations or any(each.needs_disk for each in declarations)
             if needs_disk and not self._is_repetition(caller, proposal):
                 return NotApplied(Reason.DISK_FULL)
-            return refusal if isinstance(refusal, Busy) else self._client_refusal_on_full_disks(caller, proposal)
+            return refusal if isinstance(refusal, Busy) else self._allowance_refusal(caller, proposal)
         return refusal
 
-    def _client_refusal_on_full_disks(self, caller: Caller, proposal: Proposal) -> Busy | None:
-        """Ration new clients and idempotency keys once they have used up their part of the disks' reserve."""
-        if self._backend.has_room_for_clients() or not self._adds_client(caller, proposal):
+    def _allowance_refusal(self, caller: Caller, proposal: Proposal) -> NotApplied | None:
+        """Return an error if a proposal that adds no content would enlarge the store by more than full disks allow."""
+        if self._keeps_too_much(caller, proposal):
+            return _ALLOWANCE_USED_UP
+        has_allowance = self._backend.allowance_left_bytes() > 0
+        if has_allowance or not self._adds_client(caller, proposal) or self._deletes_file(caller, proposal):
             return None
-        if self._deletes_file(caller, proposal):  # The reserve covers the deletion of every file.
-            return None
-        if type(proposal.once) is KeyedId and [*map(type, proposal.commands)] == [CheckLease]:
+        is_keyed = type(proposal.once) is KeyedId
+        if is_keyed and [*map(type, proposal.commands)] == [CheckLease]:
             return None  # The gateway looks for a receipt with a check that always fails, and so leaves none.
-        # Without users, the admin who cleans up has the same name as the client that floods the cluster.
         cleans_up = any(isinstance(each, DeleteAll) or DECLARATIONS[type(each)].event for each in proposal.commands)
-        is_admitted = self._clients_on_full_disks.admit((self.access.user_of(caller), cleans_up))
-        return None if is_admitted else Busy(Reason.DISK_FULL)
+        if is_keyed and not cleans_up:
+            return _ALLOWANCE_USED_UP
+        # Programs number their renewals and purges, so some new clients have to pass, as they do while memory is short.
+        # Without users, the admin who cleans up has the same name as a client that floods the cluster.
+        is_admitted = self._new_clients.admit((self.access.user_of(caller), cleans_up))
+        return None if is_admitted else _ALLOWANCE_USED_UP
+
+    def _keeps_too_much(self, caller: Caller, proposal: Proposal) -> bool:
+        """Return whether the versions that a proposal's deletes would keep don't fit on the disks."""
+        if not self.store.kept.rules.by_prefix or self._is_repetition(caller, proposal):
+            return False
+        return kept_deletes.outgrows(self.store, proposal.commands, self._backend.allowance_left_bytes())
 
     def _adds_client(self, caller: Caller, proposal: Proposal) -> bool:
         """Return whether a proposal has a new idempotency key, or the first number of a client."""

@@ -187,6 +187,8 @@ def test_a_later_release_may_know_more() -> None:
         ({"space": {"kept_bytes": 100 << 20}}, "Delete files"),
         ({"space": {"history_bytes": 40 << 20, "log_bytes": 40 << 20}}, "Delete files"),
         ({"content": {"disk_bytes": 100 << 20}}, "Delete files"),
+        ({"bytes": 10 << 20, "space": {"reserve_bytes": 260 << 20}}, "Delete files"),
+        ({"space": {"snapshot_bytes": 60 << 20, "reserve_bytes": 90 << 20}}, "Delete files"),
     ],
 )
 def test_the_advice_depends_on_what_fills_the_disk(facts: dict[str, Any], advice: str, is_full: bool) -> None:
@@ -199,6 +201,16 @@ def test_deleting_is_not_advised_once_deletes_fail() -> None:
     read_only, full = problems_of(ServerStatus.parse(HEALTHY | facts))
     assert read_only.advice.startswith("Even deletes and lock renewals fail.")
     assert full.advice.startswith("Enlarge that disk")
+
+
+@pytest.mark.parametrize("kept_versions", [0, 5])
+def test_a_used_up_allowance_says_what_to_purge_or_free(kept_versions: int) -> None:
+    space = {"missing_reserve_bytes": 100 << 20, "kept_versions": kept_versions}
+    facts = {"read_only": True, "disk_full": True, "allowance_used_up": True, "space": space}
+    read_only, full = problems_of(ServerStatus.parse(HEALTHY | facts))
+    assert "deletes under a retention rule and new idempotency keys fail" in read_only.advice
+    assert "once 132 MiB are free" in full.advice
+    assert ("bin/fs purge" in full.advice) == bool(kept_versions)
 
 
 def test_a_disk_full_of_protected_versions_names_the_way_out() -> None:

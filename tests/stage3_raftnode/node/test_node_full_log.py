@@ -66,7 +66,7 @@ async def test_a_power_cut_while_the_log_is_replaced_loses_nothing(steps: int) -
         server = await cluster.wait_leader()
         await server.append(b"early")
         take_the_rest(cluster)
-        while not server.storage.disk_full:
+        while not server.storage.shortage():
             assert await renew(server)
         await server.append(b"late")
         done = 0
@@ -79,7 +79,7 @@ async def test_a_power_cut_while_the_log_is_replaced_loses_nothing(steps: int) -
             return function(*arguments)
 
         server.runtime.run_blocking = run_some
-        await cluster.until(lambda: done > steps or not server.storage.disk_full)
+        await cluster.until(lambda: done > steps or not server.storage.shortage())
         await server.cut_power()
         await server.start()
         await cluster.settle(b"early", b"late")
@@ -126,3 +126,35 @@ async def test_a_server_that_was_full_before_it_had_a_reserve_leaves_room_for_el
         await cluster.settle(item)
         server.disk.space_bytes = None
         await cluster.until(lambda: not server.node.refuses_changes)
+
+
+@pytest.mark.slow
+async def test_a_snapshot_that_does_not_fit_is_retried_when_there_is_more_space() -> None:
+    async with open_cluster(1) as cluster:
+        server = await cluster.wait_leader()
+        item = Random(0).randbytes(4 * RESERVE_BYTES)
+        await server.append(item)
+        await trio.sleep(1)
+        await server.kill()
+        server.disk.lose(server.directory / "reserve-second")
+        del server.disk.content(server.directory / reserve.RESERVE_NAME)[RESERVE_BYTES:]
+        server.disk.space_bytes = server.disk.used_bytes()
+        await server.start()
+        await cluster.until(lambda: server.has_said("no room for a snapshot"))
+        await trio.sleep(60)
+        assert count_attempts(server) <= 2
+        server.disk.space_bytes += server.node.disk_space.usage().missing_bytes
+        await trio.sleep(2)
+        assert server.has_said("snapshot made")
+        await cluster.settle(item)
+
+
+async def test_a_start_frees_the_surplus_of_an_earlier_run() -> None:
+    async with open_cluster(1) as cluster:
+        server = await cluster.wait_leader()
+        await server.append(b"kept")
+        await server.kill()
+        path = server.directory / reserve.RESERVE_NAME
+        server.disk.content(path).extend(bytes(100 * RESERVE_BYTES))
+        await server.start()
+        await cluster.until(lambda: len(server.disk.content(path)) < 10 * RESERVE_BYTES)

@@ -49,7 +49,7 @@ def test_a_full_btrfs_takes_votes(btrfs: Path) -> None:
         fill(btrfs)
         for term in range(1, 100):
             storage.save(HardState(term, 1), [])
-        assert not storage.disk_full, "there was room in the prepared segment"
+        assert not storage.shortage(), "there was room in the prepared segment"
     fill(btrfs)
     with opened(system, directory) as (storage, recovered):
         assert recovered.hard_state == HardState(99, 1)

@@ -13,6 +13,7 @@ from raftnode.storage import reserve
 from raftnode.storage.errors import DiskFailed, DiskFull, DiskHealth
 from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.log_format import StorageIdentity
+from raftnode.storage.shortage import Shortage
 from raftnode.storage.simulated_disk import Call, SimulatedDisk, Survival
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState
@@ -38,7 +39,11 @@ def fill_segment(storage: Storage, first_index: int = 1) -> int:
 
 
 def flags(storage: Storage) -> tuple[bool, bool]:
-    return storage.disk_full, storage.needs_next
+    return bool(storage.shortage()), storage.needs_next
+
+
+def is_using_reserve(storage: Storage) -> bool:
+    return storage.shortage() >= Shortage.RESERVE
 
 
 def no_room(disk: SimulatedDisk, left_bytes: int = 0) -> None:
@@ -76,7 +81,7 @@ class TestDiskFull:
             patch.setattr(SimulatedDisk, "close", close_and_grow)
             storage.top_up_reserve()
             assert not storage.reserve.is_whole
-            assert not storage.disk_full
+            assert not storage.shortage()
 
     def test_a_busy_log_on_a_large_disk_rarely_tops_up_the_reserve(self) -> None:
         piece = bytes(100 << 10)
@@ -84,6 +89,7 @@ class TestDiskFull:
         disk = SimulatedDisk()
         disk.space_bytes = 100 << 30
         with opened(disk) as (storage, _):
+            storage.reserve.saved_snapshot_bytes = 1000
             for index in range(1, 201):
                 if storage.needs_next:
                     storage.prepare_next()
@@ -121,7 +127,7 @@ class TestDiskFull:
             no_room(disk)
             for index in range(67, 67 + 32):
                 storage.save(None, [stretch(index, 1, piece)])
-            assert not storage.is_using_reserve
+            assert not is_using_reserve(storage)
 
     def test_inodes_are_held_across_restarts_and_given_to_attachments(self, monkeypatch: pytest.MonkeyPatch) -> None:
         small_segments(monkeypatch, 1024)
@@ -145,6 +151,19 @@ class TestDiskFull:
                 assert count_files() == left
             assert not storage.reserve.release_for_attachment(1 << 20)
 
+    def test_the_next_snapshot_gets_free_space_before_further_segments(self) -> None:
+        disk = SimulatedDisk()
+        with opened(disk) as (storage, _):
+            for number in range(2):
+                assert storage.reserve.take_for_segment(DIRECTORY / f"segment-{number}")
+            assert storage.reserve.take_for_snapshot(DIRECTORY / "snapshot")
+            storage.reserve.saved_snapshot_bytes = 3 << 20
+            storage.reserve.expect_snapshot(3 << 20)
+            no_room(disk, (3 << 20) + (400 << 10))
+            storage.top_up_reserve()
+            assert len(disk.content(DIRECTORY / reserve.RESERVE_NAME)) >= 3 << 20
+            assert storage.has_room_for_deletes
+
     def test_half_of_the_reserve_outlasts_deletes_and_restarts(self, monkeypatch: pytest.MonkeyPatch) -> None:
         small_segments(monkeypatch, 1024)
         monkeypatch.setattr(reserve, "RESERVE_BYTES", 8192)
@@ -154,9 +173,9 @@ class TestDiskFull:
             no_room(disk)
             storage.save(None, [stretch(index, 1, bytes(1000))])
             storage.prepare_next()
-            assert (storage.is_using_reserve, storage.has_room_for_deletes) == (True, True)
+            assert (is_using_reserve(storage), storage.has_room_for_deletes) == (True, True)
         with opened(disk) as (storage, _):
-            assert (storage.is_using_reserve, storage.has_room_for_deletes) == (True, True)
+            assert (is_using_reserve(storage), storage.has_room_for_deletes) == (True, True)
             while storage.has_room_for_deletes:
                 index += 1
                 storage.save(None, [stretch(index, 1, bytes(100))])
@@ -164,7 +183,7 @@ class TestDiskFull:
                 storage.save(HardState(term, 1), [])
             disk.space_bytes = None
             storage.prepare_next()
-            assert (storage.is_using_reserve, storage.has_room_for_deletes) == (False, True)
+            assert (is_using_reserve(storage), storage.has_room_for_deletes) == (False, True)
 
     @pytest.mark.parametrize("left_bytes", [0, 1, 40, 100, 500])
     @pytest.mark.parametrize("prepared", [False, True])
@@ -183,7 +202,7 @@ class TestDiskFull:
         for _ in range(3):
             with pytest.raises(DiskFull):
                 storage.save(HardState(9, 9), [stretch(index, 9, bytes(5_000))])
-            assert storage.disk_full
+            assert storage.shortage()
         with pytest.raises(ValueError, match="can't follow"):
             storage.save(None, [stretch(index + 1, 9, b"gap")])
         assert disk.used_bytes() == used_bytes
@@ -195,7 +214,7 @@ class TestDiskFull:
         disk.space_bytes = None
         storage.save(HardState(2, 1), [stretch(index, 2, b"short")])
         storage.prepare_next()
-        assert not storage.disk_full
+        assert not storage.shortage()
         disk.process_killed()
         recovered = recover(disk)
         assert recovered.hard_state == HardState(2, 1)
@@ -241,7 +260,7 @@ class TestDiskFull:
             assert recovered.hard_state == HardState(term, 1)
         disk.space_bytes = None
         storage.prepare_next()
-        assert not storage.disk_full
+        assert not storage.shortage()
 
     def test_no_room_for_the_new_name_of_a_segment(self, monkeypatch: pytest.MonkeyPatch) -> None:
         small_segments(monkeypatch, 1024)

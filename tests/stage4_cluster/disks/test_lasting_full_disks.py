@@ -4,26 +4,29 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import socket
 import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TypeAlias
 
 import pytest
 import trio
 
-from fileserver.client import Client, ClientError
+from fileserver.client import Client, ClientError, NotAppliedError
 from fileserver.server.directory import state_files
 from tests.support.clusters import RARE_ELECTIONS, MakeCluster, Mount, ProcessCluster, eventually, noise, run_program
+from tests.support.disks.ext4 import mounted_ext4
 from tests.support.s3_clients import s3_client
 
 MIB = 1 << 20
 DISK_BYTES = 16 * MIB
 TURNOVERS = 10
 UPLOAD_BYTES = 300_000
+LONG_FOLDERS = 50
 
 MountDisk: TypeAlias = Callable[[Path], None]
 
@@ -32,23 +35,12 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(params=["tmpfs", "ext4"])
 def mount_disk(request: pytest.FixtureRequest, mount: Mount, tmp_path: Path) -> Iterator[MountDisk]:
-    places: list[Path] = []
+    with ExitStack() as disks:
 
-    def mount_ext4(place: Path) -> None:
-        image = tmp_path / f"image-{len(places)}"
-        image.touch()
-        os.truncate(image, DISK_BYTES)
-        for command in (["mkfs.ext4", "-q", "-m0", image], ["mount", "-o", "loop", image, place]):
-            try:
-                subprocess.run(command, capture_output=True, text=True, check=True)
-            except (OSError, subprocess.CalledProcessError) as error:
-                pytest.skip(f"needs mkfs.ext4 and a loop device: {getattr(error, 'stderr', error)}")
-        places.append(place)
-        (place / "lost+found").rmdir()
+        def mount_ext4(place: Path) -> None:
+            disks.enter_context(mounted_ext4(place, DISK_BYTES, tmp_path / f"{place.name}.image"))
 
-    yield mount_ext4 if request.param == "ext4" else lambda place: mount(place, DISK_BYTES)
-    for place in places:
-        subprocess.run(["umount", "--lazy", place], check=True)
+        yield mount_ext4 if request.param == "ext4" else lambda place: mount(place, DISK_BYTES)
 
 
 async def start_with_state(mount_disk: MountDisk, cluster: ProcessCluster) -> Client:
@@ -201,26 +193,152 @@ async def keep_full(cluster: ProcessCluster, client: Client) -> None:
     await eventually("the disks are full", refuses_changes)
 
 
-@pytest.mark.parametrize("rule", ["none", "before the files", "on the full disk"])
-async def test_long_names_and_tombstones_fit_into_the_reserve(
-    mount: Mount, make_cluster: MakeCluster, rule: str
-) -> None:
-    """A snapshot has each name several times, and deleting a file under a rule makes it larger."""
+def long_name(folder: int, number: int) -> str:
+    return f"long/{folder}/{noise(100 * folder + number, 100).hex()}/{'folder/' * 60}file"
+
+
+def write_long_names(client: Client) -> None:
+    """Write files whose names take much space, since a snapshot has each name several times."""
+    for folder in range(LONG_FOLDERS):
+        with client.transaction() as batch:
+            for number in range(100):
+                batch.write(long_name(folder, number), b"content")
+
+
+def advice_of(cluster: ProcessCluster) -> str:
+    health = run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "health")
+    return " ".join((health.stdout + health.stderr).split())
+
+
+async def test_deleting_long_names_fits_into_the_reserve(mount: Mount, make_cluster: MakeCluster) -> None:
     cluster = make_cluster(1)
     with await start_with_state(lambda place: mount(place, 8 * DISK_BYTES), cluster) as client:
-        if rule == "before the files":
-            client.keep("long/", versions=5)
-        for first in range(0, 5000, 200):
-            with client.transaction() as batch:
-                for number in range(first, first + 200):
-                    batch.write(f"long/{noise(number, 100).hex()}/{'folder/' * 60}file", b"content")
+        write_long_names(client)
         await keep_full(cluster, client)
-        if rule == "on the full disk":
-            client.keep("", versions=5)
         client.delete_all("long/")
         client.delete_all("small/")
         for _ in range(3):
             turn_log_over(cluster, client, lambda: None)
+    assert "no room for a snapshot" not in cluster.log(1)
+
+
+@pytest.mark.parametrize(("size", "is_rule_older"), [(1, True), (1, False), (3, False)])
+async def test_a_mass_delete_under_a_rule_continues_after_a_purge(
+    mount: Mount, make_cluster: MakeCluster, size: int, is_rule_older: bool
+) -> None:
+    cluster = make_cluster(size)
+    with await start_with_state(lambda place: mount(place, 4 * DISK_BYTES), cluster) as client:
+        if is_rule_older:
+            client.keep("long/", versions=5)
+        write_long_names(client)
+        await keep_full(cluster, client)
+        client.keep("long/", versions=5)
+        with pytest.raises(NotAppliedError, match="delete fewer files"):
+            client.delete_all("long/")
+        folders = [*range(LONG_FOLDERS)]
+
+        async def is_next_deleted() -> bool:
+            try:
+                assert client.delete_all(f"long/{folders[0]}/") == 100
+            except NotAppliedError as error:
+                assert "bin/fs purge" in str(error)  # noqa: PT017 - the delete may succeed too
+                return False
+            folders.pop(0)
+            return True
+
+        while await is_next_deleted():
+            take_free_space(cluster)
+        assert 0 < folders[0] == LONG_FOLDERS - len(folders)
+        for _ in range(2):
+            turn_log_over(cluster, client, lambda: take_free_space(cluster))
+        client.delete("small/0")
+        name = long_name(folders[0] - 1, 99)
+        assert client.read(name, version=client.versions(name)[-1].version).content == b"content"
+        assert len([*client.list("long/")]) == 100 * len(folders)
+
+        assert client.purge_all("long/") > 0
+        await eventually("the purge has freed the allowance", is_next_deleted, 60, poll=0.5)
+    for server_id in cluster.ids:
+        assert "no room for a snapshot" not in cluster.log(server_id)
+
+
+@pytest.mark.parametrize(("size", "remedy"), [(1, "purge"), (1, "free space"), (3, "purge"), (3, "free space")])
+async def test_the_advice_resolves_a_mass_expiry_under_a_rule(
+    mount: Mount, make_cluster: MakeCluster, size: int, remedy: str
+) -> None:
+    cluster = make_cluster(size)
+    with await start_with_state(lambda place: mount(place, 4 * DISK_BYTES), cluster) as client:
+        write_long_names(client)
+        await keep_full(cluster, client)
+        client.keep("long/")
+        for folder in range(LONG_FOLDERS):
+            with client.transaction() as batch:
+                for number in range(100):
+                    batch.touch(long_name(folder, number), 5)
+
+        async def has_outgrown_the_reserve() -> bool:
+            take_free_space(cluster)
+            lacks_room = any("no room for a snapshot" in cluster.log(each) for each in cluster.ids)
+            return lacks_room and not [*client.list("long/")]
+
+        await eventually("the kept versions don't fit", has_outgrown_the_reserve, 60, poll=0.5)
+        client.touch("lock", 600)
+        advice = advice_of(cluster)
+        assert "fs purge -r" in advice
+        if remedy == "purge":
+            assert client.purge_all("long/") >= 100 * LONG_FOLDERS
+        else:
+            needed_mib = max(map(int, re.findall(r"once (\d+) MiB are free", advice)))
+            for server_id in cluster.ids:
+                mount(cluster.place(server_id), 4 * DISK_BYTES + needed_mib * MIB)
+
+        async def has_recovered() -> bool:
+            statuses = (await cluster.statuses() or {}).values()
+            last_lines = [
+                re.findall(r"snapshot made|no room for a snapshot", cluster.log(each))[-1] for each in cluster.ids
+            ]
+            is_read_only = any(each["read_only"] for each in statuses)
+            return {*last_lines} == {"snapshot made"} and (remedy == "purge" or not is_read_only)
+
+        await eventually("every server has saved a snapshot", has_recovered, 60, poll=0.5)
+        cluster.kill(*cluster.ids)
+        await cluster.start()
+        if remedy == "purge":
+            turn_log_over(cluster, client, lambda: take_free_space(cluster))
+        else:
+            for folder in range(LONG_FOLDERS):
+                name = long_name(folder, folder)
+                assert client.read(name, version=client.versions(name)[-1].version).content == b"content"
+        assert len([*client.list("small/")]) == 1500
+
+
+async def test_expiries_on_a_full_disk_cause_no_snapshots(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    with await start_with_state(lambda place: mount(place, DISK_BYTES), cluster) as client:
+        await keep_full(cluster, client)
+        for number in range(13):  # The reclaimer takes ten seconds to react to a series of deletes.
+            client.touch(f"small/{number}", 1 + number)
+        snapshots = cluster.log(1).count("snapshot made")
+
+        async def have_expired() -> bool:
+            take_free_space(cluster)
+            return len([*client.list("small/")]) == 1500 - 13
+
+        await eventually("the files expire", have_expired, poll=0.5)
+        assert cluster.log(1).count("snapshot made") <= snapshots + 1
+
+
+async def test_a_sparse_copy_gets_its_reserve_back(mount_disk: MountDisk, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    with await start_with_state(mount_disk, cluster) as client:
+        await cluster.stop(1)
+        for path in cluster.place(1).glob("reserve*"):
+            size_bytes = path.stat().st_size
+            os.truncate(path, 0)
+            os.truncate(path, size_bytes)
+        await cluster.start()
+        await keep_full(cluster, client)
+        turn_log_over(cluster, client, lambda: take_free_space(cluster))
     assert "no room for a snapshot" not in cluster.log(1)
 
 
@@ -233,8 +351,8 @@ async def test_a_flood_of_new_clients_leaves_room_for_snapshots(mount: Mount, ma
                 for _ in range(200):
                     names = [os.urandom(32).hex().encode() for _ in range(200)]
                     flood.sendall(b"".join(b"once %b 1 delete missing\r\n" % name for name in names))
-                    words = {replies.readline().split()[0] for _ in names}
-            assert b"ERR_BUSY" in words
+                    last_replies = [replies.readline() for _ in names]
+            assert any(b"kept versions or idempotency keys" in reply for reply in last_replies)
             turn_log_over(cluster, client, lambda: None)
             await cluster.stop(1)
             await cluster.start()
@@ -252,7 +370,11 @@ async def test_blobs_from_the_log_have_inodes(mount: Mount, make_cluster: MakeCl
             for number in range(2000):
                 writer.write(f"medium/{number}", noise(number, 10_000))
                 await trio.sleep(0.005)
-        assert "the disk is full" in cluster.log(1)
+
+        async def has_said_so() -> bool:
+            return "the disk is full" in cluster.log(1)
+
+        await eventually("the server says why it refuses", has_said_so, 5)
         for _ in range(3):
             turn_log_over(cluster, client, lambda: None)
         client.delete_all("medium/")

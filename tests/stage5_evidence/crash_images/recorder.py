@@ -254,10 +254,11 @@ class Recorder:
         """See FileSystem."""
         return self.disk.capacity_bytes(directory)
 
-    def take_space(self, handle: int, size_bytes: int) -> None:
+    def take_space(self, handle: int, start: int, size_bytes: int) -> None:
         """See FileSystem."""
-        start = self.size(handle)
-        write_all(self, handle, [bytes(size_bytes - start)], start, flush=False)
+        start = max(start, self.size(handle))
+        if start < size_bytes:
+            write_all(self, handle, [bytes(size_bytes - start)], start, flush=False)
 
     def flush(self, handle: int) -> None:
         """See FileSystem."""

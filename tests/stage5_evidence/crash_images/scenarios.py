@@ -300,7 +300,7 @@ def disk_full(life: Life) -> None:
     life.refused(lambda: life.save(HardState(2, 2), stretch(3, 2, b"d" * 2_000, b"e")))
     life.refused(lambda: life.save(None, stretch(2, 3, b"f" * 5_000)))
     life.prepare_next()
-    assert life.storage.disk_full
+    assert life.storage.shortage()
     life.refused(lambda: life.take_snapshot(1, 1, b"g" * 1_000, b"h" * 1_000))
     life.refused(lambda: life.receive_snapshot(9, 1))
     life.close()

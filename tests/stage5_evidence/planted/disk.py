@@ -43,11 +43,7 @@ class NoSpaceHeldForTheSnapshot(BuggyServer):
 
     def patched(self) -> contextlib.AbstractContextManager[object]:
         """Don't let the reserve grow with the state."""
-
-        def expect_nothing(reserve: Reserve, _size_bytes: int) -> None:
-            reserve.growth_bytes = 0
-
-        return patch.object(Reserve, "expect_snapshot", expect_nothing)
+        return patch.object(Reserve, "expect_snapshot", lambda _reserve, _size_bytes: None)
 
 
 class DirectoryFlushForgotten(BuggyServer):

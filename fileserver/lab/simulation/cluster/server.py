@@ -18,7 +18,6 @@ from typing import Any, TypeAlias, cast
 import attrs
 
 from fileserver.lab.simulation.checks.consistency import ConsistencyChecker
-from fileserver.lab.simulation.checks.estimates import EstimateChecker
 from fileserver.lab.simulation.checks.lost_majority import Log
 from fileserver.lab.simulation.checks.model import batch_in
 from fileserver.lab.simulation.checks.requests import Violation, in_one_piece
@@ -739,7 +738,6 @@ class SimulatedServer:
         self.blob_files.check_entries(recovered.stretches)
         self.node.check_saving = self.blob_files.check_entries
         self.blobs = WatchedBlobs(self, self._log)
-        self._estimates = EstimateChecker(self.storage.snapshots.latest)
         self.backend = ClusterBackend(
             config_of(self.options),
             self.node,
@@ -997,7 +995,6 @@ class SimulatedServer:
             environment.tell("leader", self._name, f"{raft.role.value} of term {raft.current_term}: {raft.leader_id}")
         elif event in ("snapshot made", "snapshot installed"):
             self.blob_files.check_durable()
-            self._estimates.check(self.server_id, cast("Mapping[str, int]", details), self.storage.reserve)
         elif event == "a file is damaged":
             environment.tell("refusal", self._name, str(details["why"]))
             if not self.has_rot and FaultKind.DISK_ERROR not in self.options.faults:

@@ -26,6 +26,7 @@ from fileserver.store.store import Store
 from raftnode.network.inbox import Inbox
 from raftnode.node.trio_runtime import TrioRuntime
 from raftnode.storage.errors import DiskHealth
+from raftnode.storage.shortage import Shortage
 from raftnode.storage.simulated_disk import SimulatedDisk
 
 pytestmark = pytest.mark.full
@@ -47,7 +48,7 @@ class Server:
         self.store, self.runtime = Store(), TrioRuntime(after_a_moment)
         self.store.upgrade(BLOBS_SINCE)
         raft = SimpleNamespace(commit_index=0, persisted_index=0, is_leader=False, leader_id=1)
-        disk_space = SimpleNamespace(is_full=False, is_using_reserve=False, may_lack_attachments=False)
+        disk_space = SimpleNamespace(is_full=False, shortage=lambda: Shortage.NONE, may_lack_attachments=False)
         self.node = SimpleNamespace(raft=raft, disk_space=disk_space, supported_version=lambda _server: BLOBS_SINCE)
         self.node.inbox = Inbox(ignore, ignore)
         self.node.attach = self.node.set_saturated = ignore

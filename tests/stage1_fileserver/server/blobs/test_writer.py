@@ -21,6 +21,7 @@ from fileserver.store.store import Store
 from raftnode.node.trio_runtime import TrioRuntime
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.filesystem import OsFileSystem
+from raftnode.storage.shortage import Shortage
 
 DATA = b"some content"
 ID = BlobId(1, len(DATA), crc32c(DATA))
@@ -37,7 +38,7 @@ async def test_a_file_from_before_a_restart_waits_for_the_entry_that_frees_it(
     directory.write(ID, [DATA])
     store.upgrade(BLOBS_SINCE)
     raft, table = SimpleNamespace(commit_index=0, persisted_index=0), store.sealer.table
-    node = SimpleNamespace(raft=raft, disk_space=SimpleNamespace(is_stuck=False))
+    node = SimpleNamespace(raft=raft, disk_space=SimpleNamespace(shortage=lambda: Shortage.NONE))
     cache, options = BlobCache(table, lambda: 0), BlobOptions(memory_bytes=0)
     states, runtime = BlobStates(directory.recover()), TrioRuntime(at_once)
     writer = BlobWriter(directory, store, node, states, cache, FetchQueue(runtime), options, runtime, print)
