@@ -57,8 +57,6 @@ class State:
     """The last version used; 0 for a new store."""
     skipped_versions: int = attrs.field(default=0, init=False, repr=False)
     """How many versions a restore or a recovery has skipped since this state was loaded. Not part of snapshots."""
-    unshared_bytes: int = attrs.field(default=0, init=False, repr=False)
-    """Sums the sizes of small files at their first edit. A snapshot then saves the history's write separately."""
     clock_us: int = attrs.field(default=0, init=False)
     """The cluster clock when the last batch was applied, in microseconds."""
     date_us: int = attrs.field(default=0, init=False)

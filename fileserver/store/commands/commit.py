@@ -146,8 +146,6 @@ class Commit:
             old_lineage = self._lineage_of(name, old, moved)
         if source and source.is_moved:
             new_lineage = self._lineage_of(source.name, source.file, moved)
-        if old and new and new.origin and old.identity == old.version and type(old.content) is bytes:
-            self._state.unshared_bytes += old.size
         if new and effect.kind is APPEND:
             history.add_append(name, old, new, clock_us, self._client)
         elif old and new and effect.edited and effect.edited != (0, old.size):

@@ -37,17 +37,6 @@ LastChange: TypeAlias = tuple[int, Result, int]
 
 _UNKNOWN: Final[LastChange] = (0, 0, 0)
 _BLOCK_NAMES: Final = 1024
-_SAVED_NUMBERS_BYTES: Final = 24
-
-
-def _saved_bytes(client: bytes, result: Result) -> int:
-    return _SAVED_NUMBERS_BYTES + len(client) + (len(result) if type(result) is bytes else 0)
-
-
-def _all_saved_bytes(clients: Sequence[bytes], last_changes: Iterable[LastChange]) -> int:
-    """Add up `_saved_bytes` without a call for each client."""
-    receipts = [result for _, result, _ in last_changes if type(result) is bytes]
-    return len(clients) * _SAVED_NUMBERS_BYTES + sum(map(len, clients)) + sum(map(len, receipts))
 
 
 @attrs.define(eq=False, repr=False)
@@ -113,8 +102,6 @@ class ClientTable:
     _views: list[ClientView] = attrs.field(factory=list)
     _queue: _Queue = attrs.field(factory=_Queue)
     """The names, in the order in which they are looked at to find forgotten clients."""
-    size_bytes: int = attrs.field(default=0, init=False)
-    """About what the clients take in a snapshot."""
 
     def __len__(self) -> int:
         """Count the clients, including forgotten ones that haven't been removed yet."""
@@ -137,13 +124,8 @@ class ClientTable:
         if client not in shard:
             self._remove_forgotten(clock_us)
             self._queue.append(client)
-            self.size_bytes += _saved_bytes(client, result)
-        else:
-            if self._views:
-                self._save(client)
-            if number == 1:  # The name of a forgotten client is used again.
-                _, old_result, _ = shard[client]
-                self.size_bytes += _saved_bytes(client, result) - _saved_bytes(client, old_result)
+        elif self._views:
+            self._save(client)
         shard[client] = number, result, clock_us
 
     def record_all(
@@ -173,8 +155,6 @@ class ClientTable:
         for client in new:
             self._remove_forgotten(clock_us)
             self._queue.append(client)
-        if new:
-            self.size_bytes += _all_saved_bytes(new, [changes[client] for client in new])
         return True
 
     def _remove_forgotten(self, clock_us: int) -> None:
@@ -183,11 +163,10 @@ class ClientTable:
         for _ in range(min(2, queue.length)):
             client = queue.pop()
             shard = self._last.shards[hash(client) % SHARDS]
-            _, result, made_at_us = shard[client]
+            _, _, made_at_us = shard[client]
             if made_at_us + REMEMBERED_US <= clock_us:
                 self._save(client)
                 del shard[client]
-                self.size_bytes -= _saved_bytes(client, result)
             else:
                 queue.append(client)
 
@@ -217,10 +196,8 @@ class ClientTable:
 
     def restore(self, clients: Sequence[bytes], last_changes: Iterable[LastChange]) -> None:
         """Add clients from a snapshot. Raises ValueError if one is there already."""
-        changes = [*last_changes]
-        self._last.set_all(clients, changes)
+        self._last.set_all(clients, last_changes)
         for client in clients:
             self._queue.append(client)
-        self.size_bytes += _all_saved_bytes(clients, changes)
         if self._queue.length != len(self._last):
             raise ValueError("a client is there twice")

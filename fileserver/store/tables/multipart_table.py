@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from hashlib import blake2b
 from heapq import merge
 from itertools import chain
@@ -14,7 +14,7 @@ from sortedcontainers import SortedDict, SortedList
 from fileserver.model.blobs import Extent
 from fileserver.model.contents import pieces_of, unused_bytes
 from fileserver.model.files import Name
-from fileserver.model.multipart import MultipartUpload, UploadedPart
+from fileserver.model.multipart import MultipartUpload
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, stem_of
 from fileserver.model.quotas import Growth
 from fileserver.store.content.medium import hidden_bytes
@@ -54,20 +54,6 @@ def _unused_in(upload: MultipartUpload) -> int:
     return unused_bytes(pieces) + hidden_bytes(pieces)
 
 
-def _loose_growth(change: UploadChange) -> int:
-    """Return how much content a change adds outside blobs."""
-    old_parts, new_parts = (upload.parts if upload else {} for upload in change)
-    if old_parts and new_parts:  # Only the latest part can differ. Parts compare by their revisions.
-        number = max(new_parts, key=new_parts.__getitem__)
-        old_parts = {number: old_parts[number]} if number in old_parts else {}
-        new_parts = {number: new_parts[number]}
-    return _loose_bytes(new_parts.values()) - _loose_bytes(old_parts.values())
-
-
-def _loose_bytes(parts: Iterable[UploadedPart]) -> int:
-    return sum([len(piece) for part in parts for piece in pieces_of(part.content) if type(piece) is bytes])
-
-
 def _key(upload: MultipartUpload) -> tuple[bytes, Name, bytes]:
     return path_of(upload.name), upload.name, upload.id
 
@@ -89,8 +75,6 @@ class MultipartTable:
     entries: int = attrs.field(default=0, init=False)
     """The number of uploads and parts."""
     content_bytes: int = attrs.field(default=0, init=False)
-    loose_bytes: int = attrs.field(default=0, init=False)
-    """The part of ``content_bytes`` that isn't in blobs."""
     digest: int = attrs.field(default=0, init=False)
 
     def get(self, name: Name, upload_id: bytes) -> MultipartUpload | None:
@@ -127,7 +111,6 @@ class MultipartTable:
     def apply(self, change: UploadChange) -> None:
         """Add, replace or remove an upload."""
         old, new = change
-        self.loose_bytes += _loose_growth(change)
         if old is not None:
             del self._uploads[_key(old)]
             self.deadlines.remove((old.deadline_us, old.name, old.id))

@@ -56,8 +56,6 @@ class StagingTable:
     """How much each staging with promised blobs needs for each file, in bytes. For reading only."""
     promised: set[BlobId] = attrs.field(factory=set, init=False)
     """The blobs of these stagings, which any server may still lack. For reading only."""
-    added_bytes: int = attrs.field(default=0, init=False)
-    """How much this server has added since it loaded the store. For reading only."""
     _has_deadlines: bool = attrs.field(default=False, init=False)
 
     def use_deadlines(self, clock_us: int) -> None:
@@ -81,7 +79,6 @@ class StagingTable:
         pieces = self._pieces.setdefault((session, staging), [])
         for piece in pieces_of(content):
             add_piece(pieces, piece)
-            self.added_bytes += len(piece)
 
     def add_promised(self, session: int, staging: int, extent: Extent, name: Name, size: int, clock_us: int) -> None:
         """Add a promised blob as the next piece, and note how much the staging needs for its file."""
@@ -146,10 +143,6 @@ class StagingTable:
         """Drop all stagings of a session."""
         for key in [key for key in self._pieces if key[0] == session]:
             self.take(*key)
-
-    def count_loose_bytes(self) -> int:
-        """Count the content that isn't in blobs."""
-        return sum([len(piece) for pieces in self._pieces.values() for piece in pieces if type(piece) is bytes])
 
     def staged(self) -> list[StagedContent]:
         """Return all stagings, ordered by session and number."""

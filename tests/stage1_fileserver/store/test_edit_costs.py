@@ -230,9 +230,3 @@ def snapshot_bytes_after_growing_with_a_header(store):
 
 def test_the_history_stays_within_its_budget_while_a_growing_file_updates_its_header():
     assert snapshot_bytes_after_growing_with_a_header(new_store(History(MIB))) < MIB // 2
-
-
-def test_at_version_8_the_reserve_learns_what_such_a_file_adds_to_the_history():
-    store = new_store(History(MIB), cluster_version=8)
-    snapshot_bytes = snapshot_bytes_after_growing_with_a_header(store)
-    assert snapshot_bytes - MIB // 2 < store.history.uncharged_bytes < snapshot_bytes

@@ -102,8 +102,6 @@ class FileTable:
     """By the id of the content, which copies share."""
     metadata_bytes: int = attrs.field(default=0, init=False)
     """The total length of all names and attributes."""
-    changed_metadata_bytes: int = attrs.field(default=0, init=False)
-    """The length of the names and attributes that this server has added or removed since it loaded the store."""
     digest: int = attrs.field(default=0, init=False)
     _by_identity: ShardedDict[int, Name] = attrs.field(factory=ShardedDict, init=False)
     """The files whose identity isn't their version. Files that are only ever written cost no entry."""
@@ -175,7 +173,6 @@ class FileTable:
             self.files.unpacked.add(name, file)
             name_bytes = len(name)
             self.metadata_bytes += name_bytes
-            self.changed_metadata_bytes += name_bytes
         old_version, old_deadline_us, old_size, old_content, old_attributes, _, old_origin = old
         version, deadline_us, size, content, attributes, modified_us, origin = file
         if old_deadline_us or deadline_us:
@@ -280,9 +277,6 @@ class FileTable:
             old_total, old_bytes = total_and_size_of(old, skipped=new) if old else (0, 0)
             total, new_bytes = total_and_size_of(new, skipped=old) if new else (0, 0)
         self.metadata_bytes += new_bytes - old_bytes
-        self.changed_metadata_bytes += old_bytes + new_bytes
-        if not old:  # A snapshot may list the attributes under a second copy of the name.
-            self.changed_metadata_bytes += len(name)
         self.digest += fingerprint_of_details(name, total - old_total)
         if not has_many:
             return tuple(map(shared_attribute, new))
@@ -369,7 +363,6 @@ class FileTable:
         self.digest -= fingerprint(version, deadline_us)
         name_bytes = len(name)
         self.metadata_bytes -= name_bytes
-        self.changed_metadata_bytes += name_bytes
         self.content_bytes -= size
         assert self.content_bytes >= 0, "the total is a sum of sizes"
         if self.quotas.by_prefix:

@@ -63,8 +63,6 @@ class History(ChangeLog):
     purged: dict[int, int] = attrs.field(factory=dict, init=False)
     """Purged versions, which readers must not see. Each maps to the `next_version` at the time of its purge."""
     charges_copied_tails: bool = attrs.field(default=False, init=False)
-    uncharged_bytes: int = attrs.field(default=0, init=False)
-    """Sums the copied tails that earlier cluster versions don't charge, for the reserve. Not part of snapshots."""
 
     @property
     def small_bytes(self) -> int:
@@ -205,12 +203,10 @@ class History(ChangeLog):
         """Charge the version before a file's last patch for their common last piece, which an append has copied."""
         lineages = self.lineages
         number = lineages.predecessors.get(lineages.current.get(name, 0))
-        if number is None:
+        if number is None or not self.charges_copied_tails:
             return
         tail_bytes = lineages.shared_tail_bytes(number)
-        if not self.charges_copied_tails:
-            self.uncharged_bytes += tail_bytes
-        elif tail_bytes:
+        if tail_bytes:
             edited = lineages.by_number[number]
             lineages.replace(number, edited._replace(own_bytes=edited.own_bytes + tail_bytes))
 

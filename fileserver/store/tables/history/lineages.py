@@ -53,8 +53,6 @@ class LineageTable:
     current: dict[Name, int] = attrs.field(factory=dict)
     """The lineage of each file that has one."""
     small_bytes: int = 0
-    loose_bytes: int = 0
-    """The whole size of all content that is a single piece, including what costs the history nothing."""
     large_bytes: int = 0
     ended_large: SortedList = attrs.field(factory=SortedList)
     """The last version and the number of each ended lineage with large content, in the order of trimming."""
@@ -142,8 +140,6 @@ class LineageTable:
 
     def _count(self, number: int, lineage: Lineage, sign: int) -> None:
         """Add a lineage to the budget that it counts for (1), or take it out (-1)."""
-        if type(lineage.content) is bytes:
-            self.loose_bytes += sign * len(lineage.content)
         if lineage.successor:
             self.edited_bytes += sign * lineage.own_bytes
             if sign > 0:
