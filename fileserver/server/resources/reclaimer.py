@@ -3,7 +3,7 @@
 The history, the log and the snapshots keep deleted content until later changes push it out, and a cluster with full
 disks makes none. So after a delete or a purge, the history forgets its large content, and the log is shortened. Earlier
 versions of small files stay. Only where small files themselves are deleted to make room does the history forget those
-files too. Kept versions are never touched.
+files too. Kept versions are never touched. A delete or an expiry that frees next to nothing causes no snapshot.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from fileserver.store.tables.history.history import GRACE_US
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Say, Signal
 
-LOOK_US: Final = 250_000
+POLL_US: Final = 250_000
 SMALL_BYTES_MIN: Final = 1 << 20
 """Deleting less small content than this makes no room worth losing it for."""
 _SEARCHED_AT_ONCE: Final = 1000
@@ -54,13 +54,13 @@ class Reclaimer:
             index = await self._forget(0)
             self._node.request_snapshot()
             while not self._has_snapshot(index):
-                await self._runtime.sleep(LOOK_US)
+                await self._runtime.sleep(POLL_US)
 
     async def _after_deletes(self) -> None:
         """Free space whenever this server's disk keeps the cluster from accepting changes, until cancelled."""
         reclaimed_version = reclaimed_rows = 0
         while True:
-            await self._runtime.sleep(LOOK_US)
+            await self._runtime.sleep(POLL_US)
             version = self._store.version
             if not self._is_needed():
                 reclaimed_rows = self._store.kept.removed
@@ -86,9 +86,9 @@ class Reclaimer:
 
     async def _version_after_deletes(self) -> int:
         """Wait a few seconds at most for a pause in the changes, and return the last version."""
-        for _ in range(GRACE_US // LOOK_US):
+        for _ in range(GRACE_US // POLL_US):
             version = self._store.version
-            await self._runtime.sleep(LOOK_US)
+            await self._runtime.sleep(POLL_US)
             if self._store.version == version:
                 break
         return self._store.version
@@ -106,8 +106,13 @@ class Reclaimer:
         return all(change.kind in (EventKind.DELETE, EventKind.EXPIRE) for change in changes)
 
     async def _reclaim(self, version: int) -> None:
-        self._say("dropping deleted content from the history", why="the disk was full", version=version)
+        """Drop deleted content from the history, and then from the log and the snapshots if that is worthwhile."""
         await self._forget_small_files(version)
+        if self._store.history.lineages.large_bytes:
+            self._say("dropping deleted content from the history", why="the disk was full", version=version)
+            await self._forget(version)
+        if not self._node.would_snapshot_free_space():
+            return
         for _ in range(SNAPSHOTS):
             index = await self._forget(version)
             self._node.request_snapshot()
@@ -115,7 +120,7 @@ class Reclaimer:
             while not self._has_snapshot(index):
                 if self._store.version != version or self._runtime.now_us() >= give_up_at_us:
                     return  # After further deletes, the next attempt is more likely to find room.
-                await self._runtime.sleep(LOOK_US)
+                await self._runtime.sleep(POLL_US)
 
     async def _forget_small_files(self, last_version: int) -> None:
         """Drop what the last series of deletes has removed, if that frees more than all large content does."""
@@ -127,6 +132,7 @@ class Reclaimer:
             if first_version % _SEARCHED_AT_ONCE == 0:
                 await self._runtime.sleep(0)
         if small_bytes >= max(self._store.history.lineages.large_bytes, SMALL_BYTES_MIN):
+            self._say("dropping deleted content from the history", why="the disk was full", version=last_version)
             for start in range(first_version, last_version + 1, _SEARCHED_AT_ONCE):
                 await self._execute(ForgetDeleted(start, min(start + _SEARCHED_AT_ONCE - 1, last_version)))
 
