@@ -5,12 +5,15 @@ Then its disks fill up: with uploads, with files that travel in the log, or beca
 including whatever is freed later. They stay full while the log turns over, servers restart and leaders change.
 
 * Reads, expiry, renewals, deletes, purges, the repeated key and changes of users and rules keep working.
+* A mass delete under a rule is refused before it outgrows the allowance, and continues after a purge.
+* A mass expiry under a rule can outgrow the allowance. It loses nothing, and the advice of `health` resolves it.
 * Deleting files makes the cluster writable, once the other program has stopped.
 """
 
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Callable, Mapping
 from random import Random
 from typing import Final
@@ -21,6 +24,9 @@ from fileserver.lab.simulation.cluster.network import LinkQuality
 from fileserver.lab.simulation.cluster.server import AS_OPERATOR, SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.options import Load, RunOptions
+from fileserver.model.errors import Reason
+from fileserver.model.problems import problems_of
+from fileserver.model.status import ServerStatus
 from fileserver.model.users import OPERATOR
 from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.options import Options
@@ -36,8 +42,10 @@ RENEWALS_PER_ROUND: Final = 12
 RENEWAL_CHECKS: Final = 50
 CHECKED_NAME_BYTES: Final = 1_000
 """The checks make a renewal as large as hundreds of plain ones, so that a few of them fill a segment."""
-LONG_NAMES: Final = 700
-"""These files get a rule only on the full disks, so that deleting them makes the snapshots much larger."""
+LONG_FOLDERS: Final = 14
+LONG_FOLDER_FILES: Final = 50
+"""These files have long names, and get a rule only on the full disks. Removing them makes the snapshots much larger."""
+NEGLECTED_RENEWALS: Final = 100
 REFUSALS_WHEN_FULL: Final = 8
 LOAD: Final = Load(
     clients=0, think_us=1, patience_us=1, files=1, weights=(1,) * 7, expires=0, pipelined=0, big=1, medium=1, keepers=1
@@ -47,6 +55,8 @@ LOAD: Final = Load(
 _AUTHOR: Final = b"filler"
 _ORDER: Final = b"keyed order-17 attempt-%d append orders 2\r\n17\r\n"
 _NO_ROOM: Final = b"no room on the disk"
+_NO_ALLOWANCE: Final = Reason.ALLOWANCE_USED_UP.value.encode()
+_ADVISED_MIB: Final = re.compile(r"once (\d+) MiB are free")
 
 
 class _Filling(enum.Enum):
@@ -55,6 +65,15 @@ class _Filling(enum.Enum):
     UPLOADS = 300_000
     LOGGED_FILES = 50_000
     ANOTHER_PROGRAM = 200_000
+
+
+class _Removal(enum.Enum):
+    """How the files with long names go."""
+
+    DELETE = enum.auto()
+    EXPIRY = enum.auto()
+    NEGLECTED_EXPIRY = enum.auto()
+    """Nobody reacts until the renewals have used up the reserve."""
 
 
 def options_for(seed: int, *, released_only: bool) -> RunOptions:
@@ -84,12 +103,17 @@ def check_full_disks(environment: Environment, servers: Mapping[int, SimulatedSe
     _Trial(environment, list(servers.values())).run()
 
 
+def _long_names(folder: int) -> list[bytes]:
+    return [b"long/%02d/%0900d" % (folder, number) for number in range(LONG_FOLDER_FILES)]
+
+
 class _Trial:
     def __init__(self, environment: Environment, servers: list[SimulatedServer]) -> None:
         self._loop = environment.loop
         self._servers = servers
         self._rng = Random(f"filling {environment.seed}")
         self._filling = self._rng.choice(list(_Filling))
+        self._removal = self._rng.choice((None, *_Removal))
         self._is_taking_space = False
         self._is_set_up = False
         self._written = 0
@@ -110,6 +134,10 @@ class _Trial:
             self._use_full_cluster(number)
             self._disturb()
             self._try_to_write()
+        if self._removal is _Removal.DELETE:
+            self._delete_under_rule()
+        elif self._removal is not None:
+            self._expire_under_rule()
         self._change_users()
         self._is_taking_space = False
         self._delete_and_write()
@@ -118,11 +146,10 @@ class _Trial:
 
     def _store_state(self) -> None:
         self._demand(b"keep 1 0 0 kept/\r\n")
-        small_files = self._rng.choice((100, 400, 2_400))
-        if small_files < LONG_NAMES:
-            for first in range(0, LONG_NAMES, 50):
-                writes = [b"write long/%0900d 0\r\n\r\n" % number for number in range(first, first + 50)]
-                self._demand(b"begin\r\n", *writes, b"commit\r\n")
+        small_files = 2_400 if self._removal is None else self._rng.choice((100, 400))
+        for folder in range(0 if self._removal is None else LONG_FOLDERS):
+            writes = [self._write(name, 1_000) for name in _long_names(folder)]
+            self._demand(b"begin\r\n", *writes, b"commit\r\n")
         for first in range(0, small_files, 100):
             writes = [self._write(b"small/%d" % number, 1_000) for number in range(first, first + 100)]
             self._demand(b"begin\r\n", *writes, b"commit\r\n")
@@ -151,18 +178,18 @@ class _Trial:
             self._loop.after(TAKING_PAUSE_US, self._take_free_space)
 
     def _renew(self) -> None:
+        self._demand(*self._renewal())
+
+    def _renewal(self) -> list[bytes]:
         names = (self._rng.randbytes(CHECKED_NAME_BYTES // 2).hex().encode() for _ in range(RENEWAL_CHECKS))
         checks = [b"check %b 0\r\n" % name for name in names]
-        self._demand(b"begin\r\n", *checks, b"touch lock 3600\r\n", b"commit\r\n")
+        return [b"begin\r\n", *checks, b"touch lock 3600\r\n", b"commit\r\n"]
 
     def _use_full_cluster(self, number: int) -> None:
         self._demand(b"read small/0\r\n", words=(b"CONTENTS",))
         # The query makes the server catch up. The HTTP gateway asks the log instead.
         self._demand(b"stat orders\r\n", _ORDER % (number + 1), words=(b"RECEIPT",))
         self._demand(b"keep 1 0 %d kept/\r\n" % (10 + number))
-        if number == 1:
-            self._demand(b"keep 1 0 0 long/\r\n")
-            self._demand(b"delete-all long/\r\n")
         self._demand(b"once purger %d purge * 0 kept/%d\r\n" % (number + 1, number))
         self._demand(b"touch session/%d 1\r\n" % number, words=(b"OK", b"ERR_FILE_NOT_FOUND"))
         self._pause(2 * SECOND_US)
@@ -183,6 +210,59 @@ class _Trial:
             self._pause(SECOND_US)
             self._start_all()
 
+    def _delete_under_rule(self) -> None:
+        self._start_all()
+        self._demand(b"keep 1 0 0 long/\r\n")
+        for folder in range(LONG_FOLDERS):
+            deadline_us = self._loop.now_us + PATIENCE_US
+            while (reply := self._ask(b"delete-all long/%02d/\r\n" % folder)).word != b"OK":
+                if self._loop.now_us >= deadline_us:
+                    raise Violation(f"deleting files under a rule gets {reply.line!r}, even after a purge")
+                if _NO_ALLOWANCE in reply.line:
+                    self._renew()
+                    self._purge_long_names()
+                self._pause(SECOND_US)
+            self._demand_versions(folder)
+        self._purge_long_names()
+
+    def _expire_under_rule(self) -> None:
+        self._start_all()
+        self._demand(b"keep 1 0 0 long/\r\n")
+        for folder in range(LONG_FOLDERS):
+            self._demand(b"begin\r\n", *(b"touch %b 10\r\n" % name for name in _long_names(folder)), b"commit\r\n")
+        self._pause(20 * SECOND_US)
+        if self._removal is _Removal.NEGLECTED_EXPIRY:
+            for _ in range(NEGLECTED_RENEWALS):
+                if self._ask(*self._renewal()).word != b"OK":
+                    break
+            self._pause(PATIENCE_US)
+            self._free_advised_space()
+        for folder in range(LONG_FOLDERS):
+            self._demand_versions(folder)
+        self._purge_long_names()
+        self._pause(20 * SECOND_US)
+        for _ in range(3 * RENEWALS_PER_ROUND):
+            self._renew()
+
+    def _demand_versions(self, folder: int) -> None:
+        name = self._rng.choice(_long_names(folder))
+        self._demand(b"read %b\r\n" % name, words=(b"ERR_FILE_NOT_FOUND",))
+        self._demand(b"versions %b\r\n" % name, words=(b"VERSIONS",))
+
+    def _purge_long_names(self) -> None:
+        for folder in range(LONG_FOLDERS):
+            self._demand(b"purge * 1 long/%02d/\r\n" % folder)
+
+    def _free_advised_space(self) -> None:
+        """Enlarge each disk by as much as its server asks for."""
+        self._is_taking_space = False
+        for server in self._servers:
+            status = ServerStatus.parse(server.backend.status())
+            advice = " ".join(problem.advice for problem in problems_of(status))
+            if found := _ADVISED_MIB.search(advice):
+                server.disk.space_bytes = server.disk.used_bytes() + (int(found[1]) << 20)
+        self._pause(20 * SECOND_US)
+
     def _change_users(self) -> None:
         self._sign_in = AS_OPERATOR
         self._demand(b"once admin 1 add-user root 6\r\nadmin \r\n")
@@ -194,7 +274,7 @@ class _Trial:
         self._demand(b"delete-all bulk/\r\n")
         if self._filling is _Filling.ANOTHER_PROGRAM:  # It has left too little, even for the reserve.
             for server in self._servers:
-                server.disk.space_bytes = DISK_BYTES
+                server.disk.space_bytes = max(server.disk.space_bytes or 0, DISK_BYTES)
         deadline_us = self._loop.now_us + PATIENCE_US
         while not self._try_to_write():
             if self._loop.now_us >= deadline_us:
