@@ -12,6 +12,8 @@ import attrs
 from raftnode.storage.filesystem import FileSystem, OpenMode
 
 PREFIX: Final = "reserve-inode-"
+_HEADROOM_FRACTION: Final = 16
+"""A top-up creates this part more than is wanted, so that a rising demand doesn't cause one after every write."""
 _SURPLUS_FACTOR: Final = 4
 """The demand rises and falls with each burst of attachments, which shouldn't create and remove files every time."""
 
@@ -35,7 +37,10 @@ class ReservedInodes:
             while self._path(self.held + 1).name in names:
                 self.held += 1
             self._knows_earlier_files = True
-        while self.held < self.wanted:
+        if self.held >= self.wanted:
+            return
+        target = self.wanted + self.wanted // _HEADROOM_FRACTION
+        while self.held < target:
             with contextlib.suppress(FileExistsError):
                 self._filesystem.close(self._filesystem.open(self._path(self.held + 1), OpenMode.CREATE))
             self.held += 1

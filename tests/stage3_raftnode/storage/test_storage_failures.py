@@ -151,6 +151,17 @@ class TestDiskFull:
                 assert count_files() == left
             assert not storage.reserve.release_for_attachment(1 << 20)
 
+    def test_a_rising_demand_for_inodes_needs_few_top_ups(self) -> None:
+        with opened(SimulatedDisk()) as (storage, _):
+            top_ups = 0
+            for wanted in range(100, 800):
+                storage.reserve.inodes.wanted = wanted
+                if not storage.reserve.is_whole:
+                    storage.top_up_reserve()
+                    top_ups += 1
+                assert storage.reserve.is_whole
+            assert top_ups < 40
+
     def test_the_next_snapshot_gets_free_space_before_further_segments(self) -> None:
         disk = SimulatedDisk()
         with opened(disk) as (storage, _):
