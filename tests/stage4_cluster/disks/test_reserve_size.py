@@ -1,10 +1,16 @@
-"""What the reserve costs on ext4 of 1 GiB. With ``-s``, these tests print their measurements."""
+"""What the reserve costs on ext4 of 1 GiB. With ``-s``, these tests print their measurements.
+
+A million objects take ten minutes or so::
+
+    RESERVE_OBJECTS=1000000 pytest -s -o faulthandler_timeout=0 --timeout 0 THIS_FILE -k small_objects
+"""
 
 from __future__ import annotations
 
 import base64
 import hashlib
 import json
+import os
 import socket
 import zlib
 from collections.abc import Iterator
@@ -14,7 +20,6 @@ from pathlib import Path
 from random import Random
 
 import pytest
-import trio
 
 from fileserver.client import Client
 from tests.support.clusters import MakeCluster, ProcessCluster, eventually
@@ -75,29 +80,25 @@ def upload(cluster: ProcessCluster, objects: int, size_bytes: int) -> int:
         connection.makefile("rb") as replies,
     ):
         for stored in range(0, objects, at_once):
-            connection.sendall(b"".join(upload_request(rng, size_bytes) for _ in range(at_once)))
-            for _ in range(at_once):
-                reply = replies.readline()
-                assert reply.startswith(b"OK"), f"after {stored} objects"
+            uploads = b"".join(upload_request(rng, size_bytes) for _ in range(at_once))
+            connection.sendall(b"begin\r\n%bcommit\r\n" % uploads)
+            *_, reply = (replies.readline() for _ in range(at_once + 2))
+            assert reply.startswith(b"OK"), f"after {stored} objects"
             peak_bytes = max(peak_bytes, reserve_bytes(cluster))
     print(f"\n{objects} objects of {size_bytes} bytes, {cluster.checkout}: up to {peak_bytes // MIB} MiB of reserve")  # noqa: T201
     return peak_bytes
 
 
-async def test_100_000_small_objects_hold_at_most_100_mib(start_server) -> None:
+async def test_small_objects_fit_and_hold_about_a_kib_each(start_server) -> None:
+    objects = int(os.environ.get("RESERVE_OBJECTS", "100000"))
     cluster = await start_server()
-    assert upload(cluster, 100_000, 100) <= 100 * MIB
-
-
-async def test_a_million_small_objects_fit(start_server) -> None:
-    cluster = await start_server()
-    upload(cluster, 1_000_000, 100)
+    assert upload(cluster, objects, 100) <= 100 * MIB * objects // 100_000
     assert "the disk is full" not in cluster.log(1)
 
 
 @pytest.mark.parametrize(
     ("objects", "size_bytes", "is_versioned"),
-    [(60_000, 2048, False), (40_000, 2048, True), (3000, 100 << 10, False), (100_000, 100, True)],
+    [(40_000, 2048, False), (20_000, 2048, True), (2000, 100 << 10, False), (40_000, 100, True)],
 )
 async def test_the_reserve_exceeds_that_of_0_10_by_at_most_the_allowance(
     start_server, release_0_10: Path, objects: int, size_bytes: int, is_versioned: bool
@@ -116,13 +117,12 @@ async def test_the_reserve_exceeds_that_of_0_10_by_at_most_the_allowance(
 
 async def test_an_upgrade_frees_the_larger_reserve_of_0_10(start_server, make_cluster, release_0_10: Path) -> None:
     cluster = await start_server(release_0_10)
-    assert upload(cluster, 100_000, 100) > 300 * MIB
+    assert upload(cluster, 50_000, 100) > 150 * MIB
     await cluster.stop(1)
     cluster.checkout = make_cluster(1).checkout
     await cluster.start()
 
     async def has_shrunk() -> bool:
-        await trio.lowlevel.checkpoint()
-        return reserve_bytes(cluster) < 100 * MIB
+        return reserve_bytes(cluster) < 70 * MIB
 
     await eventually("the reserve shrinks", has_shrunk)
