@@ -161,8 +161,8 @@ class Reserve:
 
     @property
     def allowance_bytes(self) -> int:
-        """The size of the allowance: that of the snapshot, from 4 to 64 MiB, but less on a small disk."""
-        useful_bytes = min(max(self._snapshot_bytes, 4 * RESERVE_BYTES), 64 * RESERVE_BYTES)
+        """The size of the allowance: half that of the snapshot, from 4 to 64 MiB, but less on a small disk."""
+        useful_bytes = min(max(self._snapshot_bytes // 2, 4 * RESERVE_BYTES), 64 * RESERVE_BYTES)
         affordable_bytes = max(self.disk_bytes // _ALLOWANCE_DISK_FRACTION, RESERVE_BYTES // 2)
         return min(useful_bytes, affordable_bytes)
 
