@@ -35,6 +35,7 @@ SECOND_US: Final = 1_000_000
 PATIENCE_US: Final = 60 * SECOND_US
 """How long a request is repeated while there is no leader, or while deletes have yet to free their space."""
 RETRY_US: Final = 250_000
+RECLAIMING_US: Final = 12 * SECOND_US
 TAKING_PAUSE_US: Final = 20_000
 DISK_BYTES: Final = 20 << 20
 ROUNDS: Final = 6
@@ -229,18 +230,17 @@ class _Trial:
         self._start_all()
         self._demand(b"keep 1 0 0 long/\r\n")
         for folder in range(LONG_FOLDERS):
-            self._demand(b"begin\r\n", *(b"touch %b 10\r\n" % name for name in _long_names(folder)), b"commit\r\n")
-        self._pause(20 * SECOND_US)
+            self._demand(b"begin\r\n", *(b"touch %b 3\r\n" % name for name in _long_names(folder)), b"commit\r\n")
+        self._pause(5 * SECOND_US)
         if self._removal is _Removal.NEGLECTED_EXPIRY:
             for _ in range(NEGLECTED_RENEWALS):
                 if self._ask(*self._renewal()).word != b"OK":
                     break
-            self._pause(PATIENCE_US)
             self._free_advised_space()
         for folder in range(LONG_FOLDERS):
             self._demand_versions(folder)
         self._purge_long_names()
-        self._pause(20 * SECOND_US)
+        self._pause(RECLAIMING_US)
         for _ in range(3 * RENEWALS_PER_ROUND):
             self._renew()
 
@@ -261,7 +261,7 @@ class _Trial:
             advice = " ".join(problem.advice for problem in problems_of(status))
             if found := _ADVISED_MIB.search(advice):
                 server.disk.space_bytes = server.disk.used_bytes() + (int(found[1]) << 20)
-        self._pause(20 * SECOND_US)
+        self._pause(RECLAIMING_US)
 
     def _change_users(self) -> None:
         self._sign_in = AS_OPERATOR
