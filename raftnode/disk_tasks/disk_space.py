@@ -17,11 +17,11 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Awaitable, Callable, Set
-from typing import NamedTuple
 
 import attrs
 
 from raftnode.runtime import Runtime, Say, Signal
+from raftnode.storage.reserve import Reserve
 from raftnode.storage.shortage import Shortage
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import Event, TransferLeadership
@@ -62,14 +62,6 @@ _KNOWN_FLAGS = ~_Flags(0)
 """Later versions may send further flags, which are ignored."""
 _NO_REFUSAL = _Flags(0)
 _REFUSAL_FLAGS = _Flags.REFUSES_CHANGES | _Flags.TAKES_DELETES | _Flags.REFUSES_ENLARGING
-
-
-class ReserveUsage(NamedTuple):
-    """What the reserve holds and lacks, and what the newest snapshot takes."""
-
-    held_bytes: int
-    missing_bytes: int
-    snapshot_bytes: int
 
 
 @attrs.define(eq=False)
@@ -264,10 +256,10 @@ class DiskSpace:
         """Return what this server's disk has run out of."""
         return self._storage.shortage()
 
-    def usage(self) -> ReserveUsage:
-        """Describe the reserve and the snapshot, for the status."""
-        reserve = self._storage.reserve
-        return ReserveUsage(reserve.size_bytes, reserve.missing_bytes, reserve.saved_snapshot_bytes)
+    @property
+    def reserve(self) -> Reserve:
+        """This server's reserve."""
+        return self._storage.reserve
 
     @property
     def is_full(self) -> bool:
@@ -279,10 +271,6 @@ class DiskSpace:
         """Whether this server goes on without attachments that a majority has (:mod:`raftnode.node.entry_gate`)."""
         raft = self._raft
         return self.is_full and raft.server_id in raft.configuration.voters and not raft.may_have_forgotten
-
-    def release_for_attachments(self, size_bytes: int) -> bool:
-        """Free some of the reserve for attachments that the next snapshot needs; False if none is left. This blocks."""
-        return self._storage.reserve.release_for_attachment(size_bytes)
 
     @property
     def is_left_behind(self) -> bool:

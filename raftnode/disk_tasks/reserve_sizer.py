@@ -8,50 +8,35 @@ each snapshot starts again from a real size.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Final, NamedTuple, Protocol, Self
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
 
 import attrs
 
 from raftnode.storage.storage import Storage
 
-_STEPS_PER_ALLOWANCE: Final = 256
-"""Entries can be compressed about this much, so the state can't outgrow the allowance between two measurements."""
 _LOG_SEGMENTS: Final = 3
 """The log of a full disk needs this many: one that a snapshot replaces, one in use, and the next."""
 
 
-class Totals(Protocol):
+class Totals(NamedTuple):
     """The application's figures for the size of its state."""
 
-    @property
-    def attachments(self) -> int:
-        """How many files may have to be created before the next snapshot."""
+    views: Sequence[Sequence[int]] = ()
+    """Each view has the sizes of some parts that share no data. The view that has grown most counts."""
+    attachments: int = 0
+    """How many files may have to be created before the next snapshot."""
 
-    def growth_since(self, earlier: Self, /) -> int:
-        """Return about how many bytes were added, without subtracting those that were removed elsewhere."""
+    def growth_since(self, earlier: Totals) -> int:
+        """Add up the parts that have grown. What has left another part may have been stored more compactly there."""
+        growths = [0]
+        for view, earlier_view in zip(self.views, earlier.views, strict=True):
+            growths.append(sum(max(now - then, 0) for now, then in zip(view, earlier_view, strict=True)))
+        return max(growths)
 
-
-class _NoTotals:
-    """For an application whose state grows no faster than its log."""
-
-    attachments = 0
-
-    def growth_since(self, _earlier: Self, /) -> int:
-        return 0
-
-
-class Reading(NamedTuple):
-    """The measurements at one moment."""
-
-    applied_bytes: int
-    totals: Any
-
-    def net_growth_since(self, earlier: Reading) -> int:
+    def net_growth_since(self, earlier: Totals) -> int:
         """Return about how many bytes the state has gained; a negative number if it has shrunk."""
-        added_bytes: int = self.totals.growth_since(earlier.totals)
-        removed_bytes: int = earlier.totals.growth_since(self.totals)
-        return added_bytes - removed_bytes
+        return self.growth_since(earlier) - earlier.growth_since(self)
 
 
 @attrs.define(eq=False)
@@ -59,54 +44,33 @@ class ReserveSizer:
     """Tells one server's reserve what to hold."""
 
     _storage: Storage
-    _measure: Callable[[], Totals] = attrs.field(default=_NoTotals, init=False)
-    _covered: Reading = attrs.field(default=Reading(0, _NoTotals()), init=False)
-    """The reading for the newest snapshot."""
-    _unsaved_bytes: int = attrs.field(default=0, init=False)
-    """The size of a later snapshot that hasn't been saved."""
+    measure: Callable[[], Totals] = attrs.field(default=Totals, init=False)
+    covered: Totals = attrs.field(factory=Totals, init=False)
+    """The totals of the newest snapshot."""
+    unsaved_bytes: int = attrs.field(default=0, init=False)
+    """The size of a later snapshot that hasn't been saved, perhaps because it didn't fit."""
     _circulating_bytes: int = attrs.field(default=0, init=False)
     grown_bytes: int = attrs.field(default=0, init=False)
     """How much the totals had grown since the newest snapshot, at the last `resize`."""
-    step_bytes: int = attrs.field(default=0, init=False)
-    """After how much log to `resize` again."""
 
-    def measure_with(self, measure: Callable[[], Totals]) -> None:
-        """Use the application's totals. Call this before applying the log."""
-        self._measure = measure
-        self._covered = self.read(self._covered.applied_bytes)
-
-    def read(self, applied_bytes: int) -> Reading:
-        """Measure the state, to which this much log has been applied."""
-        return Reading(applied_bytes, self._measure())
-
-    def note_snapshot(self, size_bytes: int, reading: Reading) -> None:
+    def note_snapshot(self, size_bytes: int, totals: Totals) -> None:
         """Start again from a snapshot that has been saved."""
         self._storage.reserve.saved_snapshot_bytes = size_bytes
-        self._covered = reading
-        self._unsaved_bytes = 0
+        self.covered = totals
+        self.unsaved_bytes = 0
 
-    def note_unsaved_snapshot(self, size_bytes: int) -> None:
-        """Hold at least the size of a snapshot that isn't saved yet, and may not fit."""
-        self._unsaved_bytes = size_bytes
-
-    def count_freeable_bytes(self, now: Reading) -> int:
-        """Return about how much smaller a new snapshot would be than the newest one and the log since."""
-        logged_bytes = now.applied_bytes - self._covered.applied_bytes
-        return logged_bytes - now.net_growth_since(self._covered)
-
-    def resize(self, now: Reading, *, is_snapshot_running: bool) -> None:
-        """Update the size of the reserve, and what is left of the allowance."""
+    def resize(self, logged_bytes: int, *, is_snapshot_running: bool) -> None:
+        """Update the size of the reserve and what is left of the allowance, given the log since the newest snapshot."""
         reserve = self._storage.reserve
-        logged_bytes = now.applied_bytes - self._covered.applied_bytes
-        self.grown_bytes = now.totals.growth_since(self._covered.totals)
+        totals = self.measure()
+        self.grown_bytes = totals.growth_since(self.covered)
         replaced_bytes = reserve.saved_snapshot_bytes + logged_bytes
-        next_bytes = max(replaced_bytes, reserve.saved_snapshot_bytes + self.grown_bytes, self._unsaved_bytes)
+        next_bytes = max(replaced_bytes, reserve.saved_snapshot_bytes + self.grown_bytes, self.unsaved_bytes)
         # The files that the next snapshot replaces become the reserve for the one after it, so add what they lack.
         # Before the first snapshot, the reserve has a second file for that.
         lacking_bytes = next_bytes - replaced_bytes if reserve.saved_snapshot_bytes else 0
-        reserve.inodes.wanted = now.totals.attachments
+        reserve.inodes.wanted = totals.attachments
         reserve.expect_snapshot(next_bytes + lacking_bytes)
-        self.step_bytes = reserve.allowance_bytes // _STEPS_PER_ALLOWANCE
 
         # On a full disk, the same space circulates between the reserve, the log and the snapshots. While a snapshot
         # moves it around, the last total still holds.

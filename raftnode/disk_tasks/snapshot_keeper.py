@@ -88,6 +88,8 @@ NO_ROOM_PAUSE_US = 5_000_000
 NO_ROOM_PAUSE_US_MAX = 600_000_000
 """The totals miss some ways in which the state can shrink, so a snapshot that didn't fit is retried after this time."""
 POLL_US = 500_000
+RESIZES_PER_ALLOWANCE = 256
+"""Entries can be compressed about this much, so the state can't outgrow the allowance between two measurements."""
 ESTIMATED_BYTES_MIN = 16 << 20
 ESTIMATED_DISK_FRACTION = 64
 """Growth by this amount, this part of the disk and half of the last snapshot, whichever is most, leads to another."""
@@ -177,8 +179,8 @@ class SnapshotKeeper:
         self._due_growth_bytes = max(ESTIMATED_BYTES_MIN, disk_share_bytes, snapshot_bytes // 2)
 
     def _size_reserve(self) -> None:
-        self._sizer.resize(self._sizer.read(self._applied_bytes), is_snapshot_running=self._is_making)
-        self._resize_at_bytes = self._counted_bytes + self._sizer.step_bytes
+        self._sizer.resize(self._applied_bytes - self._covered_bytes, is_snapshot_running=self._is_making)
+        self._resize_at_bytes = self._counted_bytes + self._storage.reserve.allowance_bytes // RESIZES_PER_ALLOWANCE
 
     @property
     def _counted_bytes(self) -> int:
@@ -187,12 +189,14 @@ class SnapshotKeeper:
 
     def measure_state_with(self, measure: Callable[[], Totals]) -> None:
         """Size the reserve by the application's totals too. Call this before applying the log."""
-        self._sizer.measure_with(measure)
+        self._sizer.measure = measure
+        self._sizer.covered = measure()
         self._size_reserve()
 
     def would_free_space(self) -> bool:
         """Return whether a snapshot would free enough space to be worth writing."""
-        return self._sizer.count_freeable_bytes(self._sizer.read(self._applied_bytes)) >= self._early_log_bytes
+        gained_bytes = self._sizer.measure().net_growth_since(self._sizer.covered)
+        return self._applied_bytes - self._covered_bytes - gained_bytes >= self._early_log_bytes
 
     @property
     def _early_log_bytes(self) -> int:
@@ -327,11 +331,11 @@ class SnapshotKeeper:
         storage = self._storage
         self._size_reserve()
         held_bytes = storage.reserve.size_bytes
-        failed = self._sizer.read(self._applied_bytes)
+        failed = self._sizer.measure()
         until_us = self._runtime.now_us() + NO_ROOM_PAUSE_US_MAX
         await self._runtime.sleep(NO_ROOM_PAUSE_US)
         while storage.shortage() >= Shortage.SNAPSHOT and self._runtime.now_us() < until_us:
-            has_shrunk = self._sizer.read(self._applied_bytes).net_growth_since(failed) < 0
+            has_shrunk = self._sizer.measure().net_growth_since(failed) < 0
             if has_shrunk or storage.reserve.size_bytes > held_bytes or self._is_requested:
                 return
             await self._runtime.sleep(POLL_US)
@@ -421,7 +425,7 @@ class SnapshotKeeper:
         """Make a snapshot, and then shorten the log. Raises DiskFull, DiskFailed."""
         covered_bytes = self._applied_bytes
         changes = self._count_changes()
-        reading = self._sizer.read(covered_bytes)
+        totals = self._sizer.measure()
         attachment_bytes = 0 if self.attachments is None else self.attachments.created_bytes
         self._storage.snapshots.needed = frozenset(
             (snapshot.last_included_index, snapshot.last_included_term)
@@ -439,7 +443,7 @@ class SnapshotKeeper:
         self._covered_bytes = covered_bytes
         self._covered_changes = changes
         self._covered_attachment_bytes = attachment_bytes
-        self._sizer.note_snapshot(meta.size_bytes, reading)
+        self._sizer.note_snapshot(meta.size_bytes, totals)
         self._unfreed_log_bytes = 0
         self._size_reserve()
         await self._runtime.run_blocking(self._storage.reserve.trim)
@@ -511,7 +515,7 @@ class SnapshotKeeper:
                 size_bytes += sum(map(len, group))
             raise
         finally:
-            self._sizer.note_unsaved_snapshot(size_bytes)
+            self._sizer.unsaved_bytes = size_bytes
 
     async def _next_chunks(self, chunks: Iterator[bytes]) -> list[bytes]:
         """Return about `WRITE_BYTES` of chunks, or none at the end."""
@@ -559,7 +563,7 @@ class SnapshotKeeper:
         self._step(SnapshotInstalled(meta.index, meta.term, meta.size_bytes, self._replica.members))
         self._covered_bytes = self._applied_bytes
         self._covered_changes = self._count_changes()
-        self._sizer.note_snapshot(meta.size_bytes, self._sizer.read(self._applied_bytes))
+        self._sizer.note_snapshot(meta.size_bytes, self._sizer.measure())
         self._size_reserve()
         self._restored()
         self._say("snapshot installed", index=meta.index, bytes=meta.size_bytes)

@@ -57,7 +57,7 @@ def status_of(
     if failure is None and (error := _failure(node, store, blobs)):
         failure = error.message
     servers = _status_of_members(node, config, protection_of)
-    reserve = node.disk_space.usage()
+    reserve = node.disk_space.reserve
     return ServerStatus(
         id=raft.server_id,
         cluster=config.cluster,
@@ -117,8 +117,8 @@ def status_of(
             kept_bytes=store.kept.charged_bytes,
             upload_bytes=store.multipart.content_bytes + sum(staged.size for staged in store.stagings.staged()),
             log_bytes=node.log_bytes,
-            snapshot_bytes=reserve.snapshot_bytes,
-            reserve_bytes=reserve.held_bytes,
+            snapshot_bytes=reserve.saved_snapshot_bytes,
+            reserve_bytes=reserve.size_bytes,
             missing_reserve_bytes=reserve.missing_bytes if node.disk_space.shortage() >= Shortage.ALLOWANCE else 0,
             **_protected_space(store, is_disk_full=node.disk_space.is_full).json,
         ),

@@ -293,7 +293,7 @@ class BlobWriter:
             with suppress(DiskFull):
                 self._directory.write(blob_id, blocks)
                 return
-            if not self._node.disk_space.release_for_attachments(blob_id.size + _FILE_OVERHEAD_BYTES):
+            if not self._node.disk_space.reserve.release_for_attachment(blob_id.size + _FILE_OVERHEAD_BYTES):
                 break
         self._directory.write(blob_id, blocks)
 

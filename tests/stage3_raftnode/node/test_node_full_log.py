@@ -143,7 +143,7 @@ async def test_a_snapshot_that_does_not_fit_is_retried_when_there_is_more_space(
         await cluster.until(lambda: server.has_said("no room for a snapshot"))
         await trio.sleep(60)
         assert count_attempts(server) <= 2
-        server.disk.space_bytes += server.node.disk_space.usage().missing_bytes
+        server.disk.space_bytes += server.storage.reserve.missing_bytes
         await trio.sleep(2)
         assert server.has_said("snapshot made")
         await cluster.settle(item)
