@@ -300,7 +300,10 @@ class Service:
         """Return whether the versions that a proposal's deletes would keep don't fit on the disks."""
         if not self.store.kept.rules.by_prefix or self._is_repetition(caller, proposal):
             return False
-        return kept_deletes.outgrows(self.store, proposal.commands, self._backend.allowance_left_bytes())
+        # The store denies the other commands, and a refusal here would reveal their files.
+        writable = self.access.rights(caller).write
+        permitted = [command for command in proposal.commands if name_in(command).startswith(writable)]
+        return kept_deletes.outgrows(self.store, permitted, self._backend.allowance_left_bytes())
 
     def _adds_client(self, caller: Caller, proposal: Proposal) -> bool:
         """Return whether a proposal has a new idempotency key, or the first number of a client."""

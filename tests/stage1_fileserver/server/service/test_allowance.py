@@ -6,7 +6,7 @@ import pytest
 
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.service.new_clients import BURST
-from tests.support.fake_backend import Client
+from tests.support.fake_backend import OPERATOR_TOKEN, Client
 
 REFUSAL = b"ERR_INTERNAL not applied: " + Reason.ALLOWANCE_USED_UP.value.encode() + b"\r\n"
 
@@ -68,6 +68,15 @@ def test_a_folder_has_to_fit_even_before_the_disk_counts_as_full(client: Client)
     client.backend.allowance_bytes = 5000
     assert client.asks(b"delete-all kept/\r\n") == REFUSAL
     assert client.asks(b"delete-all plain/\r\n") == b"OK 2\r\n"
+
+
+@pytest.mark.parametrize("change", [b"delete kept/1", b"delete-all kept/"])
+def test_a_refusal_reveals_nothing_to_a_user_who_may_not_delete(client: Client, change: bytes) -> None:
+    operator = Client(client.server)
+    operator.asks(b"auth operator %b\r\n" % OPERATOR_TOKEN)
+    operator.asks(b"add-user root 6\r\nadmin \r\n")
+    token = operator.asks(b"add-user bob 12\r\nwrite plain/\r\n").split()[1]
+    assert Client(client.server).asks(b"auth bob %b\r\n%b\r\n" % (token, change)).startswith(b"OK\r\nERR_DENIED")
 
 
 def test_files_can_be_deleted_once_their_rule_has_ended(client: Client) -> None:
