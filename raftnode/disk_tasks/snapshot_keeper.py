@@ -175,7 +175,8 @@ class SnapshotKeeper:
             wanted_bytes = max(wanted_bytes, snapshot_bytes // AMPLIFICATION_MAX)
         self._due_log_bytes = max(self._log_bytes_max, wanted_bytes)
         self._lead_bytes_max = max(self._memory_bytes_max, snapshot_bytes // LEAD_FRACTION)
-        disk_share_bytes = self._storage.reserve.disk_bytes // ESTIMATED_DISK_FRACTION
+        # Until the first snapshot, the reserve holds the space for two, so that one comes early on any disk.
+        disk_share_bytes = self._storage.reserve.disk_bytes // ESTIMATED_DISK_FRACTION if snapshot_bytes else 0
         self._due_growth_bytes = max(ESTIMATED_BYTES_MIN, disk_share_bytes, snapshot_bytes // 2)
 
     def _size_reserve(self) -> None:
@@ -366,8 +367,7 @@ class SnapshotKeeper:
         await self._drop_covered()
         await self._runtime.run_blocking(storage.reserve.favour_snapshot, self._snapshot_bytes)
         is_worth_retiring = storage.last_segment_bytes >= self._early_log_bytes // 2
-        can_retire = storage.shortage() < Shortage.SNAPSHOT  # Each attempt would waste a segment.
-        has_retired = is_worth_retiring and can_retire and await self._saver.retire_log()
+        has_retired = is_worth_retiring and await self._retire_log()
         last_index = self._raft.log.last_index
         await self._until_caught_up(last_index)
         if self.attachments is not None:
@@ -380,10 +380,18 @@ class SnapshotKeeper:
         await self._drop_covered(last_index)
         self._unfreed_log_bytes = storage.log_bytes if is_worth_retiring and not has_retired else 0
 
+    async def _retire_log(self) -> bool:
+        """Continue the log in a new segment, unless snapshots keep failing, and each attempt would waste one."""
+        return self._storage.shortage() < Shortage.SNAPSHOT and await self._saver.retire_log()
+
     async def shorten_log(self) -> None:
         """Give up what the newest snapshot covers, and make another if the log has grown. Raises DiskFailed."""
         if not self._is_making:
             with self._making():
+                is_worth_retiring = self._storage.last_segment_bytes >= self._early_log_bytes
+                if is_worth_retiring and await self._retire_log():  # The last snapshot may have lacked room for that.
+                    self._unfreed_log_bytes = 0
+                    self._without_fallback = None
                 await self._drop_covered()
             self.check(0)
 

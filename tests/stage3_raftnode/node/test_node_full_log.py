@@ -149,6 +149,24 @@ async def test_a_snapshot_that_does_not_fit_is_retried_when_there_is_more_space(
         await cluster.settle(item)
 
 
+async def test_an_idle_server_frees_the_open_segment_that_its_snapshot_covers() -> None:
+    async with open_cluster(1) as cluster:
+        server = await cluster.wait_leader()
+        item = Random(0).randbytes(4 * RESERVE_BYTES)
+        await server.append(item)
+        server.node.request_snapshot()
+        await cluster.until(lambda: server.has_said("snapshot made"))
+        await trio.sleep(1)
+        assert server.storage.last_segment_bytes > len(item)
+        server.disk.lose(server.directory / reserve.RESERVE_NAME)
+        take_the_rest(cluster)
+        server.storage.reserve.repair()
+        server.node.disk_space.check()
+        await trio.sleep(2)
+        assert server.storage.log_bytes < RESERVE_BYTES
+        await cluster.settle(item)
+
+
 async def test_a_start_frees_the_surplus_of_an_earlier_run() -> None:
     async with open_cluster(1) as cluster:
         server = await cluster.wait_leader()
