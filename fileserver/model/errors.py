@@ -141,8 +141,8 @@ class Reason(Enum):
     DISK_FULL = "no room on the disk of the leader, or on a majority's"
     DISK_EXHAUSTED = "no room on the disk of the leader, or on a majority's, not even for deletes: make room there"
     ALLOWANCE_USED_UP = (
-        "no room on the disk for further kept versions or idempotency keys: free disk space, "
-        "remove kept versions for good with bin/fs purge, or delete fewer files under a retention rule at once"
+        "no room on the disk for further kept versions or idempotency keys: free disk space, or else "
+        "delete fewer files under a retention rule at once, and remove their versions for good with bin/fs purge"
     )
     STAGING_MEMORY_FULL = "other transactions and large files use all memory for uploads"
     LISTING_MEMORY_FULL = "this server has too little memory for so long a listing now: get it in pages, or try later"

@@ -73,6 +73,7 @@ _LITTLE_ROOM_BYTES: Final = 10 << 30
 _LITTLE_ROOM_SHARE: Final = 1 / 10
 _FEW_INODES: Final = 1_000_000
 _NO_ROOM_BYTES: Final = 64 * _MIB
+_SPARE_SHARE: Final = 1 / 32
 _SPARE_BYTES: Final = 32 * _MIB
 """What to free beyond the missing reserve, for the changes that are waiting and the log's next segments."""
 _FREE_INODES: Final = (
@@ -296,14 +297,15 @@ def _describe_inodes(status: ServerStatus) -> str:
 
 def _how_to_free_space(status: ServerStatus) -> str:
     space = status.space
-    needed_mib = math.ceil((space.missing_reserve_bytes + _SPARE_BYTES) / _MIB)
+    spare_bytes = min(_SPARE_BYTES, _SPARE_SHARE * (status.disk.size_bytes or math.inf))
+    needed_mib = math.ceil((space.missing_reserve_bytes + spare_bytes) / _MIB)
     if status.refuses_deletes:
         return f"{_ENLARGE_DISK} Deletes resume once {needed_mib:,} MiB are free."
     if _lacks_inodes(status):
         return _with_unlocking(_FREE_INODES, status)
     advice = [_CLEAR_DISK if _holds_mostly_other_data(status) else _with_unlocking(_MAKE_ROOM, status)]
     if status.allowance_used_up or space.missing_reserve_bytes:
-        advice.append(f"The server recovers once {needed_mib:,} MiB are free.")
+        advice.append(f"The server recovers once {needed_mib:,} MiB are free, if not sooner.")
         if space.kept_versions:
             advice.append(_PURGE)
     return " ".join(advice)

@@ -93,7 +93,7 @@ class Overhead(_JsonObject):
     snapshot_bytes: int = 0
     reserve_bytes: int = 0
     missing_reserve_bytes: int = 0
-    """How much free space would complete the reserve, once its allowance is used up."""
+    """How much free space would complete the reserve, while the disk is full."""
     locked_rules: int = 0
     """How many rules are locked or have Object Lock. It is only sent if there are any."""
     locked_bytes: int = 0

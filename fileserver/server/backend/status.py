@@ -119,7 +119,7 @@ def status_of(
             log_bytes=node.log_bytes,
             snapshot_bytes=reserve.saved_snapshot_bytes,
             reserve_bytes=reserve.size_bytes,
-            missing_reserve_bytes=reserve.missing_bytes if node.disk_space.shortage() >= Shortage.ALLOWANCE else 0,
+            missing_reserve_bytes=reserve.missing_bytes if node.disk_space.shortage() >= Shortage.RESERVE else 0,
             **_protected_space(store, is_disk_full=node.disk_space.is_full).json,
         ),
         content=ContentStatus(

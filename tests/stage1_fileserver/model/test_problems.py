@@ -213,6 +213,12 @@ def test_a_used_up_allowance_says_what_to_purge_or_free(kept_versions: int) -> N
     assert ("bin/fs purge" in full.advice) == bool(kept_versions)
 
 
+def test_a_small_disk_is_asked_for_little_space() -> None:
+    facts = {"disk_full": True, "space": {"missing_reserve_bytes": 2 << 20}}
+    (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(0, 32) | facts))
+    assert "once 3 MiB are free" in problem.advice
+
+
 def test_a_disk_full_of_protected_versions_names_the_way_out() -> None:
     space = {"kept_bytes": 200 << 20, "locked_rules": 1, "locked_bytes": 150 << 20}
     (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(8, 300) | {"disk_full": True, "space": space}))
