@@ -75,8 +75,8 @@ def test_a_refusal_reveals_nothing_to_a_user_who_may_not_delete(client: Client, 
     operator = Client(client.server)
     operator.asks(b"auth operator %b\r\n" % OPERATOR_TOKEN)
     operator.asks(b"add-user root 6\r\nadmin \r\n")
-    token = operator.asks(b"add-user bob 12\r\nwrite plain/\r\n").split()[1]
-    assert Client(client.server).asks(b"auth bob %b\r\n%b\r\n" % (token, change)).startswith(b"OK\r\nERR_DENIED")
+    assert operator.asks(b"change-user anyone 12\r\nwrite plain/\r\n").startswith(b"OK")
+    assert Client(client.server).asks(change + b"\r\n").startswith(b"ERR_DENIED")
 
 
 def test_files_can_be_deleted_once_their_rule_has_ended(client: Client) -> None:
