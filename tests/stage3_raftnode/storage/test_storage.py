@@ -170,7 +170,8 @@ def test_segments_grow_and_the_prepared_one_is_used(place: Place) -> None:
 @pytest.mark.parametrize(("entry_bytes", "is_written_ahead"), [(50_000, True), (300_000, False)])
 def test_segments_for_big_saves_are_not_filled_with_zeros(entry_bytes: int, is_written_ahead: bool) -> None:
     disk = SimulatedDisk()
-    disk.take_space = disk.truncate  # The growth of the reserve isn't counted as writes.
+    # The growth of the reserve isn't counted as writes.
+    disk.take_space = lambda handle, _start, size_bytes: disk.truncate(handle, size_bytes)
     last_pieces = 0
     with opened(disk) as (storage, _):
         for index in range(1, 61):
