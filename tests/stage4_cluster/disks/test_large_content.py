@@ -314,12 +314,15 @@ async def test_the_status_says_what_takes_the_space(make_cluster: MakeCluster) -
         await client.delete("small")
         status = await client.status()
     assert status["bytes"] == len(b"small")
+    assert MIB < status["space"].pop("reserve_bytes") < 32 * MIB  # It grows in steps that depend on the disk.
     assert {key: size // MIB for key, size in status["space"].items()} == {
         "kept_versions": 0,
         "kept_bytes": 0,
         "history_bytes": 2,
         "upload_bytes": 2,
         "log_bytes": 1,
+        "snapshot_bytes": 0,
+        "missing_reserve_bytes": 0,
     }
 
 
