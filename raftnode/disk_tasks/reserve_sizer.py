@@ -19,7 +19,7 @@ _LOG_SEGMENTS: Final = 3
 """The log of a full disk needs this many: one that a snapshot replaces, one in use, and the next."""
 
 
-class Totals(NamedTuple):
+class StateTotals(NamedTuple):
     """The application's figures for the size of its state."""
 
     views: Sequence[Sequence[int]] = ()
@@ -27,14 +27,14 @@ class Totals(NamedTuple):
     attachments: int = 0
     """How many files may have to be created before the next snapshot."""
 
-    def growth_since(self, earlier: Totals) -> int:
+    def growth_since(self, earlier: StateTotals) -> int:
         """Add up the parts that have grown. What has left another part may have been stored more compactly there."""
         growths = [0]
         for view, earlier_view in zip(self.views, earlier.views, strict=True):
             growths.append(sum(max(now - then, 0) for now, then in zip(view, earlier_view, strict=True)))
         return max(growths)
 
-    def net_growth_since(self, earlier: Totals) -> int:
+    def net_growth_since(self, earlier: StateTotals) -> int:
         """Return about how many bytes the state has gained; a negative number if it has shrunk."""
         return self.growth_since(earlier) - earlier.growth_since(self)
 
@@ -44,8 +44,8 @@ class ReserveSizer:
     """Tells one server's reserve what to hold."""
 
     _storage: Storage
-    measure: Callable[[], Totals] = attrs.field(default=Totals, init=False)
-    covered: Totals = attrs.field(factory=Totals, init=False)
+    measure: Callable[[], StateTotals] = attrs.field(default=StateTotals, init=False)
+    covered: StateTotals = attrs.field(factory=StateTotals, init=False)
     """The totals of the newest snapshot."""
     unsaved_bytes: int = attrs.field(default=0, init=False)
     """The size of a later snapshot that hasn't been saved, perhaps because it didn't fit."""
@@ -53,7 +53,7 @@ class ReserveSizer:
     grown_bytes: int = attrs.field(default=0, init=False)
     """How much the totals had grown since the newest snapshot, at the last `resize`."""
 
-    def note_snapshot(self, size_bytes: int, totals: Totals) -> None:
+    def note_snapshot(self, size_bytes: int, totals: StateTotals) -> None:
         """Start again from a snapshot that has been saved."""
         self._storage.reserve.saved_snapshot_bytes = size_bytes
         self.covered = totals

@@ -45,7 +45,7 @@ from pathlib import Path
 import attrs
 
 from raftnode.attachments import Attachments, Survey
-from raftnode.disk_tasks.reserve_sizer import ReserveSizer, Totals
+from raftnode.disk_tasks.reserve_sizer import ReserveSizer, StateTotals
 from raftnode.disk_tasks.saver import Saver
 from raftnode.runtime import Runtime, Say, Signal
 from raftnode.sessions.entries import NEEDED_AT_START
@@ -188,7 +188,7 @@ class SnapshotKeeper:
         """The applied log, with a minimum for each change, since one short entry can delete or expire thousands."""
         return self._applied_bytes + self._count_changes() * CHANGE_BYTES
 
-    def measure_state_with(self, measure: Callable[[], Totals]) -> None:
+    def measure_state_with(self, measure: Callable[[], StateTotals]) -> None:
         """Size the reserve by the application's totals too. Call this before applying the log."""
         self._sizer.measure = measure
         self._sizer.covered = measure()

@@ -28,7 +28,7 @@ from raftnode.disk_tasks.disk_space import DiskSpace
 from raftnode.disk_tasks.entry_reader import EntryReader
 from raftnode.disk_tasks.log_end_recorder import keep_log_end
 from raftnode.disk_tasks.repairer import Repairer
-from raftnode.disk_tasks.reserve_sizer import Totals
+from raftnode.disk_tasks.reserve_sizer import StateTotals
 from raftnode.disk_tasks.saved_clock import keep_clock, latest_time_us
 from raftnode.disk_tasks.saver import DiskSpeed, Saver
 from raftnode.disk_tasks.scrubber import Scrubber
@@ -267,7 +267,7 @@ class Node:
         """Make snapshots after many changes too, since a short entry can contain thousands."""
         self._snapshots.count_changes_with(count_changes)
 
-    def measure_state_with(self, measure: Callable[[], Totals]) -> None:
+    def measure_state_with(self, measure: Callable[[], StateTotals]) -> None:
         """Hold disk space for a state that grows faster than the log, as it does with copies and compressed entries."""
         self._snapshots.measure_state_with(measure)
 

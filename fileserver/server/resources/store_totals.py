@@ -11,7 +11,7 @@ from typing import Final
 from fileserver.server.blobs.writer import BlobWriter
 from fileserver.store.store import Store
 from fileserver.store.tables.clients import CLIENT_BYTES
-from raftnode.disk_tasks.reserve_sizer import Totals
+from raftnode.disk_tasks.reserve_sizer import StateTotals
 
 RECORD_BYTES: Final = 64
 """What a file or a kept version counts beside its name and content."""
@@ -20,7 +20,7 @@ _SEALED_IN_FLIGHT_MAX: Final = 768
 """How many blobs the sealing job can create before the leader hears of a full disk."""
 
 
-def read_totals(store: Store, writer: BlobWriter, sealing_begins_bytes: int) -> Totals:
+def read_totals(store: Store, writer: BlobWriter, sealing_begins_bytes: int) -> StateTotals:
     """Read the totals in constant time. Content counts only while it isn't in a saved blob."""
     table = store.table
     kept = store.kept
@@ -37,4 +37,4 @@ def read_totals(store: Store, writer: BlobWriter, sealing_begins_bytes: int) -> 
     blobs = writer.sealed_count + _SEALED_BY_APPENDS
     if store.sealable_bytes > sealing_begins_bytes // 2:
         blobs += min(len(table.sealable.sizes) + len(kept.sealable.sizes), _SEALED_IN_FLIGHT_MAX)
-    return Totals((by_content, by_history), attachments=blobs)
+    return StateTotals((by_content, by_history), attachments=blobs)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftnode.disk_tasks.reserve_sizer import ReserveSizer, Totals
+from raftnode.disk_tasks.reserve_sizer import ReserveSizer, StateTotals
 from raftnode.storage.shortage import Shortage
 from raftnode.storage.simulated_disk import SimulatedDisk
 from tests.stage3_raftnode.storage.storage_tools import opened
@@ -24,7 +24,7 @@ class Server:
         self.storage = storage
         self.parts = [SNAPSHOT_BYTES, 0]
         self.sizer = ReserveSizer(storage)
-        self.sizer.measure = lambda: Totals([tuple(self.parts)])
+        self.sizer.measure = lambda: StateTotals([tuple(self.parts)])
         self.sizer.note_snapshot(SNAPSHOT_BYTES, self.sizer.measure())
         self.resize()
 
