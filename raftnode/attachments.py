@@ -43,7 +43,7 @@ class Attachments(Protocol):
 
     @property
     def disk_wait_us(self) -> int:
-        """How long the current write or removal of an attachment has been pending; 0 if there is none."""
+        """How long the current write or removal of an attachment has been pending; otherwise 0."""
 
     async def throttle(self) -> None:
         """Wait until some are saved. While it `is_behind`, the node does this before each save of its log."""

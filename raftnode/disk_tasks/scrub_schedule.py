@@ -4,7 +4,7 @@ The schedule counts the server's running time, so the wall clock plays no part. 
 flushed, and is overwritten in place, which needs no free space. Without a valid file, a pass is due at once. The file
 holds, in little-endian numbers::
 
-    i64 microseconds until the pass is due (negative while it is under way), two u64 for the position,
+    i64 microseconds until the pass is due (negative while it is running), two u64 for the position,
     u32 CRC-32 of all that
 """
 

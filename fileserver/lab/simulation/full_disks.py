@@ -45,7 +45,7 @@ CHECKED_NAME_BYTES: Final = 1_000
 """The checks make a renewal as large as hundreds of plain ones, so that a few of them fill a segment."""
 LONG_FOLDERS: Final = 14
 LONG_FOLDER_FILES: Final = 50
-"""These files have long names, and get a rule only on the full disks. Removing them makes the snapshots much larger."""
+"""The files with long names get a rule only on the full disks, so that removing them enlarges the snapshots."""
 NEGLECTED_RENEWALS: Final = 100
 REFUSALS_WHEN_FULL: Final = 8
 LOAD: Final = Load(
