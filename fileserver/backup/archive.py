@@ -24,7 +24,7 @@ from hashlib import sha256
 from typing import BinaryIO, Final
 
 from fileserver.model.commands import ALL_SETTINGS_BYTES_MAX
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 
 _FIRST_WORDS: Final = b"quintet backup "
 _FIRST_LINES: Final = {number: _FIRST_WORDS + b"%d\n" % number for number in (1, 2, 3, 4, 5)}

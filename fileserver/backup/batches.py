@@ -11,10 +11,10 @@ from fileserver.backup.progress import Progress
 from fileserver.client import BadRequestError, Client, NotAppliedError, OutcomeUnknownError
 from fileserver.client.session import run, status_in
 from fileserver.model.commands import ImportFile, ImportVersion
-from fileserver.model.contents import size_of
+from fileserver.model.content.contents import size_of
 from fileserver.model.files import attributes_bytes
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import GetStatus
-from fileserver.model.status import ServerStatus
 
 BATCH_FILES: Final = 2000
 BATCH_BYTES: Final = 1024 * 1024

@@ -8,7 +8,7 @@ from itertools import accumulate
 from typing import BinaryIO, Final, Self
 
 from fileserver.backup.archive import BLOCK_BYTES, FRAME_BYTES, SIZE_BYTES
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 
 _SEARCH_BYTES: Final = 1024
 

@@ -17,9 +17,9 @@ from fileserver.client.session import Download, expect, run
 from fileserver.client.streaming.local_file import COLLECTED_BYTES_MAX
 from fileserver.model import queries
 from fileserver.model.answers import FINGERPRINT_BYTES, DumpHead, FilePage, Fingerprints, LostFile
-from fileserver.model.dump_formats import WITH_ORIGINS, WITHOUT_ORIGINS, has_named_fields
 from fileserver.model.errors import Error
 from fileserver.model.files import File, Name
+from fileserver.model.formats.dump_formats import WITH_ORIGINS, WITHOUT_ORIGINS, has_named_fields
 from fileserver.model.formats.released.settings_text import without_empty_settings
 from fileserver.model.formats.settings import parse_settings
 from fileserver.model.names import path_of

@@ -23,8 +23,8 @@ from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
 from fileserver.backup.archive import BadBackup
-from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.dump_formats import has_named_fields
+from fileserver.model.content.contents import PIECE_BYTES
+from fileserver.model.formats.dump_formats import has_named_fields
 from fileserver.model.names import name_of, path_of
 
 MANIFEST: Final = "manifest"

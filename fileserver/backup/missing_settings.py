@@ -7,13 +7,13 @@ from typing import Any, Final
 
 from fileserver.client.errors import ClientError
 from fileserver.client.session import Session, expect, files_in, rule_set_in
+from fileserver.model.access.users import ANYONE, Permission, Rights
 from fileserver.model.answers import Quotas, Status, Users
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import KeepRule, RuleState
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.queries import GetBucket, GetRights, ListFiles, ListQuotas, ListRules, ListSecrets, ListUsers
-from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import TLS_ONLY, BucketSettings, bucket_of, is_bucket
-from fileserver.model.users import ANYONE, Permission, Rights
 
 _NAMED_USERS_MAX: Final = 10
 _THROUGH_S3: Final = "set that in the standby through S3"

@@ -21,9 +21,9 @@ from fileserver.host.durable_file import new_file
 from fileserver.model import queries
 from fileserver.model.answers import FilePage
 from fileserver.model.commands import NoteBackup
-from fileserver.model.contents import loaded_pieces
-from fileserver.model.dump_formats import NEWEST_REQUEST, has_named_fields
+from fileserver.model.content.contents import loaded_pieces
 from fileserver.model.errors import Reason
+from fileserver.model.formats.dump_formats import NEWEST_REQUEST, has_named_fields
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file
 from raftnode import portable
 

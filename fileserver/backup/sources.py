@@ -21,7 +21,7 @@ from fileserver.backup.manifest import MANIFEST, Manifest, Record
 from fileserver.backup.salvaging import Salvage
 from fileserver.client.streaming.local_file import is_pipe
 from fileserver.model.answers import FilePage
-from fileserver.model.contents import PIECE_BYTES, bytes_of
+from fileserver.model.content.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import File, Name
 from fileserver.platforms.held_directory import HeldDirectory
 from fileserver.protocol.reply_parser import Item, Streamed

@@ -27,7 +27,7 @@ from fileserver.client.selection.paths import ancestors_of, is_plain, parent_of
 from fileserver.client.sync.file_systems import NEEDS_FSYNC_FIRST, FileSystems, flush_whole
 from fileserver.host.durable_file import flush_directory
 from fileserver.model.answers import FilePage
-from fileserver.model.contents import loaded_pieces
+from fileserver.model.content.contents import loaded_pieces
 from fileserver.model.files import File, Name
 from fileserver.model.names import path_of
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file

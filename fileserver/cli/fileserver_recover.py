@@ -23,8 +23,8 @@ from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import tls_of
-from fileserver.model.problems import named
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.problems import named
+from fileserver.model.health.status import ServerStatus
 from fileserver.platforms import probes
 from fileserver.server.directory import data_loss, members_file, new_cluster
 from fileserver.server.directory.check import DirectoryContents

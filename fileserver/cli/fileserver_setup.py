@@ -32,7 +32,7 @@ from fileserver.config.cluster import (
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.registry import DEFAULT_DIRECTORY_VARIABLE, DIRECTORY_VARIABLE, SERVICE_DIRECTORY
-from fileserver.model.join_tokens import JoinToken, pin_of
+from fileserver.model.access.join_tokens import JoinToken, pin_of
 from fileserver.setup.directory import SetupError, prepared
 from fileserver.systemd.ownership import handed_back
 from raftnode.network.tls.files import CertificateError

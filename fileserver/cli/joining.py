@@ -11,7 +11,7 @@ from fileserver.client import Client, ClientError
 from fileserver.config import ClusterConfig, ConfigError, load_config
 from fileserver.host.durable_file import make_server_directory
 from fileserver.host.process.programs import as_typed
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 from fileserver.server.directory import members_file
 from fileserver.server.directory.members_file import Members, members_of_status
 from raftnode.network.tls.files import CertificateError

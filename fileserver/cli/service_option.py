@@ -16,8 +16,8 @@ from fileserver.cli.outcome import Outcome
 from fileserver.client import Client, ClientError
 from fileserver.host.process.exit_status import Exit
 from fileserver.local_cluster.local_server import LocalServer
-from fileserver.model.problems import BEHIND_ENTRIES_MAX, CRITICAL, problems_of
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.problems import BEHIND_ENTRIES_MAX, CRITICAL, problems_of
+from fileserver.model.health.status import ServerStatus
 from fileserver.systemd import service
 from fileserver.systemd.requirements import ServiceError
 from fileserver.systemd.service import ServiceFailedError, SystemService

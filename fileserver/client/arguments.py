@@ -20,10 +20,10 @@ from fileserver.client.results import LiteralPath
 from fileserver.config import Address
 from fileserver.config.addresses import parse_hosts
 from fileserver.model import commands, names
+from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Attributes
 from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, RuleState
 from fileserver.model.names import is_forbidden, is_too_long, stored_name
-from fileserver.model.users import USER_BYTES_MAX
 from fileserver.protocol.details import attributes_of
 from fileserver.protocol.fields import EXPTIME, OFFSET, SIZE, VERSION, Field, LineError
 

@@ -15,7 +15,7 @@ from fileserver.client.session import Download, Session, expect, run
 from fileserver.client.streaming.single_reader import SingleReader
 from fileserver.model import queries
 from fileserver.model.answers import DumpHead, FilePage
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import File, Name
 from fileserver.protocol.reply_parser import End
 

@@ -16,7 +16,7 @@ import attrs
 
 from fileserver.model import files
 from fileserver.model.answers import FilePage
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS, date_of
 from fileserver.model.keeping.kept import FATE_FIELDS, NO_FATE, Fate, KeepRule, Unknown, Version, VersionKind

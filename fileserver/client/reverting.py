@@ -20,11 +20,11 @@ from fileserver.client.selection.clashes import refuse_clash
 from fileserver.client.selection.kinds import kind_of
 from fileserver.client.session import Download, Upload, expect
 from fileserver.model.answers import Details, Excerpt
+from fileserver.model.attributes.metadata import after_overwrite
+from fileserver.model.attributes.metadata_table import after_edit
 from fileserver.model.commands import KEEP_EXPTIME, Cas, Check, Command, Proposal, Revert, Touch
 from fileserver.model.files import VERSION_MAX, File, Name
 from fileserver.model.keeping.ttls import Chosen
-from fileserver.model.metadata import after_overwrite
-from fileserver.model.metadata_table import after_edit
 from fileserver.model.queries import Info, Query, ReadRange
 
 

@@ -15,7 +15,7 @@ from typing import Final
 
 from fileserver.gateway.http.budget import refuse_spare
 from fileserver.host.blob_format import BlobDamaged, check_blocks, footer_bytes, places_of
-from fileserver.model.blobs import BLOCK_BYTES, BlobId
+from fileserver.model.content.blobs import BLOCK_BYTES, BlobId
 
 _ONLY_IF_CACHED: Final[int] = getattr(os, "RWF_NOWAIT", 0)
 

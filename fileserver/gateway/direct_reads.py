@@ -17,7 +17,7 @@ from fileserver.gateway.blob_file import BlobFile
 from fileserver.gateway.upstreams import Upstream, content_of
 from fileserver.host.http.responses import Pieces
 from fileserver.model.answers import Locations
-from fileserver.model.blobs import BLOCK_BYTES
+from fileserver.model.content.blobs import BLOCK_BYTES
 from fileserver.model.files import Name
 from fileserver.model.queries import Locate, ReadRange
 

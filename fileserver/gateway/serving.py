@@ -33,7 +33,7 @@ from fileserver.host.http.probes import MINIO_PATHS, RAW_PATHS
 from fileserver.host.logs.request_log import request_log
 from fileserver.host.monitoring.exposition import text_of
 from fileserver.host.process.shared_number import SharedNumber
-from fileserver.model.domain import Domain
+from fileserver.model.access.domain import Domain
 
 HEARTBEAT_SECONDS: Final = 0.5
 LAST_RESPONSES_SECONDS: Final = 3

@@ -29,13 +29,13 @@ from fileserver.client.session import (
 )
 from fileserver.config import Address, ClusterConfig
 from fileserver.gateway.asyncio_driver import AsyncioDriver
+from fileserver.model.access.users import NOT_SIGNED_IN, Author
 from fileserver.model.admin import Top
 from fileserver.model.answers import Details, Status
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.files import Name
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import GetStatus, Info, Query, SignIn
-from fileserver.model.status import ServerStatus
-from fileserver.model.users import NOT_SIGNED_IN, Author
 from fileserver.protocol.requests import ActAs, Request
 
 T = TypeVar("T")

@@ -19,8 +19,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import Final
 
-from fileserver.model.blob_checksums import add_to_checksum
-from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId, IdFields, as_blob_id
+from fileserver.model.content.blob_checksums import add_to_checksum
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, BlobId, IdFields, as_blob_id
 
 FOLDERS: Final = tuple(f"{number:02x}" for number in range(256))
 RUN_BLOBS: Final = 8192

@@ -10,8 +10,8 @@ from typing import Final
 
 from fileserver.config import ClusterConfig
 from fileserver.host.durable_file import make_server_directory, write_durably
+from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.names import is_forbidden
-from fileserver.model.users import USER_BYTES_MAX
 from fileserver.platforms import probes
 from raftnode.network.tls.files import CertificateError, TlsFiles
 

@@ -24,7 +24,7 @@ from fileserver.config import Address, ClusterConfig
 from fileserver.local_cluster.certificates import client_files
 from fileserver.model.answers import Status
 from fileserver.model.errors import Reason
-from fileserver.model.problems import awaiting_upgrade, named
+from fileserver.model.health.problems import awaiting_upgrade, named
 from fileserver.model.queries import GetStatus
 from fileserver.protocol.error_parser import parse_failure
 from fileserver.protocol.requests import Quit

@@ -13,8 +13,8 @@ from fileserver.client import BadRequestError, Client, VersionError
 from fileserver.config import Address, ClusterConfig, ServerConfig, server_at
 from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.registry import operator_token_of
-from fileserver.model.status import ServerStatus
-from fileserver.model.users import OPERATOR
+from fileserver.model.access.users import OPERATOR
+from fileserver.model.health.status import ServerStatus
 from fileserver.server.backend.members import as_member
 from fileserver.server.directory.members_file import Members, members_of_status
 

@@ -42,7 +42,7 @@ class Compare:
 
 @value
 class Invite:
-    """Make a join token (:mod:`fileserver.model.join_tokens`). The answer is a JSON object, like the status."""
+    """Make a join token (:mod:`fileserver.model.access.join_tokens`). The answer is a JSON object, like the status."""
 
     seconds: int
 

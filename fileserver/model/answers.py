@@ -11,21 +11,21 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 import attrs
 
-from fileserver.model.blobs import Location
-from fileserver.model.contents import Content
+from fileserver.model.access.users import User
+from fileserver.model.content.blobs import Location
+from fileserver.model.content.contents import Content
 from fileserver.model.events import Amendment, Event
-from fileserver.model.file_locks import Claim
 from fileserver.model.files import DATE_US_MAX, File, Name
 from fileserver.model.keeping.kept import NO_FATE, Fate, Instant, Unknown, Version
+from fileserver.model.locks.file_locks import Claim
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.model.users import User
 from fileserver.model.values import value
 
 if TYPE_CHECKING:  # Few programs need these, and loading them slows down every start.
-    from fileserver.model.copy_records import CopyRecord
-    from fileserver.model.rule_set import RuleSet
+    from fileserver.model.copies.copy_records import CopyRecord
+    from fileserver.model.keeping.rule_set import RuleSet
 
 
 @value
@@ -236,7 +236,7 @@ class DumpHead:
     settings: bytes = b""
     """The users, quotas and rules, if the query asks for them (:mod:`fileserver.model.formats.settings`)."""
     dump_format: int = 0
-    """One of the :mod:`~fileserver.model.dump_formats`."""
+    """One of the :mod:`~fileserver.model.formats.dump_formats`."""
     release: str = ""
     """The release that can read all named fields of the dump; empty in the formats without any."""
 

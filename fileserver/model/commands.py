@@ -11,10 +11,10 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar, dataclass_transform
 
 import attrs
 
-from fileserver.model.contents import Content, size_of
+from fileserver.model.access.users import Author
+from fileserver.model.content.contents import Content, size_of
 from fileserver.model.errors import Error
 from fileserver.model.files import COUNTER_BYTES_MAX, FLAGS_MAX, Attributes, Exptime, File, Name
-from fileserver.model.users import Author
 from fileserver.model.values import value
 from fileserver.model.versions import PREVIOUS_VERSION
 
@@ -280,7 +280,7 @@ class KeepReceipt:
     """Change nothing. With a `KeyedId`, this records the response to an HTTP request that made no change."""
 
 
-# Locks on ranges of files (:mod:`fileserver.model.file_locks`)
+# Locks on ranges of files (:mod:`fileserver.model.locks.file_locks`)
 
 
 @command(59, "lease", since=3, needs_memory=False, needs_disk=False)
@@ -651,7 +651,7 @@ class SetUser:
 
     name: Name
     content: Content
-    """The settings, as :meth:`fileserver.model.users.Settings.parse` reads them."""
+    """The settings, as :meth:`fileserver.model.access.users.Settings.parse` reads them."""
     exists: bool
 
 
@@ -703,7 +703,7 @@ class SetDomain:
     """Replace the public name and its certificate. The result is 1 if anything has changed, and otherwise 0."""
 
     content: Content = attrs.field(repr=False)
-    """The JSON of a :class:`fileserver.model.domain.Domain`; empty to remove it."""
+    """The JSON of a :class:`fileserver.model.access.domain.Domain`; empty to remove it."""
 
 
 @command(15, "import")
@@ -796,7 +796,7 @@ class RetireStandby:
 
 @command(150, "track changes", since=9, needs_memory=False, needs_disk=False)
 class TrackChanges:
-    """Begin to record who changes the files with the prefix ``name`` (:mod:`fileserver.model.copy_records`)."""
+    """Begin to record who changes the files with the prefix ``name`` (:mod:`fileserver.model.copies.copy_records`)."""
 
     name: Name
 
@@ -905,7 +905,7 @@ class NoteErased:
 
 @command(90, "revoke invitations", since=4, needs_memory=False, needs_disk=False, event="invitations revoked")
 class RevokeInvitations:
-    """Make all join tokens invalid that were made so far (:mod:`fileserver.model.join_tokens`)."""
+    """Make all join tokens invalid that were made so far (:mod:`fileserver.model.access.join_tokens`)."""
 
 
 @command(93, "revoke secrets", since=5, needs_memory=False, needs_disk=False, event="secrets revoked")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import NamedTuple
 
-from fileserver.model.contents import Content
+from fileserver.model.content.contents import Content
 from fileserver.model.files import Name
 
 

@@ -10,7 +10,7 @@ from itertools import chain
 from operator import itemgetter
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from fileserver.model.contents import Content
+from fileserver.model.content.contents import Content
 
 Name: TypeAlias = bytes
 """The escaped path of a file, or a prefix of names. The store accepts any bytes; the protocols are stricter."""
@@ -66,7 +66,7 @@ GID_ATTRIBUTE: Final = "gid"
 TIME_ATTRIBUTES: Final = ("atime", "ctime", MTIME_ATTRIBUTE)
 
 PackedOrigin: TypeAlias = tuple[Any, ...]
-"""An :class:`~fileserver.model.metadata_table.Origin` as a plain tuple, which the garbage collector ignores."""
+"""An :class:`~fileserver.model.attributes.metadata_table.Origin` as a plain tuple, to spare the garbage collector."""
 
 
 class File(NamedTuple):

@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from fileserver.model.contents import PIECE_BYTES, Content, pieces_of
+from fileserver.model.content.contents import PIECE_BYTES, Content, pieces_of
 from fileserver.model.files import CHECKSUM_PREFIX, Attributes, Name
 
 PARTS_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}parts"

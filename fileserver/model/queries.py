@@ -312,13 +312,13 @@ class Dump:
     with_kept: bool = False
     """Whether to include the rules, and the kept versions as files (:mod:`fileserver.store.formats.dumped_rows`)."""
     dump_format: int = 0
-    """Says which formats the client can read; see :func:`~fileserver.model.dump_formats.readable_format`."""
+    """Says which formats the client can read; see :func:`~fileserver.model.formats.dump_formats.readable_format`."""
     with_keys: bool = False
     """Whether the users have their secret keys for S3."""
     known: bytes | None = None
     """The sorted `Fingerprints` of the content that the client has. Such files come empty. None for no fingerprints."""
     with_digests: bool = False
-    """Whether each file's content is replaced by its size, source and digests (:mod:`fileserver.model.digests`)."""
+    """Whether to send each file's size, source and digests instead (:mod:`fileserver.model.content.digests`)."""
     version: int = 0
     """With digests, anything but 0 asks for just this version of the file that `prefix` names."""
 

@@ -7,11 +7,11 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.domain import Domain
+from fileserver.model.access.domain import Domain
+from fileserver.model.access.revocations import RevokedSecrets
+from fileserver.model.access.users import User
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.quotas import Quota
-from fileserver.model.revocations import RevokedSecrets
-from fileserver.model.rule_set import RuleSet
-from fileserver.model.users import User
 from fileserver.model.values import frozen
 
 USERS_BYTES_MAX: Final = 4 << 20

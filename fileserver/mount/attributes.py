@@ -7,7 +7,8 @@ import stat
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from fileserver.model import metadata
+from fileserver.model.attributes import metadata
+from fileserver.model.attributes.metadata import PERMISSIONS, SPECIAL_KINDS, TYPE_ATTRIBUTE, USUAL_DIRECTORY_PERMISSIONS
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
     GID_ATTRIBUTE,
@@ -17,7 +18,6 @@ from fileserver.model.files import (
     Attributes,
     attributes_bytes,
 )
-from fileserver.model.metadata import PERMISSIONS, SPECIAL_KINDS, TYPE_ATTRIBUTE, USUAL_DIRECTORY_PERMISSIONS
 from fileserver.mount.interface import Process, Stat, StatChange
 from fileserver.mount.options import MountOptions
 

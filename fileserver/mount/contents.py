@@ -19,6 +19,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
+from fileserver.model.attributes.metadata_table import Origin, after_edit
 from fileserver.model.commands import (
     TRANSACTION_COMMANDS_MAX,
     Append,
@@ -28,9 +29,8 @@ from fileserver.model.commands import (
     SetAttributes,
     Truncate,
 )
-from fileserver.model.contents import as_content, size_of
+from fileserver.model.content.contents import as_content, size_of
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, File, merged_attributes
-from fileserver.model.metadata_table import Origin, after_edit
 from fileserver.model.names import path_of
 from fileserver.model.values import replace
 from fileserver.mount.attributes import for_change, for_write

@@ -13,9 +13,9 @@ from typing import Final, TypeAlias
 
 from fileserver.client.errors import ClientError
 from fileserver.client.session import Reply, expect
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import Check, Proposal, SetAttributes
 from fileserver.model.files import merged_attributes
-from fileserver.model.metadata_table import Origin
 from fileserver.mount.attributes import for_write
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.contents import UNSAVED_SECONDS_MAX

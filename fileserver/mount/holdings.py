@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.model.file_locks import Mode, Span, conflict
+from fileserver.model.locks.file_locks import Mode, Span, conflict
 from fileserver.mount.interface import LAST_OFFSET, FileLock
 
 FLOCK_START: Final = LAST_OFFSET + 1

@@ -28,8 +28,8 @@ from fileserver.client.streaming.transfers import UploadSource, upload_from
 from fileserver.model.answers import Locks
 from fileserver.model.commands import CheckLease, Proposal, ResumeLease, SetLease, TransactionCommand
 from fileserver.model.errors import Reason
-from fileserver.model.file_locks import LEASE_BYTES_MAX, Coverage, Span
 from fileserver.model.files import Name
+from fileserver.model.locks.file_locks import LEASE_BYTES_MAX, Coverage, Span
 from fileserver.model.names import path_of
 from fileserver.model.queries import ListLocks
 from fileserver.mount.answers import Answers

@@ -27,7 +27,7 @@ from fileserver.client.session import Driver, Flag, Task, expect
 from fileserver.model.answers import Locks as Claims
 from fileserver.model.commands import Proposal, SetLocks
 from fileserver.model.errors import Reason
-from fileserver.model.file_locks import SPANS_MAX, Claim, Coverage, Mode, Span, conflict, encode_spans
+from fileserver.model.locks.file_locks import SPANS_MAX, Claim, Coverage, Mode, Span, conflict, encode_spans
 from fileserver.model.queries import ListLocks
 from fileserver.mount import holdings
 from fileserver.mount.coherence import Coherence

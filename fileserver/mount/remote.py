@@ -22,7 +22,7 @@ from fileserver.client.errors import (
 )
 from fileserver.client.session import Reply, Session, expect, files_in
 from fileserver.model.answers import Details, Excerpt
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import At, Partly

@@ -12,6 +12,7 @@ from json.encoder import encode_basestring as _quoted
 from typing import Any, Final
 
 from fileserver.model.answers import Details, FilePage
+from fileserver.model.attributes.metadata_table import FIELDS, HIDDEN_ATTRIBUTES, SERVER_SET_ATTRIBUTES, Origin
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
     DATE_US_MAX,
@@ -39,7 +40,6 @@ from fileserver.model.keeping.kept import (
     VersionKind,
     exptime_for,
 )
-from fileserver.model.metadata_table import FIELDS, HIDDEN_ATTRIBUTES, SERVER_SET_ATTRIBUTES, Origin
 from fileserver.model.names import path_of
 from fileserver.model.schema import encode_json, schema_of
 from fileserver.model.versions import SUPPORTED_VERSION
@@ -97,7 +97,7 @@ def encode_attributes_of(file: File) -> bytes:
     """Return the attributes that a reply shows for a file."""
     if not file.origin:
         return encode_attributes(file.attributes)
-    from fileserver.model.lock_marks import shown_attributes  # noqa: PLC0415 - clients don't need it
+    from fileserver.model.locks.lock_marks import shown_attributes  # noqa: PLC0415 - clients don't need it
 
     return encode_attributes(shown_attributes(file.attributes, file.origin))
 

@@ -10,7 +10,7 @@ import re
 from typing import Any, Final
 
 from fileserver.model.commands import Command, ImportFile, ImportVersion, KeyedId, Proposal, RequestId, Write
-from fileserver.model.contents import bytes_of, loaded_pieces
+from fileserver.model.content.contents import bytes_of, loaded_pieces
 from fileserver.model.files import VERSION_MAX, flags_of
 from fileserver.model.queries import ListAllVersions, ListFiles, ListVersions, Read, ReadRange
 from fileserver.model.values import replace

@@ -6,9 +6,10 @@ import re
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
+from fileserver.model.access.users import USER_BYTES_MAX
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, SAME_LIMIT
 from fileserver.model.events import EventKind
-from fileserver.model.file_locks import is_lease
 from fileserver.model.files import (
     COUNTER_MAX,
     COUNTER_MIN,
@@ -23,9 +24,8 @@ from fileserver.model.files import (
     parse_counter,
 )
 from fileserver.model.keeping.kept import LATEST_ID, At, Partly, RetentionMode, RuleState
-from fileserver.model.metadata_table import Origin
+from fileserver.model.locks.file_locks import is_lease
 from fileserver.model.names import is_forbidden, is_too_long
-from fileserver.model.users import USER_BYTES_MAX
 
 EVENT_WORDS: Final = {kind: kind.name.lower().encode() for kind in EventKind}
 NOBODY: Final = b"-"

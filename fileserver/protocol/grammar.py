@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 from fileserver.model import admin, commands, queries
+from fileserver.model.access.users import KEY_BYTES_MAX, OLD_SECRET_BYTES_MAX, SETTINGS_BYTES_MAX
 from fileserver.model.commands import (
     ALL_SETTINGS_BYTES_MAX,
     DECLARATIONS,
@@ -18,14 +19,13 @@ from fileserver.model.commands import (
     Proposal,
     RequestId,
 )
-from fileserver.model.contents import PIECE_BYTES, Content, bytes_of
+from fileserver.model.content.contents import PIECE_BYTES, Content, bytes_of
 from fileserver.model.errors import Reason
-from fileserver.model.file_locks import SPANS_BYTES_MAX
 from fileserver.model.files import with_flags
 from fileserver.model.keeping.lifecycle import LIFECYCLE_BYTES_MAX
+from fileserver.model.locks.file_locks import SPANS_BYTES_MAX
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX
 from fileserver.model.s3.puts import put_of
-from fileserver.model.users import KEY_BYTES_MAX, OLD_SECRET_BYTES_MAX, SETTINGS_BYTES_MAX
 from fileserver.model.values import declared_fields
 from fileserver.protocol import requests
 from fileserver.protocol.details import JSON_BYTES_MAX

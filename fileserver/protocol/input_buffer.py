@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any, Final
 
-from fileserver.model.contents import PIECE_BYTES, Content, content_of
+from fileserver.model.content.contents import PIECE_BYTES, Content, content_of
 
 _CRLF: Final = b"\r\n"
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from fileserver.model import commands
 from fileserver.model.commands import AddToCounter, Proposal, RequestId, Write
-from fileserver.model.contents import PIECE_BYTES, bytes_of
+from fileserver.model.content.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, flags_of, with_flags
 from fileserver.model.formats.released.origins import fold_origin
 from fileserver.model.queries import Read, ReadRange

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final, TypeAlias, assert_never
 
 from fileserver.model import answers, errors, queries
+from fileserver.model.access.users import TOKEN, User
 from fileserver.model.answers import Contents, Excerpt
 from fileserver.model.commands import (
     Aborted,
@@ -26,16 +27,15 @@ from fileserver.model.commands import (
     SetLease,
     SetLocks,
 )
-from fileserver.model.contents import Content, Piece, bytes_of, pieces_of, size_of
+from fileserver.model.content.contents import Content, Piece, bytes_of, pieces_of, size_of
 from fileserver.model.errors import Error, invalid
 from fileserver.model.events import Event
-from fileserver.model.file_locks import encode_spans
 from fileserver.model.files import MICROSECONDS, File, Name, flags_of, remaining_seconds
+from fileserver.model.locks.file_locks import encode_spans
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.queries import Dump, ListAllVersions, ListFiles, ListRules, ListVersions, Log, StreamQuery
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.schema import to_json
-from fileserver.model.users import TOKEN, User
 from fileserver.protocol.details import (
     encode_attributes,
     encode_attributes_of,

@@ -6,7 +6,7 @@ import re
 from collections import deque
 from typing import Final
 
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 
 LINE_BYTES_MAX: Final = 100_000
 """The longest line of a reply. Some have a file's attributes."""

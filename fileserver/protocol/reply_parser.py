@@ -31,20 +31,20 @@ from functools import partial
 from typing import Any, Final, TypeAlias, TypeVar
 
 from fileserver.model import answers
+from fileserver.model.access.users import BACKUP_LEVELS, LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.answers import DONE, Contents, EventPage, Excerpt, FilePage
-from fileserver.model.blobs import BlobId, Location
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.attributes.metadata_table import Origin
+from fileserver.model.content.blobs import BlobId, Location
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Amendment, Event
-from fileserver.model.file_locks import Claim, parse_spans
 from fileserver.model.files import MICROSECONDS, File, Name, PackedOrigin, as_file, with_flags
 from fileserver.model.keeping.kept import Instant, Unknown
-from fileserver.model.metadata_table import Origin
+from fileserver.model.locks.file_locks import Claim, parse_spans
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, BucketSettings
 from fileserver.model.schema import UnknownField, from_json
-from fileserver.model.users import BACKUP_LEVELS, LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
 from fileserver.protocol.details import parse_attributes, parse_entries, parse_entry, parse_version
 from fileserver.protocol.error_parser import AbortedAt, parse_error
@@ -451,7 +451,7 @@ def _locks(_size: bytes, content: bytes) -> answers.Locks:
 
 
 def _copy_records(_size: bytes, content: bytes) -> answers.CopyRecords:
-    from fileserver.model.copy_records import CopyRecord  # noqa: PLC0415 - it takes time, and only copy needs it
+    from fileserver.model.copies.copy_records import CopyRecord  # noqa: PLC0415 - it takes time, and only copy needs it
 
     return answers.CopyRecords([from_json(CopyRecord, line) for line in content.splitlines()])
 

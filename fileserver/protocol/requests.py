@@ -6,7 +6,7 @@ from typing import Final, TypeAlias
 
 from fileserver.model.admin import AdminRequest
 from fileserver.model.commands import Proposal, RequestId
-from fileserver.model.contents import Content
+from fileserver.model.content.contents import Content
 from fileserver.model.files import PackedOrigin
 from fileserver.model.queries import Query
 from fileserver.model.values import value

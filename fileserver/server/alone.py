@@ -20,12 +20,12 @@ from fileserver.host.process.programs import as_typed
 from fileserver.host.process.shutdown import ANSWER_SECONDS, stop_in_order
 from fileserver.host.process.unreleased import enabled_version
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
-from fileserver.model.blobs import BlobId, BlobIds, Extent
 from fileserver.model.commands import Proposal
+from fileserver.model.content.blobs import BlobId, BlobIds, Extent
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, MICROSECONDS
-from fileserver.model.problems import with_problems
-from fileserver.model.status import MemberStatus, Overhead, ServerStatus
+from fileserver.model.health.problems import with_problems
+from fileserver.model.health.status import MemberStatus, Overhead, ServerStatus
 from fileserver.protocol.details import format_date
 from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.status import domain_status

@@ -18,7 +18,7 @@ from fileserver.config import Address, ClusterConfig
 from fileserver.host.ports.tls import Encryption
 from fileserver.host.process.free_memory import usable_bytes
 from fileserver.host.process.unreleased import enabled_version
-from fileserver.model.protection import DeclaredProtection
+from fileserver.model.health.protection import DeclaredProtection
 from fileserver.server.backend.cluster_backend import ClusterBackend
 from fileserver.server.backend.machine import PREVIOUS, served_versions
 from fileserver.server.backend.members import announcement_of

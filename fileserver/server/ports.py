@@ -13,7 +13,7 @@ import trio
 from fileserver.config import ClusterConfig
 from fileserver.host.logs.request_log import request_log
 from fileserver.host.process.shutdown import ANSWER_SECONDS
-from fileserver.model.domain import Domain
+from fileserver.model.access.domain import Domain
 from fileserver.server.audit_log import open_audit_log
 from fileserver.server.backend.unavailability import redirect_to_successor
 from fileserver.server.frontends.client_loop import STOPPING, ClientLoop

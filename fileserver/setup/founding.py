@@ -18,9 +18,9 @@ import attrs
 from fileserver.client.access.users import token_setting
 from fileserver.config import ClusterConfig, ServerConfig
 from fileserver.config.cluster import DEFAULT_CLUSTER_NAME
+from fileserver.model.access.join_tokens import VALID_SECONDS, JoinToken, Terms, pin_of
+from fileserver.model.access.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author
 from fileserver.model.commands import Proposal, RemoveUser, ReserveServerId, SetUser
-from fileserver.model.join_tokens import VALID_SECONDS, JoinToken, Terms, pin_of
-from fileserver.model.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author
 from fileserver.server.backend.machine import RELEASED, StoreMachine
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.certificates.authority import LASTING, Authority

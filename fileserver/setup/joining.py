@@ -23,10 +23,10 @@ from fileserver.client.session import expect, run
 from fileserver.config import Address, ClusterConfig, ServerConfig, parse_config
 from fileserver.host.process.programs import as_typed
 from fileserver.host.process.unreleased import enabled_version
+from fileserver.model.access.join_tokens import JoinToken, pin_of
 from fileserver.model.admin import Join
 from fileserver.model.answers import Status
-from fileserver.model.join_tokens import JoinToken, pin_of
-from fileserver.model.status import MemberStatus, ServerStatus
+from fileserver.model.health.status import MemberStatus, ServerStatus
 from fileserver.server.backend.members import parse_document
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.members_file import Members

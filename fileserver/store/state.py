@@ -8,15 +8,15 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.admissions import Admissions
+from fileserver.model.access.admissions import Admissions
+from fileserver.model.access.domain import Domain
 from fileserver.model.commands import Command, Proposal
-from fileserver.model.domain import Domain
+from fileserver.model.copies.standbys import StandbyRecord
 from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error, Invalid, Reason
 from fileserver.model.files import DATE_US_MAX, Name
 from fileserver.model.keeping.kept import abbreviated
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.quotas import Quota
-from fileserver.model.rule_set import RuleSet
-from fileserver.model.standbys import StandbyRecord
 from fileserver.model.versions import PROTECTION_IN_CLUSTER_TIME_SINCE
 from fileserver.store.content.blob_table import Sealer
 from fileserver.store.meter import Meter, Work, finish

@@ -38,7 +38,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.commands import Result
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.files import (
     DATE_US_MAX,
     File,
@@ -48,9 +48,9 @@ from fileserver.model.files import (
     size_in,
 )
 from fileserver.model.keeping import tombstones
+from fileserver.model.keeping.rule_set import RuleSet, skipped_between
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload
 from fileserver.model.quotas import Quota
-from fileserver.model.rule_set import RuleSet, skipped_between
 from fileserver.model.schema import fingerprint_of
 from fileserver.model.versions import (
     BLOBS_SINCE,

@@ -18,7 +18,7 @@ import attrs
 
 from fileserver.config import DEFAULT_CLUSTER_NAME, Address, ClusterConfig, ConfigError, parse_config
 from fileserver.local_cluster.certificates import LOCAL_TLS, CertificatesError, client_files, make_certificates
-from fileserver.model.users import OPERATOR
+from fileserver.model.access.users import OPERATOR
 from fileserver.platforms import support
 from fileserver.server.directory.operator_token import read_operator_token
 from raftnode.network.tls.files import TlsFiles

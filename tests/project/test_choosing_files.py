@@ -94,7 +94,7 @@ def test_nobody_else_defines_what_a_lock_is():
     expected = ("client/locks/", *routes, "store/commands/released/", "lab/")
     others = {path for path in knowing if not path.startswith(expected)}
     assert others == {
-        "model/lock_marks.py",
+        "model/locks/lock_marks.py",
         "store/commands/file_handlers.py",  # A write asks for a lock.
         "store/commands/shortcut.py",  # The fast path leaves such writes to the handler.
         "store/queries/due.py",  # Lifecycle rules in released cluster versions.

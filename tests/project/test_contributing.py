@@ -98,7 +98,7 @@ def test_the_example_of_a_command(source: Path, tmp_path: Path) -> None:
     insert(
         source / "store/commands/handlers.py",
         "from fileserver.store.refused",
-        "from fileserver.model.contents import slice_of",
+        "from fileserver.model.content.contents import slice_of",
     )
     insert(source / "store/commands/handlers.py", "        case commands.Touch():", handler)
     insert(source / "protocol/grammar.py", '    Syntax("touch ', rule)
@@ -153,7 +153,7 @@ def test_the_examples_of_fields(source: Path, tmp_path: Path) -> None:
             insert(file, "from fileserver.", f"from fileserver.model.versions import {declaration.partition(':')[0]}")
 
     constant, field, handler = examples_in("Adding a field to users")
-    users, handlers = source / "model/users.py", source / "store/commands/admin_handlers.py"
+    users, handlers = source / "model/access/users.py", source / "store/commands/admin_handlers.py"
     add_constant(constant, users, handlers)
     insert(users, "from fileserver.", "from typing import Annotated\nfrom fileserver.model.schema import Since")
     insert(users, "    @property\n    def credentials", field)
@@ -161,7 +161,7 @@ def test_the_examples_of_fields(source: Path, tmp_path: Path) -> None:
     insert(handlers, "    state.on_rules_changed()  # The permissions", handler)
 
     constant, field, row, handler = examples_in("Adding a field to files")
-    table, changes = source / "model/metadata_table.py", source / "store/commands/changes.py"
+    table, changes = source / "model/attributes/metadata_table.py", source / "store/commands/changes.py"
     add_constant(constant, table, changes)
     insert(table, "    @property\n    def packed", field)
     insert(table, "    Attribute(FLAGS_ATTRIBUTE", row)
@@ -215,8 +215,8 @@ def test_the_examples_for_bin_fs(source: Path, tmp_path: Path) -> None:
     (source / "cli/fs_commands/files/largest.py").write_text(command)
     insert(source / "cli/fs.py", '    "files.listing"', '"files.largest": ("largest",),')
     declaration, value, _ = examples_in("Adding a field to the status")
-    insert(source / "model/status.py", "    state_hash:", declaration)
-    insert(source / "model/status.py", '    "release":', '"pending": "uncommitted_bytes",')
+    insert(source / "model/health/status.py", "    state_hash:", declaration)
+    insert(source / "model/health/status.py", '    "release":', '"pending": "uncommitted_bytes",')
     insert(source / "server/backend/status.py", "        state_hash=", value)
     (tmp_path / "tests/test_example.py").write_text(NEW_IN_FS)
     done = run_tests(tmp_path, "tests/test_example.py", "tests/stage1_fileserver/cli/test_fs_status.py")

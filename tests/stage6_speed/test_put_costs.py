@@ -18,7 +18,7 @@ from fileserver.gateway.http.ledger import Ledger
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.http.metrics import RequestCounts
 from fileserver.host.http.limits import ConnectionLimits
-from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, BlobId
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.testing import cluster
 from raftnode.storage.errors import DiskHealth

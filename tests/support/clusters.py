@@ -24,7 +24,7 @@ import trio
 
 from fileserver.local_cluster.processes import Process, Processes, spawn
 from fileserver.local_cluster.readiness import why_no_running_leader
-from fileserver.model.problems import awaiting_upgrade
+from fileserver.model.health.problems import awaiting_upgrade
 from tests.support import ports
 from tests.support.line_client import connected
 

@@ -7,8 +7,8 @@ from io import BytesIO
 from typing import Any, Final
 
 from fileserver.model.admin import AdminRequest
-from fileserver.model.blobs import Extent
 from fileserver.model.commands import Command, Proposal
+from fileserver.model.content.blobs import Extent
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.frontends.client_loop import NewConversation

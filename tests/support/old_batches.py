@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, Command, Proposal, content_in
-from fileserver.model.contents import bytes_of, loaded_pieces, size_of
+from fileserver.model.content.contents import bytes_of, loaded_pieces, size_of
 from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, flags_of, with_flags
 from fileserver.model.formats.released.origins import unfold_origin
 from fileserver.store.formats import batches

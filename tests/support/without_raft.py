@@ -20,7 +20,7 @@ import trio
 from fileserver.config import Address, ClusterConfig, load_config
 from fileserver.host.ports.binding import listen
 from fileserver.host.ports.tls import Encryption
-from fileserver.model.users import OPERATOR
+from fileserver.model.access.users import OPERATOR
 from fileserver.server.alone import AloneBackend
 from fileserver.server.frontends.client_loop import ClientLoop
 from fileserver.server.frontends.limits import Limits

@@ -19,7 +19,7 @@ from fileserver.backup.salvaging import UNNAMED
 from fileserver.backup.sources import DirectorySource, OpenBackup, why_absent
 from fileserver.client import ProtocolError
 from fileserver.client.selection.kinds import kind_of
-from fileserver.model.contents import bytes_of, loaded_pieces
+from fileserver.model.content.contents import bytes_of, loaded_pieces
 from fileserver.model.files import File, Name
 from fileserver.model.names import name_of, path_of
 from fileserver.store.tables.kept.dump_view import SEPARATOR

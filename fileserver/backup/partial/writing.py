@@ -31,12 +31,12 @@ from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.session import Reply, expect, run
 from fileserver.client.sync.report import Report
 from fileserver.model.answers import Details, Excerpt
+from fileserver.model.attributes.metadata import after_overwrite
 from fileserver.model.commands import Cas, CheckUnlocked, Command, Proposal
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import CHECKSUM_PREFIX, PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, with_flags
-from fileserver.model.lock_marks import without_mark
-from fileserver.model.metadata import after_overwrite
+from fileserver.model.locks.lock_marks import without_mark
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import Info, Query, ReadRange
 

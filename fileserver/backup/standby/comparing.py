@@ -10,10 +10,10 @@ from fileserver.backup.standby.reading import Inventory, Side
 from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.session import Session, expect
 from fileserver.model.answers import EventPage
-from fileserver.model.copy_records import CopyRecord
+from fileserver.model.attributes.metadata import parse_mtime
+from fileserver.model.copies.copy_records import CopyRecord
 from fileserver.model.files import FLAGS_ATTRIBUTE, MICROSECONDS, MTIME_ATTRIBUTE, File, Name, flags_of
-from fileserver.model.lock_marks import is_lock, without_mark
-from fileserver.model.metadata import parse_mtime
+from fileserver.model.locks.lock_marks import is_lock, without_mark
 from fileserver.model.queries import Log
 
 ABSENT: Final = File(version=0, deadline_us=0, size=0, content=b"")

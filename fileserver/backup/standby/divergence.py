@@ -11,7 +11,7 @@ from typing import Final
 from fileserver.backup.standby.comparing import Pair, WrongSource, looks_alike
 from fileserver.backup.standby.reading import Inventory
 from fileserver.client.selection.kinds import kind_of
-from fileserver.model.copy_records import CopyRecord, ForeignChange, innermost
+from fileserver.model.copies.copy_records import CopyRecord, ForeignChange, innermost
 from fileserver.model.files import Name
 
 

@@ -10,9 +10,9 @@ from collections.abc import Iterable
 from typing import Final
 
 from fileserver.backup.standby.comparing import Pair
-from fileserver.model.contents import bytes_of
-from fileserver.model.file_locks import database_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import File, Name
+from fileserver.model.locks.file_locks import database_of
 
 SUFFIXES: Final = (b"-journal", b"-wal")
 _MAGIC_NUMBERS: Final = tuple(map(bytes.fromhex, ("d9d505f920a163d7", "377f0682", "377f0683")))

@@ -13,7 +13,7 @@ from fileserver.backup.standby.watching import ClusterWatch, Gap
 from fileserver.client import BadRequestError
 from fileserver.client.session import expect
 from fileserver.model.answers import EventPage
-from fileserver.model.copy_records import CopyProgress
+from fileserver.model.copies.copy_records import CopyProgress
 from fileserver.model.files import File, Name
 from fileserver.model.queries import Log
 

@@ -33,10 +33,10 @@ from fileserver.local_cluster.registry import (
     tls_of,
     unreadable_service,
 )
+from fileserver.model.access.users import OPERATOR, USER_BYTES_MAX
 from fileserver.model.errors import DENIED, Reason
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import GetStatus
-from fileserver.model.status import ServerStatus
-from fileserver.model.users import OPERATOR, USER_BYTES_MAX
 from raftnode.network.tls.files import TlsFiles
 
 if TYPE_CHECKING:

@@ -28,7 +28,7 @@ from fileserver.local_cluster import login_file
 from fileserver.local_cluster.login_file import Login
 from fileserver.local_cluster.registry import login_path
 from fileserver.model.commands import Proposal, RetireStandby
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 from fileserver.platforms import probes
 from fileserver.systemd import jobs
 from raftnode.network.tls.files import CertificateError, TlsContents, TlsFiles

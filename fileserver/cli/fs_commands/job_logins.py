@@ -22,7 +22,7 @@ from fileserver.config import Address, ConfigError, load_config
 from fileserver.local_cluster import login_file
 from fileserver.local_cluster.login_file import Login
 from fileserver.local_cluster.registry import login_path
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 from fileserver.platforms import probes
 from fileserver.systemd import service
 from fileserver.systemd.jobs import config_beside

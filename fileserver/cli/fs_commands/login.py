@@ -30,7 +30,7 @@ from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster import login_file
 from fileserver.local_cluster.login_file import Login
 from fileserver.local_cluster.registry import login_path
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 from raftnode.network.tls.files import TlsFiles
 
 _FETCH_SECONDS: Final = 5.0

@@ -10,7 +10,7 @@ import re
 from typing import Final
 
 from fileserver.client.errors import BadRequestError
-from fileserver.model.users import KEY_BYTES_MAX
+from fileserver.model.access.users import KEY_BYTES_MAX
 
 LENGTH_MIN: Final = 20
 _DISTINCT_MIN: Final = 6

@@ -11,8 +11,8 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 
 from fileserver.client.access.authority import fingerprint
+from fileserver.model.access.domain import Domain, is_domain_name
 from fileserver.model.commands import DOMAIN_BYTES_MAX
-from fileserver.model.domain import Domain, is_domain_name
 from fileserver.model.schema import to_json
 from raftnode.network.tls.files import TlsFiles
 from raftnode.network.tls.trial import try_certificate

@@ -13,13 +13,13 @@ from typing import Final, Literal, NamedTuple
 from fileserver.client.access.prefix_settings import PrefixSettings, read_settings
 from fileserver.client.core.messages import expect
 from fileserver.client.history.past import AnySession
+from fileserver.model.access.users import GET, LEVELS, Rights, is_within
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.names import path_of
 from fileserver.model.queries import GetBucket
 from fileserver.model.s3.buckets import BucketSettings, bucket_of
-from fileserver.model.users import GET, LEVELS, Rights, is_within
 
 _CORS: Final = "cors"
 _DOCUMENTS: Final = {

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from fileserver.config import Address, ConfigError, ServerConfig, parse_servers, server_at
-from fileserver.model.status import MemberStatus
+from fileserver.model.health.status import MemberStatus
 
 
 class MemberChange:

@@ -11,15 +11,15 @@ from fileserver.client.errors import DeniedError
 from fileserver.client.history.past import AnySession
 from fileserver.client.history.rules import list_rules
 from fileserver.model import answers
+from fileserver.model.access.users import Rights, User
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import KeepRule, RuleState, rule_in_force
 from fileserver.model.keeping.lifecycle import LifecycleRule
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.names import name_of
 from fileserver.model.queries import GetRights, ListQuotas, ListUsers
 from fileserver.model.quotas import Quota
-from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings, bucket_of
-from fileserver.model.users import Rights, User
 
 
 class PrefixSettings:

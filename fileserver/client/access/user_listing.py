@@ -12,9 +12,9 @@ from fileserver.client.access.users import AsyncUsers, User
 from fileserver.client.core.messages import expect
 from fileserver.client.errors import DeniedError
 from fileserver.client.history.past import AnySession
+from fileserver.model.access.users import ANYONE
 from fileserver.model.answers import Status
 from fileserver.model.queries import ListSecrets
-from fileserver.model.users import ANYONE
 
 _ANYONE: Final = User(ANYONE.decode(), (), (), (), has_token=False, requests_per_second=0)
 _OMITTED_IF_FALSE: Final = ("backup", "backup_keys")

@@ -18,10 +18,11 @@ from fileserver.client.core.messages import expect
 from fileserver.client.errors import BadRequestError
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import rule_set_in
-from fileserver.model import answers, users
+from fileserver.model import answers
+from fileserver.model.access import users
+from fileserver.model.access.users import BACKUP, BACKUP_KEYS, LEVELS, REQUESTS, TOKEN, hash_token
 from fileserver.model.commands import Proposal, RemoveUser, ReplaceSecret, SetKey, SetQuota, SetUser
 from fileserver.model.queries import ListQuotas, ListRules, ListUsers
-from fileserver.model.users import BACKUP, BACKUP_KEYS, LEVELS, REQUESTS, TOKEN, hash_token
 
 Prefixes = Iterable[AnyName]
 _TOKEN_BYTES = 24

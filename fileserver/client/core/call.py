@@ -8,7 +8,7 @@ from typing import Any, TypeAlias
 from fileserver.client.core.messages import Reply, is_long
 from fileserver.client.core.retries import Retries
 from fileserver.model.commands import Append, Cas, Checkpoint, Command, Patch, Proposal, PutPart, Write
-from fileserver.model.contents import size_of
+from fileserver.model.content.contents import size_of
 from fileserver.protocol.requests import Request
 
 Transfer: TypeAlias = Callable[[Any], Awaitable[Any]]

@@ -35,9 +35,9 @@ from fileserver.config import Address
 from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, VersionPage
 from fileserver.model.commands import DECLARATIONS, Proposal
 from fileserver.model.errors import NotApplied, Reason
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import GetStatus, ListFiles, Locate
 from fileserver.model.s3.puts import small_put_in
-from fileserver.model.status import ServerStatus
 from fileserver.protocol.encoder import encode_line, encode_put
 from fileserver.protocol.reply_buffer import MalformedReplyError
 from fileserver.protocol.reply_parser import End, Item

@@ -22,7 +22,7 @@ from fileserver.model.answers import (
     VersionPage,
     Watching,
 )
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.queries import ListFiles
 from fileserver.protocol.reply_parser import End, Item, Streamed
 from fileserver.protocol.requests import Request

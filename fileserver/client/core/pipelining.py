@@ -22,7 +22,7 @@ from fileserver.client.core.driver import Flag, Task
 from fileserver.client.core.failures import AttemptError, NoReplyError, QueuedTooLongError
 from fileserver.client.core.session import Session
 from fileserver.model.commands import Proposal
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.queries import Dump
 
 CONNECTIONS: Final = 3

@@ -26,8 +26,8 @@ from fileserver.client.core.failures import AttemptError, NoConnectionError, Not
 from fileserver.client.errors import DeniedError
 from fileserver.config import Address
 from fileserver.model.errors import Reason
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import SignIn
-from fileserver.model.status import ServerStatus
 from fileserver.protocol.requests import Request
 
 Auth: TypeAlias = tuple[str, str] | Callable[[Address], tuple[str, str] | None]

@@ -43,6 +43,7 @@ from fileserver.client.errors import (
     UnsupportedError,
 )
 from fileserver.config import Address
+from fileserver.model.access.users import Author
 from fileserver.model.answers import DONE
 from fileserver.model.commands import (
     CasKeepingExpiry,
@@ -56,7 +57,6 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import Error, Reason
 from fileserver.model.queries import GetStatus, Query, Stat
-from fileserver.model.users import Author
 from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
 from fileserver.protocol.requests import Request
 

@@ -89,7 +89,7 @@ async def cluster_date_us(session: AnySession, at: When) -> int:
 
 async def _own_skew(session: AnySession) -> timedelta:
     """Return how far this machine's clock is ahead of the cluster's date, if it is clearly wrong."""
-    from fileserver.model.skew import TOLERANCE_US  # noqa: PLC0415 - few programs need it
+    from fileserver.model.health.skew import TOLERANCE_US  # noqa: PLC0415 - few programs need it
 
     before = datetime.now(UTC)
     text = status_in(await session.call(GetStatus())).date

@@ -16,12 +16,12 @@ from fileserver.client.errors import GoneError
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import expect, versions_in
 from fileserver.model.answers import EventPage
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.events import EventKind
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Version, VersionKind
 from fileserver.model.keeping.tombstones import EXPIRED_MARK, recorded_ttl
 from fileserver.model.keeping.ttls import Chosen, began_permanent, lost_deadline_after, was_permanent
-from fileserver.model.metadata_table import Origin
 from fileserver.model.names import path_of
 from fileserver.model.queries import ListAllVersions, Log
 

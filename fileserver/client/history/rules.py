@@ -15,7 +15,7 @@ from fileserver.model.keeping.kept import RuleState
 from fileserver.model.queries import ListRules, PreviewRule
 
 if TYPE_CHECKING:
-    from fileserver.model.rule_set import RuleSet
+    from fileserver.model.keeping.rule_set import RuleSet
 
 
 async def list_rules(session: AnySession, prefix: Name = b"") -> RuleSet:

@@ -10,8 +10,8 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from fileserver.client.errors import BadRequestError
-from fileserver.model.skew import TOLERANCE_US, describe_skew
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.skew import TOLERANCE_US, describe_skew
+from fileserver.model.health.status import ServerStatus
 
 _TOLERANCE: Final = timedelta(microseconds=TOLERANCE_US)
 _JUMP_IGNORED_FOR: Final = timedelta(hours=1)

@@ -28,7 +28,7 @@ from fileserver.client.locks.lock_file import RENEWALS
 from fileserver.model.answers import Details
 from fileserver.model.commands import Cas, Check, Delete, Proposal, Touch, Write
 from fileserver.model.files import File
-from fileserver.model.lock_marks import ANNOUNCER_KEY, LOCK_MARK
+from fileserver.model.locks.lock_marks import ANNOUNCER_KEY, LOCK_MARK
 from fileserver.model.queries import Info
 from fileserver.protocol.requests import Request
 

@@ -33,8 +33,8 @@ from fileserver.client.locks.lock_file import LockFile
 from fileserver.client.locks.lookout import Lookout
 from fileserver.client.locks.queue import Place
 from fileserver.model.commands import Delete, Proposal
-from fileserver.model.contents import bytes_of
-from fileserver.model.lock_marks import is_lock
+from fileserver.model.content.contents import bytes_of
+from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.queries import ReadRange
 from fileserver.protocol.requests import Request
 

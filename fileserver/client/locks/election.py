@@ -16,7 +16,7 @@ from fileserver.client.forks import OriginalProcess
 from fileserver.client.results import Leader
 from fileserver.client.watches.watch import Watcher
 from fileserver.model.answers import Contents, Excerpt
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import VERSION_MAX
 from fileserver.model.queries import Read, ReadRange
 from fileserver.protocol.requests import Request

@@ -12,7 +12,7 @@ import math
 from typing import Final
 
 from fileserver.model.commands import Cas, Check, Delete, Proposal, Touch
-from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.locks.lock_marks import LOCK_MARK
 
 _LONG_AGO: Final = -math.inf
 """Earlier than any reading of a clock. A lease that ends then isn't held."""

@@ -17,7 +17,7 @@ from fileserver.client.core.driver import Driver
 from fileserver.client.core.messages import Reply, expect, files_in
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, VersionError
 from fileserver.model.commands import Check, Delete, Proposal, Touch, Write
-from fileserver.model.lock_marks import LOCK_MARK, QUEUE_INFIX, QUEUE_TOKEN_BYTES
+from fileserver.model.locks.lock_marks import LOCK_MARK, QUEUE_INFIX, QUEUE_TOKEN_BYTES
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ListFiles
 from fileserver.protocol.requests import Request

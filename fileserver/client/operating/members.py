@@ -19,8 +19,8 @@ from fileserver.client.core.failures import AttemptError, NoConnectionError
 from fileserver.client.core.messages import Reply, encode, status_in
 from fileserver.client.errors import ClientError, NotAppliedError, OutcomeUnknownError, UnsupportedError
 from fileserver.model.admin import LEADER, NO_REPLY, NOT_RELAYED, RELAY_SECONDS, Relayable, Top
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import GetStatus
-from fileserver.model.status import ServerStatus
 from fileserver.protocol.requests import Relay
 
 ANOTHER_SERVER: Final = "another server answers there"

@@ -15,8 +15,8 @@ from fileserver.client.operating.members import ANOTHER_SERVER, Members, why_sil
 from fileserver.client.session import BlockingDriver, NoConnectionError, run, status_in
 from fileserver.config import Address
 from fileserver.model.admin import RELAY_SECONDS
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import GetStatus
-from fileserver.model.status import ServerStatus
 from raftnode.network.tls.files import TlsFiles
 
 _LOOKUP_SECONDS: Final = 1.0

@@ -9,8 +9,8 @@ import attrs
 
 from fileserver.client.operating.members import ANOTHER_SERVER, OUT_OF_REACH
 from fileserver.client.operating.survey import Row, newest_of, of_one_cluster
-from fileserver.model.problems import CRITICAL, named, problems_of
-from fileserver.model.status import MemberStatus, ServerStatus
+from fileserver.model.health.problems import CRITICAL, named, problems_of
+from fileserver.model.health.status import MemberStatus, ServerStatus
 
 _STOP_ALL_CHANGES = frozenset({"read_only", "memory_full", "restoring"})
 """The kinds of problems that a majority of healthy servers doesn't make up for."""

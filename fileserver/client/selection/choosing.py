@@ -16,10 +16,10 @@ from fileserver.client.selection.kinds import LOCK, Kind, kind_of
 from fileserver.client.selection.paths import parent_of
 from fileserver.client.session import expect, files_in
 from fileserver.model.answers import Details
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import At, Unknown
-from fileserver.model.lock_marks import is_announcement
-from fileserver.model.metadata_table import Origin
+from fileserver.model.locks.lock_marks import is_announcement
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import Info, ListFiles, ListRules
 

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import UNRECORDED
-from fileserver.model.lock_marks import is_lock
+from fileserver.model.locks.lock_marks import is_lock
 
 
 class Kind(NamedTuple):

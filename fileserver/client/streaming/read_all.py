@@ -13,7 +13,7 @@ from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError
 from fileserver.client.results import NamedFile, returned_name
 from fileserver.model.answers import DumpHead, FilePage
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.errors import Busy, Reason
 from fileserver.model.files import MICROSECONDS
 from fileserver.model.names import path_of

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 import anyio.to_thread
 
-from fileserver.model.checksums import ALGORITHMS, Hash
+from fileserver.model.attributes.checksums import ALGORITHMS, Hash
 from fileserver.model.files import CHECKSUM_PREFIX
 from fileserver.platforms.entries import entries
 

@@ -37,8 +37,8 @@ from fileserver.client.sync.remote import RemoteFile
 from fileserver.client.sync.report import Meter, reason_for
 from fileserver.client.sync.target import Replacement, Target, Unrepresentable
 from fileserver.client.sync.transfer import RemoteTree, Transfer
+from fileserver.model.attributes.metadata import USUAL_DIRECTORY_PERMISSIONS, permissions_of
 from fileserver.model.files import Name
-from fileserver.model.metadata import USUAL_DIRECTORY_PERMISSIONS, permissions_of
 from fileserver.model.names import name_of
 from fileserver.platforms.entries import entries
 from fileserver.platforms.local_names import why_forbidden

@@ -28,9 +28,7 @@ from fileserver.client.sync.parallel import SMALL_BYTES, for_each
 from fileserver.client.sync.remote import RemoteFile
 from fileserver.client.sync.report import Meter, reason_for
 from fileserver.client.sync.transfer import RemoteTree, Transfer
-from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, PATH_BYTES_MAX
-from fileserver.model.keeping.kept import Unknown
-from fileserver.model.metadata import (
+from fileserver.model.attributes.metadata import (
     SPECIAL_KINDS,
     USUAL_DIRECTORY_PERMISSIONS,
     attributes_for,
@@ -38,6 +36,8 @@ from fileserver.model.metadata import (
     format_time,
     permissions_of,
 )
+from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, PATH_BYTES_MAX
+from fileserver.model.keeping.kept import Unknown
 from fileserver.model.names import name_of
 from fileserver.platforms.entries import entries
 from fileserver.platforms.local_names import why_forbidden

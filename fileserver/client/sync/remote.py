@@ -19,11 +19,11 @@ from fileserver.client.selection.clashes import existing
 from fileserver.client.selection.paths import is_directory
 from fileserver.client.sync.checksums import Checksum, checksum_in
 from fileserver.client.watches.watch import AsyncWatch, Watcher
+from fileserver.model.attributes.metadata import SPECIAL_KINDS, exact_mode_in, mode_in, parse_mtime, permissions_of
 from fileserver.model.commands import Check, Proposal
 from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, File, Name
-from fileserver.model.metadata import SPECIAL_KINDS, exact_mode_in, mode_in, parse_mtime, permissions_of
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.names import is_too_long, name_of, path_of
-from fileserver.model.status import ServerStatus
 from fileserver.protocol.fields import NOBODY
 from fileserver.protocol.requests import Introduce
 

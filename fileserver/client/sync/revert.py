@@ -26,6 +26,7 @@ from fileserver.client.selection.kinds import KINDS, LOCK
 from fileserver.client.selection.pattern_mistakes import corrected
 from fileserver.client.session import expect
 from fileserver.model.answers import Contents
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import (
     ANY_VERSION,
     TRANSACTION_COMMANDS_MAX,
@@ -37,13 +38,12 @@ from fileserver.model.commands import (
     Revert,
     RevertAll,
 )
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.errors import Reason
-from fileserver.model.file_locks import database_of
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import UNRECORDED, At, Unknown
 from fileserver.model.keeping.ttls import Chosen, was_permanent
-from fileserver.model.metadata_table import Origin
+from fileserver.model.locks.file_locks import database_of
 from fileserver.model.names import path_of
 from fileserver.model.queries import Info, MayWrite, Read
 from fileserver.protocol.details import format_date

@@ -14,10 +14,10 @@ from fileserver.client.guesses.targets import lock_error
 from fileserver.client.selection.kinds import LOCK, kind_of
 from fileserver.client.updates.turns import UpdateQueues, call_function
 from fileserver.model.answers import Excerpt
+from fileserver.model.attributes.metadata_table import after_edit
 from fileserver.model.commands import Cas, CasKeepingExpiry, Command, Proposal
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import VERSION_MAX
-from fileserver.model.metadata_table import after_edit
 from fileserver.model.queries import ReadRange
 
 _ATTEMPT_SECONDS_MIN: Final = 0.001

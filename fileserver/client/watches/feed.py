@@ -16,7 +16,7 @@ from itertools import islice
 from typing import Final
 
 from fileserver.client.results import Change, returned_name, watched
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.events import Amendment, Event
 from fileserver.model.files import MICROSECONDS, File, Name
 

@@ -17,7 +17,7 @@ from fileserver.client.core.session import Session
 from fileserver.client.errors import ClientError
 from fileserver.client.results import Change
 from fileserver.client.watches.feed import Feed
-from fileserver.model.lock_marks import is_announcement
+from fileserver.model.locks.lock_marks import is_announcement
 from fileserver.model.queries import ListVersions
 
 GRACE_SECONDS = 5.0

@@ -7,7 +7,7 @@ import re
 from typing import Final
 
 from fileserver.host.http.responses import SANDBOX
-from fileserver.model.charsets import with_charset
+from fileserver.model.attributes.charsets import with_charset
 from fileserver.model.files import Attributes
 
 BEGINNING_BYTES: Final = 512

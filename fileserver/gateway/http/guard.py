@@ -12,7 +12,7 @@ from typing import Final
 
 from fileserver.host.http.errors import Problem
 from fileserver.host.http.origins import Origins
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 
 _LEARN_AGAIN_SECONDS: Final = 1.0
 _log: Final = logging.getLogger(__name__)

@@ -9,10 +9,10 @@ from typing import Final
 
 from fileserver.gateway.rest import encodings
 from fileserver.host.http.errors import Problem
+from fileserver.model.attributes.metadata import format_mode, mode_in
+from fileserver.model.attributes.metadata_table import after_edit
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, MODE_ATTRIBUTE, Attributes, attributes_bytes
-from fileserver.model.lock_marks import without_mark
-from fileserver.model.metadata import format_mode, mode_in
-from fileserver.model.metadata_table import after_edit
+from fileserver.model.locks.lock_marks import without_mark
 
 MODE_HEADER: Final = "File-Mode"
 MODE_PATTERN: Final = "0[0-7]{3,6}"

@@ -34,7 +34,7 @@ from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.answers import EventPage
 from fileserver.model.commands import Cas, Delete, TouchVersion
-from fileserver.model.contents import bytes_of, size_of
+from fileserver.model.content.contents import bytes_of, size_of
 from fileserver.model.errors import Redirect
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.queries import Watch

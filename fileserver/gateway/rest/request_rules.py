@@ -12,7 +12,7 @@ from fileserver.gateway.http.messages import Request
 from fileserver.gateway.rest import digests, encodings
 from fileserver.gateway.rest.arguments import path_of_url, refuse_body
 from fileserver.host.http.errors import Problem
-from fileserver.model.checksums import ALGORITHMS
+from fileserver.model.attributes.checksums import ALGORITHMS
 
 
 class _Rule(NamedTuple):

@@ -12,7 +12,7 @@ from fileserver.gateway.rest.arguments import checked_name
 from fileserver.host.http.errors import Problem
 from fileserver.model import commands
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, TRANSACTION_COMMANDS_MAX, Command, content_in
-from fileserver.model.contents import Content, as_content, size_of
+from fileserver.model.content.contents import Content, as_content, size_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import COUNTER_MAX, COUNTER_MIN, MAX_EXPTIME_SECONDS, PATH_BYTES_MAX, VERSION_MAX, Name
 

@@ -32,10 +32,10 @@ from fileserver.gateway.s3.signatures import (
 )
 from fileserver.gateway.upstreams import Principal, Upstream, Upstreams
 from fileserver.host.process.programs import as_typed
+from fileserver.model.access.users import ANYONE, WITHOUT_USERS
 from fileserver.model.answers import Done, Key
 from fileserver.model.queries import GetKey
 from fileserver.model.s3.links import SECRET_OF_ANYONE
-from fileserver.model.users import ANYONE, WITHOUT_USERS
 from fileserver.protocol.fields import CLIENT, LineError
 from fileserver.protocol.requests import ReportSignature
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from fileserver.config.cluster import STANDALONE_CLUSTER_NAME, ClusterConfig
 from fileserver.gateway.s3 import cors_rules, xml
-from fileserver.model.checksums import ALGORITHMS
+from fileserver.model.attributes.checksums import ALGORITHMS
 from fileserver.model.s3.buckets import BucketSettings
 
 _EXPOSED_HEADERS: Final = (

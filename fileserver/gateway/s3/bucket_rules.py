@@ -15,8 +15,8 @@ from fileserver.client.session import rule_set_in
 from fileserver.gateway.s3.authentication import Requester
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import KeepRule, RuleState, rule_in_force
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.queries import ListRules
-from fileserver.model.rule_set import RuleSet
 
 _CACHED_MAX: Final = 50_000
 """For entries and their rules together."""

@@ -10,7 +10,7 @@ from typing import Final
 import anycrc
 
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.checksums import ALGORITHMS
+from fileserver.model.attributes.checksums import ALGORITHMS
 
 HEADER_PREFIX: Final = "x-amz-checksum-"
 _EMPTY_MD5: Final = b64encode(hashlib.md5(usedforsecurity=False).digest()).decode()

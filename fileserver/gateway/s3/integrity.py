@@ -11,7 +11,7 @@ from fileserver.gateway.s3 import checksums
 from fileserver.gateway.s3.aws_chunked import ChunkDecoder
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.signatures import CONTENT_SHA256, ChunkVerifier
-from fileserver.model.checksums import ALGORITHMS, Hash
+from fileserver.model.attributes.checksums import ALGORITHMS, Hash
 from fileserver.model.s3.signing import UNSIGNED_PAYLOAD
 
 _SIGNED_CHUNKS: Final = ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD", "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER")

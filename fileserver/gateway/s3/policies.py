@@ -15,9 +15,9 @@ from typing import Any, Final, NamedTuple
 
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.host.process.programs import as_typed
+from fileserver.model.access.users import GET, LIST, Permission
 from fileserver.model.files import PATH_BYTES_MAX, Name
 from fileserver.model.names import name_of, stem_of
-from fileserver.model.users import GET, LIST, Permission
 
 POLICY_BYTES_MAX: Final = 20 * 1024
 ACCOUNT: Final = "000000000000"

@@ -13,8 +13,8 @@ from fileserver.gateway.http.conditions import parse_date
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.files import CHECKSUM_PREFIX, DATE_US_MAX, MICROSECONDS, Attributes
+from fileserver.model.health.skew import TOLERANCE_US
 from fileserver.model.keeping.kept import RETENTION_DAYS_MAX, UNPROTECTED, Protection, RetentionMode, RuleProtection
-from fileserver.model.skew import TOLERANCE_US
 
 BUCKET_HEADER: Final = "x-amz-bucket-object-lock-enabled"
 BYPASS_HEADER: Final = "x-amz-bypass-governance-retention"

@@ -17,8 +17,8 @@ from fileserver.gateway.s3.errors import S3Error, new_request_id
 from fileserver.gateway.s3.policies import ACCOUNT
 from fileserver.gateway.s3.signatures import is_signed
 from fileserver.host.process.programs import as_typed
+from fileserver.model.access.users import ANYONE
 from fileserver.model.queries import ListFiles
-from fileserver.model.users import ANYONE
 
 _NAMESPACE: Final = "https://sts.amazonaws.com/doc/2011-06-15/"
 _ACTION: Final = "GetCallerIdentity"

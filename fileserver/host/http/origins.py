@@ -30,8 +30,8 @@ from urllib.parse import urlsplit
 from fileserver.config import Address, ClusterConfig
 from fileserver.config.addresses import ALL_INTERFACES, ip_of
 from fileserver.config.cluster import STANDALONE_CLUSTER_NAME
-from fileserver.model.domain import Domain
-from fileserver.model.status import ServerStatus
+from fileserver.model.access.domain import Domain
+from fileserver.model.health.status import ServerStatus
 
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}

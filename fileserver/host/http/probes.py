@@ -6,7 +6,7 @@
     200 while this server can serve, else 503, for load balancers. It can serve when it knows a leader, has caught up
     with the log once since it started, and nothing has failed. With full disks or memory the status is still 200: reads
     work, and no other server would accept changes either. The text then says so instead of ``ok``. After that
-    line, ``/health`` has one for each of the server's problems (:mod:`fileserver.model.problems`).
+    line, ``/health`` has one for each of the server's problems (:mod:`fileserver.model.health.problems`).
 ``/status``
     The reply to the line protocol's ``status``, as JSON.
 ``/metrics``
@@ -29,8 +29,8 @@ from urllib.parse import unquote_to_bytes
 
 from fileserver.host.http.errors import MEDIA_TYPE, Problem
 from fileserver.host.http.responses import Response
-from fileserver.model.problems import problems_of
-from fileserver.model.status import ServerStatus, public_part
+from fileserver.model.health.problems import problems_of
+from fileserver.model.health.status import ServerStatus, public_part
 
 Status = Callable[[], Mapping[str, Any]]
 Metrics = Callable[[], str]

@@ -26,8 +26,8 @@ from typing import Final, TypeAlias
 from fileserver.config import ClusterConfig, ConfigError
 from fileserver.config.addresses import ALL_INTERFACES
 from fileserver.host.ports.tls_acceptor import TlsPort
-from fileserver.model.domain import Domain
-from fileserver.model.problems import seconds_until_expiring
+from fileserver.model.access.domain import Domain
+from fileserver.model.health.problems import seconds_until_expiring
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.eventloop.ticks import sleep_roughly
 from raftnode.network.sockets.tls_network import PeerTls

@@ -20,9 +20,9 @@ import attrs
 import trio
 
 from fileserver.host.ports.listeners import address_of
+from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.errors import Error, invalid
 from fileserver.model.names import is_forbidden
-from fileserver.model.users import USER_BYTES_MAX
 from raftnode.containment import contained
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.network.tls.certificates import explain

@@ -30,8 +30,8 @@ from fileserver.config import Address
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.checks.restored import check_restored
 from fileserver.lab.simulation.cluster.server import OPERATOR_TOKEN, SimulatedServer
+from fileserver.model.access.users import OPERATOR
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
-from fileserver.model.users import OPERATOR
 from fileserver.model.values import replace
 from fileserver.server.alone import AloneBackend
 from fileserver.server.frontends.line import LineConversation

@@ -29,7 +29,7 @@ from fileserver.lab.simulation.cluster.simulated_time import Clocks, Loop
 from fileserver.lab.simulation.cluster.wall_clocks import WallClocks
 from fileserver.lab.simulation.options import FaultKind, Load, RunOptions
 from fileserver.lab.simulation.watcher import Watcher
-from fileserver.model.blobs import BlobId
+from fileserver.model.content.blobs import BlobId
 from fileserver.server.service import reply_budget
 from statemachine.invariants import InvariantChecker
 

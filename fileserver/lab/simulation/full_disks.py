@@ -24,10 +24,10 @@ from fileserver.lab.simulation.cluster.network import LinkQuality
 from fileserver.lab.simulation.cluster.server import AS_OPERATOR, SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.options import Load, RunOptions
+from fileserver.model.access.users import OPERATOR
 from fileserver.model.errors import Reason
-from fileserver.model.problems import problems_of
-from fileserver.model.status import ServerStatus
-from fileserver.model.users import OPERATOR
+from fileserver.model.health.problems import problems_of
+from fileserver.model.health.status import ServerStatus
 from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.options import Options
 

@@ -15,7 +15,7 @@ import attrs
 
 from fileserver.lab.simulation.checks.names import APART, SHARED, Names
 from fileserver.lab.simulation.cluster.network import LinkQuality
-from fileserver.model.blobs import BLOB_BYTES_MAX, BLOCK_BYTES
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, BLOCK_BYTES
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.store.tables.history.history import CHANGES_MIN, HISTORY_BYTES_DEFAULT

@@ -16,9 +16,9 @@ import attrs
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.wall_clocks import START_US
 from fileserver.model import commands as c
+from fileserver.model.access.users import BY_SERVER, OPERATOR, Author
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.keeping.kept import DAY_US, RetentionMode, RuleState
-from fileserver.model.users import BY_SERVER, OPERATOR, Author
 from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.queries.due import Due

@@ -23,8 +23,8 @@ from fileserver.lab.simulation.clients.watching_client import WatchingClient
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
-from fileserver.model.blobs import BlobId
-from fileserver.model.contents import size_of
+from fileserver.model.content.blobs import BlobId
+from fileserver.model.content.contents import size_of
 from fileserver.model.files import StoredFile, as_file, attributes_bytes
 from fileserver.store.formats.snapshot_chunks import CLIENTS, ERASED, PURGED, QUOTAS, RECORDS, RULES, USERS
 from fileserver.store.store import Store

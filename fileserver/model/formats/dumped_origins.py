@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from fileserver.model.dump_formats import WITHOUT_ORIGINS, has_named_fields
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.files import PackedOrigin
+from fileserver.model.formats.dump_formats import WITHOUT_ORIGINS, has_named_fields
 from fileserver.model.formats.released.origins import released_origin
-from fileserver.model.metadata_table import Origin
 from fileserver.model.schema import encode_json_word, from_json, schema_of
 from fileserver.model.versions import SUPPORTED_VERSION
 

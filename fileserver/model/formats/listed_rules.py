@@ -12,7 +12,7 @@ import attrs
 
 from fileserver.model.formats.released.rule_lines import parse_rule_lines, rule_lines
 from fileserver.model.keeping.kept import NO_RULE_PROTECTION, RuleProtection
-from fileserver.model.rule_set import RuleSet
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.schema import encode_json_word, from_json, schema_of
 
 

@@ -10,19 +10,19 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Final, NamedTuple
 
-from fileserver.model.admissions import Admissions
-from fileserver.model.copy_records import CopyRecord
-from fileserver.model.domain import Domain
+from fileserver.model.access.admissions import Admissions
+from fileserver.model.access.domain import Domain
+from fileserver.model.access.revocations import RevokedSecrets
+from fileserver.model.access.users import User
+from fileserver.model.copies.copy_records import CopyRecord
+from fileserver.model.copies.standbys import StandbyRecord
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Gap, KeepRule
 from fileserver.model.keeping.lifecycle import LifecycleRule
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.quotas import Quota
-from fileserver.model.revocations import RevokedSecrets
-from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.schema import UnknownField, from_json, to_json
-from fileserver.model.standbys import StandbyRecord
-from fileserver.model.users import User
 from fileserver.model.versions import SUPPORTED_VERSION
 
 

@@ -17,9 +17,20 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
-from fileserver.model.domain import Domain
-from fileserver.model.dump_formats import has_named_fields
+from fileserver.model.access.domain import Domain
+from fileserver.model.access.revocations import HASHES_MAX, RevokedSecrets, is_salted_hash
+from fileserver.model.access.users import (
+    ANYONE,
+    OLD_SECRET_BYTES_MAX,
+    OLD_SECRETS_MAX,
+    SETTINGS_BYTES_MAX,
+    USER_BYTES_MAX,
+    Settings,
+    User,
+    is_valid_key,
+)
 from fileserver.model.files import MAX_EXPTIME_SECONDS, NAME_BYTES_MAX, QUOTA_PREFIX_BYTES_MAX
+from fileserver.model.formats.dump_formats import has_named_fields
 from fileserver.model.formats.record_kinds import (
     BucketLifecycle,
     ConfiguredBucket,
@@ -34,18 +45,7 @@ from fileserver.model.formats.released import settings_text
 from fileserver.model.keeping.kept import KeepRule
 from fileserver.model.keeping.lifecycle import is_valid_rule
 from fileserver.model.quotas import Quota
-from fileserver.model.revocations import HASHES_MAX, RevokedSecrets, is_salted_hash
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.users import (
-    ANYONE,
-    OLD_SECRET_BYTES_MAX,
-    OLD_SECRETS_MAX,
-    SETTINGS_BYTES_MAX,
-    USER_BYTES_MAX,
-    Settings,
-    User,
-    is_valid_key,
-)
 from fileserver.model.versions import DOMAINS_SINCE, NAMED_FIELDS_SINCE, REVOCATIONS_RECORDED_SINCE, SUPPORTED_VERSION
 
 _FIRST_WORD: Final = b"records "

@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Name
 from fileserver.model.keeping.kept import DAY_US
 from fileserver.model.names import path_of

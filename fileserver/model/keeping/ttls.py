@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.files import MAX_EXPTIME_SECONDS, File, remaining_seconds
 from fileserver.model.keeping.kept import FOREVER
-from fileserver.model.metadata_table import Origin
 
 
 class Chosen(NamedTuple):

@@ -13,10 +13,10 @@ from typing import Annotated, Final
 
 import attrs
 
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.access.users import GET, PUBLIC_LEVELS, Permission, Rights, is_within, without_repetitions
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.files import NAME_BYTES_MAX, Name
 from fileserver.model.schema import Since, from_json, to_json
-from fileserver.model.users import GET, PUBLIC_LEVELS, Permission, Rights, is_within, without_repetitions
 from fileserver.model.values import frozen
 from fileserver.model.versions import PUBLIC_FILES_SINCE, SUPPORTED_VERSION
 

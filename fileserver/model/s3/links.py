@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from urllib.parse import quote
 
 from fileserver.config.addresses import ALL_INTERFACES, Address, ip_of
-from fileserver.model.charsets import with_charset
+from fileserver.model.attributes.charsets import with_charset
 from fileserver.model.files import Attributes, Name
 from fileserver.model.names import path_of
 from fileserver.model.s3.signing import ALGORITHM, UNSIGNED_PAYLOAD, canonical_query, sign, signing_key, string_to_sign

@@ -7,7 +7,7 @@ protocol, and columns in the log (:mod:`fileserver.store.formats.writes`).
 from __future__ import annotations
 
 from fileserver.model.commands import CheckPrefix, Proposal, RequestId, Write
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.s3.buckets import bucket_of
 
 

@@ -25,13 +25,13 @@ import trio
 
 from fileserver.config import Address, ClusterConfig, ConfigError, ServerConfig, server_at
 from fileserver.config.servers import check_servers
+from fileserver.model.access.join_tokens import VALID_SECONDS_MAX, JoinToken, Terms, maker_of, pin_of
+from fileserver.model.access.users import ANONYMOUS, Author
 from fileserver.model.admin import Invite, Join
 from fileserver.model.answers import Status
 from fileserver.model.commands import Proposal, ReserveServerId
 from fileserver.model.errors import Busy, Denied, Error, Reason, invalid
-from fileserver.model.join_tokens import VALID_SECONDS_MAX, JoinToken, Terms, maker_of, pin_of
-from fileserver.model.protection import DeclaredProtection
-from fileserver.model.users import ANONYMOUS, Author
+from fileserver.model.health.protection import DeclaredProtection
 from fileserver.server.backend.members import configuration_of, members_of, to_document
 from fileserver.server.backend.unavailability import redirect_to_leader
 from fileserver.server.certificates.authority import Authority, own_files

@@ -14,12 +14,12 @@ from typing import Final, assert_never
 from fileserver.config import ClusterConfig, ConfigError
 from fileserver.host.process.programs import as_typed
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
-from fileserver.model.blobs import BlobId, BlobIds, Extent
 from fileserver.model.commands import Proposal
+from fileserver.model.content.blobs import BlobId, BlobIds, Extent
 from fileserver.model.errors import Busy, Error, Invalid, NotApplied, Reason, WrongVersion, invalid
-from fileserver.model.problems import with_problems
-from fileserver.model.protection import DeclaredProtection
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.problems import with_problems
+from fileserver.model.health.protection import DeclaredProtection
+from fileserver.model.health.status import ServerStatus
 from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.comparison import Comparison
 from fileserver.server.backend.date_exchange import DateExchange

@@ -13,13 +13,13 @@ from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Final
 
-from fileserver.model.blobs import Extent
 from fileserver.model.commands import Proposal, ReportDigest
-from fileserver.model.contents import is_hole, pieces_of
+from fileserver.model.content.blobs import Extent
+from fileserver.model.content.contents import is_hole, pieces_of
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import File
+from fileserver.model.health.status import CheckpointStatus
 from fileserver.model.names import path_of
-from fileserver.model.status import CheckpointStatus
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store

@@ -7,7 +7,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.files import MICROSECONDS
-from fileserver.model.skew import describe_skew
+from fileserver.model.health.skew import describe_skew
 from fileserver.server.resources.cluster_date import ClusterDate
 from raftnode.network.date_report import DateReport
 from raftnode.node.node import Node

@@ -12,7 +12,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.blobs import BlobIds
+from fileserver.model.content.blobs import BlobIds
 from fileserver.model.errors import Error, NotApplied, Reason
 from fileserver.server.backend.request_clock import RequestClock
 from fileserver.server.blobs.blob_store import BlobStore

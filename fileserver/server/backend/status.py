@@ -12,13 +12,13 @@ import attrs
 from fileserver import __version__
 from fileserver.build import build_id
 from fileserver.config import Address, ClusterConfig
-from fileserver.model.domain import Domain
+from fileserver.model.access.domain import Domain
 from fileserver.model.errors import IMPORTING, Explained, NotApplied, Reason
+from fileserver.model.health.problems import describe_hung_disk
+from fileserver.model.health.protection import DeclaredProtection
+from fileserver.model.health.status import ContentStatus, DomainStatus, MemberStatus, Overhead, Room, ServerStatus
 from fileserver.model.names import path_of
-from fileserver.model.problems import describe_hung_disk
-from fileserver.model.protection import DeclaredProtection
 from fileserver.model.s3.links import Endpoint
-from fileserver.model.status import ContentStatus, DomainStatus, MemberStatus, Overhead, Room, ServerStatus
 from fileserver.protocol.details import format_date
 from fileserver.server.backend.members import members_of
 from fileserver.server.backend.unavailability import election_obstacle

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from heapq import heappop, heappush
 from typing import Final
 
-from fileserver.model.blobs import PACKED_ID, BlobId, pack_ids, unpack_ids
+from fileserver.model.content.blobs import PACKED_ID, BlobId, pack_ids, unpack_ids
 
 GROUP_NUMBERS: Final = 4096
 

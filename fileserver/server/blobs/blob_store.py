@@ -13,7 +13,7 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
-from fileserver.model.blobs import Blob, BlobId, Extent
+from fileserver.model.content.blobs import Blob, BlobId, Extent
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.distributor import BlobDistributor

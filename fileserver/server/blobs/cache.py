@@ -7,7 +7,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from fileserver.model.blobs import Blob, BlobId
+from fileserver.model.content.blobs import Blob, BlobId
 from fileserver.store.content.blob_table import BlobTable
 
 STEPS_MAX: Final = 2000

@@ -21,7 +21,7 @@ from fileserver.host.blob_format import (
     ids_among,
     places_of,
 )
-from fileserver.model.blobs import BLOCK_BYTES, BlobId
+from fileserver.model.content.blobs import BLOCK_BYTES, BlobId
 from fileserver.model.versions import BLOB_FOLDERS_SINCE
 from fileserver.store.content.blob_counts import BlobCounts
 from raftnode.disk_tasks.scrub_schedule import ScrubSchedule

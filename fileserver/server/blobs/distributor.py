@@ -28,7 +28,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.blobs import BlobIds
+from fileserver.model.content.blobs import BlobIds
 from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.exchange import BlobExchange
 from fileserver.server.blobs.fetch_queue import FirstPeer

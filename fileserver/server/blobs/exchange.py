@@ -11,7 +11,7 @@ from typing import Final
 import attrs
 
 from fileserver.host.blob_format import BlobDamaged, encode_footer
-from fileserver.model.blobs import BLOCK_BYTES, BlobId
+from fileserver.model.content.blobs import BLOCK_BYTES, BlobId
 from fileserver.server.blobs.fetch_queue import Fetch
 from fileserver.server.blobs.messages import REQUESTS, BlobMessage, Kind
 from fileserver.server.blobs.progress import InflowWatch

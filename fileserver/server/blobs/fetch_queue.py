@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from fileserver.model.blobs import BlobId
+from fileserver.model.content.blobs import BlobId
 from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.messages import Kind
 from raftnode.runtime import Runtime

@@ -9,7 +9,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.blobs import PACKED_ID, Blob, BlobId, as_blob_id
+from fileserver.model.content.blobs import PACKED_ID, Blob, BlobId, as_blob_id
 from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.exchange import BlobExchange
 from fileserver.server.blobs.fetch_queue import FETCHERS, Fetch, FetchQueue, FirstPeer

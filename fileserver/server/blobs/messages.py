@@ -11,7 +11,7 @@ import enum
 import struct
 from typing import Final, NamedTuple
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId, BlobIds, pack_ids, unpack_ids
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, BlobId, BlobIds, pack_ids, unpack_ids
 from raftnode.attachments import ApplicationMessage
 
 _HEAD: Final = struct.Struct("<QIII")

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 import attrs
 
 from fileserver.host.blob_format import BlobDamaged, encode_footer
-from fileserver.model.blobs import BlobId, BlobIds
+from fileserver.model.content.blobs import BlobId, BlobIds
 from fileserver.server.blobs.exchange import BlobExchange
 from fileserver.server.blobs.messages import BlobAhead, BlobMessage, Kind, StagingKey
 from fileserver.server.blobs.push_window import PushWindow

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from fileserver.host.blob_format import BlobDamaged
-from fileserver.model.blobs import Blob, BlobId, Extent
+from fileserver.model.content.blobs import Blob, BlobId, Extent
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.directory import BlobDirectory

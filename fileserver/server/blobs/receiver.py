@@ -11,7 +11,7 @@ from functools import partial
 
 import attrs
 
-from fileserver.model.blobs import BlobId
+from fileserver.model.content.blobs import BlobId
 from fileserver.server.blobs.fetch_queue import FetchQueue, FirstPeer
 from fileserver.server.blobs.messages import Kind
 from fileserver.server.blobs.states import BlobStates

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import IntEnum, auto
 from typing import Final
 
-from fileserver.model.blobs import BlobId
+from fileserver.model.content.blobs import BlobId
 from fileserver.store.content.blob_counts import BlobCounts
 
 

@@ -23,7 +23,7 @@ from typing import Final, NamedTuple, TypeAlias
 import attrs
 
 from fileserver.host.blob_format import BlobDamaged
-from fileserver.model.blobs import Blob, BlobId
+from fileserver.model.content.blobs import Blob, BlobId
 from fileserver.server.blobs.blob_heap import BlobHeap
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.condition import Condition

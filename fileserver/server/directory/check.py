@@ -9,7 +9,7 @@ import attrs
 
 from fileserver.config import ConfigError
 from fileserver.host.process.unreleased import enabled_version
-from fileserver.model.blobs import BlobId
+from fileserver.model.content.blobs import BlobId
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.directory import data_loss, last_state, lost_log, members_file, state_check
 from fileserver.server.directory.content_check import Damage, find_damage

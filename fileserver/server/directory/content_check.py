@@ -8,8 +8,8 @@ from pathlib import Path
 import attrs
 
 from fileserver.host.blob_format import BlobDamaged
-from fileserver.model.blobs import Blob, BlobId
-from fileserver.model.contents import Content, extents_of
+from fileserver.model.content.blobs import Blob, BlobId
+from fileserver.model.content.contents import Content, extents_of
 from fileserver.model.names import path_of
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.store.content.blob_counts import BlobCounts

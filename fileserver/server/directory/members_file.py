@@ -17,7 +17,7 @@ from typing import Any, Final
 import attrs
 
 from fileserver.config import ClusterConfig, ConfigError, ServerConfig
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 from fileserver.server.backend.members import configuration_of, members_of, parse_document, to_document
 from fileserver.server.directory import state_files
 from raftnode.storage.errors import FULL_ERRORS, TEMPORARY_ERRORS, DiskFailed

@@ -18,8 +18,8 @@ import attrs
 
 from fileserver.config import ServerConfig
 from fileserver.host.blob_format import BlobDamaged
-from fileserver.model.blobs import Blob, BlobId
-from fileserver.model.contents import loaded_pieces
+from fileserver.model.content.blobs import Blob, BlobId
+from fileserver.model.content.contents import loaded_pieces
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.directory import copy_marks, identity, lost_log, members_file

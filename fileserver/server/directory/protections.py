@@ -1,4 +1,4 @@
-"""Track what each member declares about its disk and its ports (:mod:`fileserver.model.protection`).
+"""Track what each member declares about its disk and its ports (:mod:`fileserver.model.health.protection`).
 
 A server's configuration can change only with a restart, so it makes its declaration in every handshake. The last one
 stays in force while the server is down: otherwise a single crash would make all encrypted uploads fail. For the same
@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 import attrs
 import trio
 
-from fileserver.model.protection import DeclaredProtection
+from fileserver.model.health.protection import DeclaredProtection
 from fileserver.server.directory import state_files
 from raftnode.attachments import ApplicationMessage
 from raftnode.eventloop.threads import run_in_thread

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from fileserver.model.blobs import Blob
+from fileserver.model.content.blobs import Blob
 from fileserver.server.backend.machine import SUPPORTED, StoreMachine
 from fileserver.server.directory.last_state import LastState
 from fileserver.store.store import Store

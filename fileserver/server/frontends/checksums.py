@@ -24,9 +24,9 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.checksums import ALGORITHMS, Hash
+from fileserver.model.attributes.checksums import ALGORITHMS, Hash
 from fileserver.model.commands import Cas, Command, ImportFile, ImportVersion, Proposal, PutPart, Write, content_in
-from fileserver.model.contents import Content, loaded_pieces
+from fileserver.model.content.contents import Content, loaded_pieces
 from fileserver.model.files import CHECKSUM_PREFIX, ETAG_ATTRIBUTE, SOURCE_ATTRIBUTE, Attributes
 from fileserver.model.multipart import PART_BYTES_MIN, PARTS_ATTRIBUTE, parse_parts
 from fileserver.model.values import replace

@@ -27,8 +27,8 @@ import trio
 
 from fileserver.host.ports.listeners import Listeners, RefusedClients, address_of, other_machine
 from fileserver.host.ports.tls_acceptor import TlsAcceptor, TlsPort, user_of
+from fileserver.model.access.users import BY_CERTIFICATE, Author
 from fileserver.model.errors import Busy, Error, NotApplied, Reason
-from fileserver.model.users import BY_CERTIFICATE, Author
 from fileserver.protocol.replies import encode_error
 from fileserver.server.frontends import reserved
 from fileserver.server.frontends.conversation import Conversation

@@ -22,6 +22,7 @@ from collections.abc import Callable, Generator, Iterable, Sequence
 from itertools import chain
 from typing import ClassVar, Final, Generic, TypeAlias
 
+from fileserver.model.access.users import Author
 from fileserver.model.commands import Aborted, Proposal, Result
 from fileserver.model.errors import (
     DENIED,
@@ -35,7 +36,6 @@ from fileserver.model.errors import (
     Reason,
     invalid,
 )
-from fileserver.model.users import Author
 from fileserver.protocol.input_buffer import InputBuffer
 from fileserver.server.frontends.input import Input, RequestT, Sink
 from fileserver.server.frontends.log_entries import entry_for

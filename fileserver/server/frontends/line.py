@@ -9,12 +9,13 @@ from typing import Final
 
 import attrs
 
+from fileserver.model.access.users import Author
 from fileserver.model.admin import NOT_RELAYED, AdminRequest, Stop
 from fileserver.model.answers import Answer, Contents, Details, Done, EventPage, Excerpt, RulePage, StreamItem, Watching
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import Aborted, AddToCounter, Check, Command, Proposal, Result
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import DENIED, IMPORTING, NOT_FOUND, Busy, Denied, Error, Reason, WatchTooSlow, invalid
-from fileserver.model.metadata_table import Origin
 from fileserver.model.queries import (
     FindVersion,
     GetBucket,
@@ -36,7 +37,6 @@ from fileserver.model.queries import (
     StreamQuery,
     Watch,
 )
-from fileserver.model.users import Author
 from fileserver.protocol.help import HELP_REPLY
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.replies import (

@@ -9,8 +9,8 @@ from itertools import accumulate
 from typing import Final, NamedTuple
 
 from fileserver.model.answers import Excerpt, Locations
-from fileserver.model.blobs import Extent, Location
-from fileserver.model.contents import is_hole, pieces_of, slice_of
+from fileserver.model.content.blobs import Extent, Location
+from fileserver.model.content.contents import is_hole, pieces_of, slice_of
 from fileserver.model.queries import Locate, ReadRange
 
 _LOCATED_MAX: Final = 5000

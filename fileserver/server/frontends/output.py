@@ -16,8 +16,8 @@ from functools import partial
 from itertools import islice
 from typing import Final, Protocol, TypeAlias, TypeVar
 
-from fileserver.model.blobs import BLOCK_BYTES, Extent
-from fileserver.model.contents import Piece
+from fileserver.model.content.blobs import BLOCK_BYTES, Extent
+from fileserver.model.content.contents import Piece
 from fileserver.server.service.backend import Load
 from fileserver.server.service.caller import Caller
 from fileserver.server.service.reply_budget import OUTPUT_BYTES_MAX, Holder, ReplyBudget

@@ -14,9 +14,9 @@ from typing import Final
 import attrs
 import trio
 
+from fileserver.model.access.users import ANONYMOUS, Author
 from fileserver.model.admin import LEADER, NO_REPLY, NOT_RELAYED, RELAY_SECONDS, Relayable
 from fileserver.model.errors import invalid
-from fileserver.model.users import ANONYMOUS, Author
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.replies import encode_answer, encode_error

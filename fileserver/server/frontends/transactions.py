@@ -25,7 +25,7 @@ from fileserver.model.commands import (
     Write,
     content_in,
 )
-from fileserver.model.contents import PIECE_BYTES, bytes_of, join_contents, loaded_pieces, size_of
+from fileserver.model.content.contents import PIECE_BYTES, bytes_of, join_contents, loaded_pieces, size_of
 from fileserver.model.errors import Error, Reason, invalid
 from fileserver.model.files import flags_of, with_flags
 from fileserver.model.values import replace

@@ -7,7 +7,7 @@ from typing import Final
 
 import trio
 
-from fileserver.model.domain import Domain
+from fileserver.model.access.domain import Domain
 from fileserver.store.store import Store
 
 

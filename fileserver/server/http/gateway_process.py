@@ -52,9 +52,9 @@ from fileserver.host.ports.introductions import receive_introduction
 from fileserver.host.ports.tls import Encryption
 from fileserver.host.process.programs import how_it_ended, module_command
 from fileserver.host.process.shared_number import SharedNumber
-from fileserver.model.domain import Domain
+from fileserver.model.access.domain import Domain
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.schema import to_json
-from fileserver.model.status import ServerStatus
 from fileserver.server.blobs.directory import DIRECTORY_NAME
 from fileserver.server.frontends.client_loop import ClientLoop
 from fileserver.server.http.domain_watch import DomainWatch

@@ -28,8 +28,8 @@ from fileserver.host.http.probes import why_unhealthy
 from fileserver.host.monitoring.exposition import add_histogram, labelled, text_of
 from fileserver.host.ports.tls import Encryption
 from fileserver.model.errors import Busy, NotApplied, OutcomeUnknown, Redirect
-from fileserver.model.problems import SEVERITIES, problems_of
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.problems import SEVERITIES, problems_of
+from fileserver.model.health.status import ServerStatus
 from fileserver.server.backend.cluster_backend import ClusterBackend
 from fileserver.server.frontends.client_loop import ClientLoop
 from fileserver.server.monitoring.usage_metrics import Rankings, usage_metrics

@@ -20,8 +20,8 @@ from typing import Final, NamedTuple
 import attrs
 
 from fileserver.model.files import DATE_US_MAX, MICROSECONDS
-from fileserver.model.skew import TOLERANCE_US, DoubtfulDate
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.skew import TOLERANCE_US, DoubtfulDate
+from fileserver.model.health.status import ServerStatus
 from fileserver.protocol.details import format_date
 from fileserver.store.store import Store
 from fileserver.store.tables.date_table import PROBATION_US

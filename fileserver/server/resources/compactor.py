@@ -12,12 +12,12 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.blobs import BlobId, Extent
+from fileserver.model.access.users import BY_SERVER, Author
 from fileserver.model.commands import Compact, Proposal, Result
-from fileserver.model.contents import Content, as_content, extents_of, pieces_of
+from fileserver.model.content.blobs import BlobId, Extent
+from fileserver.model.content.contents import Content, as_content, extents_of, pieces_of
 from fileserver.model.errors import Error
 from fileserver.model.files import COUNTER_BYTES_MAX, Name
-from fileserver.model.users import BY_SERVER, Author
 from fileserver.server.service.accounting.tally import Tally
 from fileserver.server.service.scheduler import Account
 from fileserver.server.service.service import Service

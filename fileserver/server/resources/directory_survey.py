@@ -19,8 +19,8 @@ import attrs
 import trio
 
 from fileserver.host.blob_format import id_in
-from fileserver.model.blobs import BlobId
-from fileserver.model.contents import Content, extents_of
+from fileserver.model.content.blobs import BlobId
+from fileserver.model.content.contents import Content, extents_of
 from fileserver.model.files import File
 from fileserver.platforms.block_devices import is_on_dm_crypt
 from fileserver.store.content.blob_counts import BlobCounts

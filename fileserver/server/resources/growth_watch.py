@@ -21,9 +21,9 @@ import attrs
 import trio
 
 from fileserver.model.files import MICROSECONDS, Name
+from fileserver.model.health.status import RuleGrowth
 from fileserver.model.keeping.kept import KeepRule, RuleState
 from fileserver.model.names import path_of
-from fileserver.model.status import RuleGrowth
 from fileserver.server.resources.memory_watch import BLOB_BYTES, ROW_BYTES
 from fileserver.store.content.medium import LOOSE_BYTES_MAX
 from fileserver.store.store import Store

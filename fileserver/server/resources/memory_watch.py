@@ -24,7 +24,7 @@ import trio
 
 from fileserver.host.process import heap
 from fileserver.host.process.free_memory import FreeMemory, Memory, usable_bytes
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.states import BlobState

@@ -12,8 +12,8 @@ from typing import Final
 
 import attrs
 
+from fileserver.model.access.users import BY_SERVER, Author
 from fileserver.model.commands import Proposal
-from fileserver.model.users import BY_SERVER, Author
 from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.server.resources.own_batches import execute_batch
 from fileserver.server.service.scheduler import Scheduler

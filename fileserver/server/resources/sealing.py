@@ -21,12 +21,12 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from fileserver.model.blob_checksums import checksum_of
-from fileserver.model.blobs import BlobId, Extent
+from fileserver.model.access.users import BY_SERVER, Author
 from fileserver.model.commands import ANY_VERSION, Proposal, Seal, Unseal
-from fileserver.model.contents import FEW_PIECES, PIECE_BYTES, extents_of, pieces_of
+from fileserver.model.content.blob_checksums import checksum_of
+from fileserver.model.content.blobs import BlobId, Extent
+from fileserver.model.content.contents import FEW_PIECES, PIECE_BYTES, extents_of, pieces_of
 from fileserver.model.files import File, Name
-from fileserver.model.users import BY_SERVER, Author
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.resources.own_batches import execute_batch
 from fileserver.store.commands.sealing import holder_of, pack_ranges

@@ -13,15 +13,24 @@ from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
 from fileserver.model import commands
+from fileserver.model.access.domain import Domain
+from fileserver.model.access.users import (
+    ANYONE,
+    BY_SERVER,
+    NO_RIGHTS,
+    OPERATOR,
+    WITHOUT_USERS,
+    Author,
+    Rights,
+    Settings,
+)
 from fileserver.model.commands import DECLARATIONS, Aborted, Command, Proposal, Result, name_in
-from fileserver.model.contents import bytes_of, is_loose
-from fileserver.model.domain import Domain
+from fileserver.model.content.contents import bytes_of, is_loose
 from fileserver.model.errors import DENIED, Busy, Denied, Reason
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.formats.settings import one_line_per_setting
 from fileserver.model.keeping.kept import RetentionMode, RuleState
 from fileserver.model.queries import SignIn
-from fileserver.model.users import ANYONE, BY_SERVER, NO_RIGHTS, OPERATOR, WITHOUT_USERS, Author, Rights, Settings
 from fileserver.protocol.details import format_date
 from fileserver.server.service.accounting.user_counts import UserCounts
 from fileserver.server.service.caller import Caller, Recipient, guarded

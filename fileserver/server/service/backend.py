@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol, TypeAlias
 
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
-from fileserver.model.blobs import BlobId, BlobIds, Extent
 from fileserver.model.commands import Proposal
+from fileserver.model.content.blobs import BlobId, BlobIds, Extent
 from fileserver.model.errors import Error
 from fileserver.server.service.accounting.answer_times import AnswerTimes
 from fileserver.server.service.batches import ChangeBatch, QueryBatch

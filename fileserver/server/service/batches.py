@@ -11,8 +11,8 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.blobs import BlobIds
 from fileserver.model.commands import ConfirmMemory, Proposal, Result
+from fileserver.model.content.blobs import BlobIds
 from fileserver.model.errors import Error
 from fileserver.server.service.caller import Caller, Recipient, guarded
 from fileserver.store.commands.executor import may_copy

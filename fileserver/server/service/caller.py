@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from fileserver.model.access.users import Author
 from fileserver.model.commands import Proposal, Result
 from fileserver.model.errors import Error
-from fileserver.model.users import Author
 from fileserver.server.service.accounting.tally import Tally
 from fileserver.server.service.scheduler import Account
 

@@ -10,7 +10,7 @@ from contextlib import closing
 from typing import Final
 
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, Command, Delete, DeleteAll
-from fileserver.model.contents import PIECE_BYTES, pieces_of
+from fileserver.model.content.contents import PIECE_BYTES, pieces_of
 from fileserver.model.files import File, Name
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.locks import is_unkept_lock

@@ -10,8 +10,8 @@ from typing import Final, TypeVar
 
 from fileserver.config import ClusterConfig
 from fileserver.host.logs.request_log import RequestLog
+from fileserver.model.access.users import ANONYMOUS, OPERATOR
 from fileserver.model.admin import AdminRequest, Compare, Invite, Join, Stop
-from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
 from fileserver.model.commands import (
     ANY_VERSION,
     BY_PREFIX_FILES_MAX,
@@ -51,11 +51,11 @@ from fileserver.model.commands import (
     content_in,
     name_in,
 )
-from fileserver.model.contents import PIECE_BYTES, pieces_of, size_of
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, Extent
+from fileserver.model.content.contents import PIECE_BYTES, pieces_of, size_of
 from fileserver.model.errors import OVERLOADED, SHORTAGES, Busy, Error, NotApplied, Reason
 from fileserver.model.files import SHORT_NAME_BYTES_MAX
 from fileserver.model.queries import GetStatus, Query, SignIn
-from fileserver.model.users import ANONYMOUS, OPERATOR
 from fileserver.model.versions import PREVIOUS_VERSION
 from fileserver.server.service import kept_deletes
 from fileserver.server.service.access import AccessControl, is_operator

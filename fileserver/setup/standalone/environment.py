@@ -13,8 +13,8 @@ from fileserver.client.errors import BadRequestError
 from fileserver.client.options import bare_secret, read_secret
 from fileserver.config import ConfigError
 from fileserver.config.json_format import parse_http_hosts
+from fileserver.model.access.users import ANYONE, OPERATOR, USER_BYTES_MAX
 from fileserver.model.s3.buckets import is_valid_bucket_name
-from fileserver.model.users import ANYONE, OPERATOR, USER_BYTES_MAX
 
 USER: Final = "QUINTET_ADMIN_USER"
 SECRET: Final = "QUINTET_ADMIN_SECRET"

@@ -11,10 +11,10 @@ from typing import Final
 
 from fileserver.client.access.users import token_setting
 from fileserver.config import ConfigError
+from fileserver.model.access.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author, User
 from fileserver.model.commands import Cas, Proposal, RemoveUser, SetBucket, SetKey, SetUser
 from fileserver.model.errors import Explained
 from fileserver.model.s3.buckets import bucket_of
-from fileserver.model.users import ADMIN, ANYONE, BY_SERVER, OPERATOR, Author, User
 from fileserver.server.directory import state_files
 from fileserver.server.directory.state_check import ADMINS_NAME
 from fileserver.server.member import Member

@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.model import commands
-from fileserver.model.contents import size_of
-from fileserver.model.domain import Domain
+from fileserver.model.access.domain import Domain
+from fileserver.model.access.users import ANYONE, grants_backups, is_deceptive
+from fileserver.model.attributes.metadata_table import Origin
+from fileserver.model.content.contents import size_of
 from fileserver.model.errors import DENIED, IMPORTING, Invalid, Reason, WrongVersion
 from fileserver.model.files import Attributes, File, Name, PackedOrigin, deadline_after
 from fileserver.model.formats.dumped_origins import parse_named_origin
@@ -14,12 +16,10 @@ from fileserver.model.formats.released.origins import unfold_origin
 from fileserver.model.formats.released.rule_lines import parse_bucket_settings
 from fileserver.model.formats.released.settings_text import BadUsers
 from fileserver.model.formats.settings import parse_settings
-from fileserver.model.lock_marks import stored_attributes
-from fileserver.model.metadata_table import Origin
+from fileserver.model.locks.lock_marks import stored_attributes
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.settings import USERS_BYTES_MAX
-from fileserver.model.users import ANYONE, grants_backups, is_deceptive
 from fileserver.model.versions import (
     BACKUP_USERS_SINCE,
     COPY_RECORDS_SINCE,

@@ -22,9 +22,22 @@ from heapq import merge
 from itertools import islice
 from typing import ClassVar, Final
 
-from fileserver.model.blobs import LONGEST_HOLE
+from fileserver.model.access.users import GET, NO_RIGHTS, Rights
+from fileserver.model.attributes.metadata import after_overwrite
+from fileserver.model.attributes.metadata_table import (
+    COPY,
+    EDIT,
+    OVERWRITE,
+    RENAME,
+    Origin,
+    Survives,
+    after_edit,
+    attributes_after,
+    origin_after,
+)
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, ZEROS_MAX, CopyStep
-from fileserver.model.contents import (
+from fileserver.model.content.blobs import LONGEST_HOLE
+from fileserver.model.content.contents import (
     PIECE_BYTES,
     Content,
     is_hole,
@@ -46,21 +59,8 @@ from fileserver.model.files import (
     deadline_after,
 )
 from fileserver.model.keeping.kept import Protection, RuleState
-from fileserver.model.lock_marks import LOCK_ORIGIN, as_data, is_lock, without_mark
-from fileserver.model.metadata import after_overwrite
-from fileserver.model.metadata_table import (
-    COPY,
-    EDIT,
-    OVERWRITE,
-    RENAME,
-    Origin,
-    Survives,
-    after_edit,
-    attributes_after,
-    origin_after,
-)
+from fileserver.model.locks.lock_marks import LOCK_ORIGIN, as_data, is_lock, without_mark
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
-from fileserver.model.users import GET, NO_RIGHTS, Rights
 from fileserver.store.commands.commit import Commit
 from fileserver.store.commands.effects import APPEND, DELETE, WRITE, Effect, SharedFile
 from fileserver.store.commands.kept_changes import KeptChanges

@@ -10,11 +10,11 @@ from typing import TypeAlias
 
 import attrs
 
+from fileserver.model.access.users import Rights
 from fileserver.model.commands import CopyStep
 from fileserver.model.events import Amendment
 from fileserver.model.files import File, Name
-from fileserver.model.lock_marks import is_lock
-from fileserver.model.users import Rights
+from fileserver.model.locks.lock_marks import is_lock
 from fileserver.store.commands.effects import APPEND, DELETE, Effect, unused_in
 from fileserver.store.commands.kept_changes import KeptChanges
 from fileserver.store.meter import Work

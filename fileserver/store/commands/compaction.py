@@ -16,9 +16,9 @@ from hashlib import blake2b
 from struct import Struct
 from typing import Final
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
 from fileserver.model.commands import Compact
-from fileserver.model.contents import PIECE_BYTES, Content, Piece, join_all, size_of, slice_of
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, BlobId
+from fileserver.model.content.contents import PIECE_BYTES, Content, Piece, join_all, size_of, slice_of
 from fileserver.model.versions import COMPACTION_SKIPS_SMALL_FILES_SINCE
 from fileserver.store.content.layout import Layout
 from fileserver.store.state import State

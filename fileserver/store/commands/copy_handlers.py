@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from fileserver.model.access.users import is_within
 from fileserver.model.commands import AcceptChanges, CopyStep, TrackChanges
-from fileserver.model.copy_records import (
+from fileserver.model.copies.copy_records import (
     COPY_RECORDS_MAX,
     COPY_RECORDS_PER_USER_MAX,
     NO_PROGRESS,
@@ -16,11 +17,10 @@ from fileserver.model.copy_records import (
     CopyRecord,
     innermost,
 )
+from fileserver.model.copies.standbys import is_label
 from fileserver.model.errors import DENIED, NOT_FOUND, Invalid, Reason, WrongVersion
 from fileserver.model.files import Name
 from fileserver.model.names import is_too_long
-from fileserver.model.standbys import is_label
-from fileserver.model.users import is_within
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.refused import Refused
 from fileserver.store.state import State

@@ -19,6 +19,7 @@ from collections.abc import Sequence
 from itertools import accumulate
 from typing import Final
 
+from fileserver.model.access.users import ANONYMOUS, NO_RIGHTS, Rights
 from fileserver.model.commands import (
     DECLARATIONS,
     Aborted,
@@ -45,10 +46,9 @@ from fileserver.model.commands import (
     Staged,
     Truncate,
 )
-from fileserver.model.contents import Content, pieces_of, size_of, slice_of
+from fileserver.model.content.contents import Content, pieces_of, size_of, slice_of
 from fileserver.model.errors import DENIED, IMPORTING, OVERLOADED, STAGING_LOST, Invalid, Reason
 from fileserver.model.files import File
-from fileserver.model.users import ANONYMOUS, NO_RIGHTS, Rights
 from fileserver.model.values import replace
 from fileserver.model.versions import (
     AUDITED_SETTINGS_SINCE,

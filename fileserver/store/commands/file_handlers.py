@@ -6,8 +6,9 @@ from itertools import islice
 from typing import Final, TypeAlias
 
 from fileserver.model import commands
+from fileserver.model.attributes.metadata_table import COPY, attributes_after
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
-from fileserver.model.contents import Content, bytes_of, is_loose, size_of
+from fileserver.model.content.contents import Content, bytes_of, is_loose, size_of
 from fileserver.model.errors import NOT_FOUND, STAGING_LOST, TOO_LARGE, Invalid, Reason, WrongVersion
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
@@ -25,8 +26,7 @@ from fileserver.model.files import (
     tags_checksum,
     with_tags,
 )
-from fileserver.model.lock_marks import LOCK_MARK
-from fileserver.model.metadata_table import COPY, attributes_after
+from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.names import is_too_long
 from fileserver.store.commands import reverts
 from fileserver.store.commands.changes import Changes

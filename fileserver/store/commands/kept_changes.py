@@ -7,10 +7,10 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.contents import pieces_of
+from fileserver.model.content.contents import pieces_of
 from fileserver.model.files import File, Name, without_times
 from fileserver.model.keeping import tombstones
-from fileserver.model.lock_marks import is_lock
+from fileserver.model.locks.lock_marks import is_lock
 from fileserver.store.commands.compaction import is_wasteful
 from fileserver.store.commands.effects import APPEND, Effect, SharedFile, unused_in
 from fileserver.store.content.layout import STEPS_PER_PIECE, Layout

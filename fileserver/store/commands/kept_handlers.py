@@ -7,6 +7,7 @@ from itertools import islice
 from typing import Final, TypeAlias
 
 from fileserver.model import commands
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import (
@@ -17,7 +18,6 @@ from fileserver.model.keeping.kept import (
     RetentionMode,
 )
 from fileserver.model.keeping.lifecycle import parse_lifecycle, text_bytes
-from fileserver.model.metadata_table import Origin
 from fileserver.model.s3.buckets import is_bucket
 from fileserver.model.settings import RULE_TEXT_BYTES_MAX
 from fileserver.model.versions import (

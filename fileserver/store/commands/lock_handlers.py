@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from fileserver.model.access.users import Rights
 from fileserver.model.commands import CheckIdentity, CheckLease, Command, ResumeLease, SetLease, SetLocks
 from fileserver.model.errors import DENIED, LEASE_LOST, LOCKED, Error, Invalid, Reason
-from fileserver.model.file_locks import (
+from fileserver.model.files import Name, deadline_after
+from fileserver.model.locks.file_locks import (
     LEASE_SECONDS_MAX,
     SPANS_MAX,
     Claim,
@@ -20,9 +22,7 @@ from fileserver.model.file_locks import (
     machine_of,
     parse_spans,
 )
-from fileserver.model.files import Name, deadline_after
-from fileserver.model.lock_marks import is_lock
-from fileserver.model.users import Rights
+from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.versions import RESUMABLE_LEASES_SINCE, RESUME_CHECKS_WAL_SINCE
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.refused import Refused

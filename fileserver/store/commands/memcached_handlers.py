@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Final
 
 from fileserver.model.commands import EXPIRE_NOW, FLUSHED_AT_ONCE, Extend, Fetch, Flush, Increment, Prepend
-from fileserver.model.contents import Content, join_contents
+from fileserver.model.content.contents import Content, join_contents
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import FLAGS_MAX, Attributes, File, Name, flags_of, with_flags
 from fileserver.store.commands.changes import Changes, Role

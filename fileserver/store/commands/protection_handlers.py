@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.model import commands
+from fileserver.model.access.users import BY_SERVER
 from fileserver.model.errors import NOT_FOUND, Denied, Invalid, Reason
 from fileserver.model.files import DATE_US_MAX, Name
+from fileserver.model.health.skew import TOLERANCE_US
 from fileserver.model.keeping.kept import (
     NO_RULE_PROTECTION,
     RETENTION_DAYS_MAX,
@@ -15,10 +17,8 @@ from fileserver.model.keeping.kept import (
     RuleProtection,
     RuleState,
 )
-from fileserver.model.lock_marks import is_lock
+from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.s3.buckets import bucket_of, is_bucket
-from fileserver.model.skew import TOLERANCE_US
-from fileserver.model.users import BY_SERVER
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.kept_handlers import set_rule
 from fileserver.store.meter import Work

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from fileserver.model.access.users import NO_RIGHTS, Author
 from fileserver.model.commands import Result
 from fileserver.model.errors import DENIED
 from fileserver.model.files import File
-from fileserver.model.users import NO_RIGHTS, Author
 from fileserver.store.formats.results import CONTENT_BYTES_MAX
 from fileserver.store.state import State
 from fileserver.store.tables.clients import ClientTable

@@ -18,7 +18,7 @@ from fileserver.model.files import Attributes, File, Name
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED, exptime_for
 from fileserver.model.keeping.tombstones import EXPIRED_MARK, recorded_ttl
 from fileserver.model.keeping.ttls import Chosen, was_permanent
-from fileserver.model.lock_marks import as_data, is_lock
+from fileserver.model.locks.lock_marks import as_data, is_lock
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.lock_handlers import refuse_if_mount_locks
 from fileserver.store.meter import Work

@@ -26,9 +26,9 @@ from itertools import accumulate
 from struct import Struct
 from typing import Final
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, Extent
 from fileserver.model.commands import ANY_VERSION, Seal, Unseal
-from fileserver.model.contents import FEW_PIECES, Content, Piece, extents_of, join_all, pieces_of
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, Blob, Extent
+from fileserver.model.content.contents import FEW_PIECES, Content, Piece, extents_of, join_all, pieces_of
 from fileserver.model.files import File, Name
 from fileserver.store.content import undo
 from fileserver.store.content.layout import Layout

@@ -10,11 +10,11 @@ from collections.abc import Iterator, Sequence
 from itertools import repeat
 from typing import Final
 
+from fileserver.model.access.users import NOT_SIGNED_IN, Author
+from fileserver.model.attributes.metadata_table import HAS_LASTING_FIELDS, LASTING_ATTRIBUTES
 from fileserver.model.files import NO_FILE, File, Name, as_file, deadline_after
-from fileserver.model.lock_marks import LOCK_MARK
-from fileserver.model.metadata_table import HAS_LASTING_FIELDS, LASTING_ATTRIBUTES
+from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.s3.buckets import bucket_of
-from fileserver.model.users import NOT_SIGNED_IN, Author
 from fileserver.model.versions import LOCK_FIELD_SINCE
 from fileserver.store.commands.receipts import keep_all_receipts
 from fileserver.store.formats.writes import Writes

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from fileserver.model.access.users import Rights, is_within
 from fileserver.model.commands import NoteStandby, RetireStandby
+from fileserver.model.copies.standbys import STANDBYS_MAX, STANDBYS_PER_USER_MAX, StandbyRecord, is_address, is_label
 from fileserver.model.errors import DENIED, NOT_FOUND, Invalid, Reason
 from fileserver.model.names import is_too_long
-from fileserver.model.standbys import STANDBYS_MAX, STANDBYS_PER_USER_MAX, StandbyRecord, is_address, is_label
-from fileserver.model.users import Rights, is_within
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.refused import Refused
 

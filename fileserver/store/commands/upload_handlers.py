@@ -7,8 +7,8 @@ from itertools import pairwise
 from typing import Final
 
 from fileserver.model import commands
-from fileserver.model.blobs import is_blob
-from fileserver.model.contents import Content, join_all, memory_of, pieces_of
+from fileserver.model.content.blobs import is_blob
+from fileserver.model.content.contents import Content, join_all, memory_of, pieces_of
 from fileserver.model.errors import STAGING_LOST, TOO_LARGE, Invalid, Reason
 from fileserver.model.files import attributes_bytes
 from fileserver.model.multipart import PART_ATTRIBUTES_BYTES_MAX, PARTS_MAX, MultipartUpload

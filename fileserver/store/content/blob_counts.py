@@ -7,7 +7,7 @@ from itertools import chain
 from struct import Struct
 from typing import Final
 
-from fileserver.model.blobs import BlobId, IdFields, as_blob_id
+from fileserver.model.content.blobs import BlobId, IdFields, as_blob_id
 
 SLICES: Final = 150
 """Tables are divided by the numbers of the blobs. Copying or enlarging one of a million would stall the server."""

@@ -16,9 +16,9 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.blob_checksums import checksum_of
-from fileserver.model.blobs import BLOB_BYTES_MAX, PACKED_ID, Blob, BlobId, Extent, as_blob_id, as_blocks
-from fileserver.model.contents import PIECE_BYTES, Content, Piece, group_up_to, loaded_pieces, size_of
+from fileserver.model.content.blob_checksums import checksum_of
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, PACKED_ID, Blob, BlobId, Extent, as_blob_id, as_blocks
+from fileserver.model.content.contents import PIECE_BYTES, Content, Piece, group_up_to, loaded_pieces, size_of
 from fileserver.store.content.blob_counts import SLICES, BlobCounts
 from fileserver.store.content.medium import digest_of
 

@@ -20,8 +20,8 @@ from collections.abc import Callable, Iterable, Iterator, MutableSequence, Seque
 from itertools import accumulate, groupby
 from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.model.blobs import BlobId, Extent
-from fileserver.model.contents import (
+from fileserver.model.content.blobs import BlobId, Extent
+from fileserver.model.content.contents import (
     PIECE_BYTES,
     Content,
     Piece,
@@ -73,7 +73,7 @@ class Layout(NamedTuple):
 
     @property
     def unused_bytes(self) -> int:
-        """What :func:`~fileserver.model.contents.unused_bytes` returns."""
+        """What :func:`~fileserver.model.content.contents.unused_bytes` returns."""
         return max(self.spare_bytes, 0)
 
     @property
@@ -96,7 +96,7 @@ class Layout(NamedTuple):
         return zip(self.starts[first:last], self.pieces[first:last], strict=True)
 
     def slice(self, start: int, end: int) -> Content:
-        """Return what :func:`~fileserver.model.contents.slice_of` does."""
+        """Return what :func:`~fileserver.model.content.contents.slice_of` does."""
         first, last = self.places(start, end)
         return slice_of(self.pieces[first:last], start - self.starts[first], end - self.starts[first])
 

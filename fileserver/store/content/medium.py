@@ -11,8 +11,8 @@ from collections.abc import Callable
 from hashlib import sha256
 from typing import Final, Generic, TypeVar
 
-from fileserver.model.blobs import Extent
-from fileserver.model.contents import FEW_PIECES, Content, Piece, content_of, is_small, pieces_of
+from fileserver.model.content.blobs import Extent
+from fileserver.model.content.contents import FEW_PIECES, Content, Piece, content_of, is_small, pieces_of
 
 LOOSE_BYTES_MAX: Final = 4096
 """A piece of this size stays in memory, because a file of its own would be mostly empty."""

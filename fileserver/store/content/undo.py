@@ -12,7 +12,7 @@ from itertools import accumulate, chain, pairwise
 from struct import Struct
 from typing import Final, TypeAlias
 
-from fileserver.model.contents import Content, join_all, lengths_of, pieces_of, size_of, slice_of
+from fileserver.model.content.contents import Content, join_all, lengths_of, pieces_of, size_of, slice_of
 from fileserver.store.content.layout import Layout
 from fileserver.store.meter import Meter
 

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import cbor2
 
-from fileserver.model.contents import PIECE_BYTES, SHARED_BYTES_MIN
+from fileserver.model.content.contents import PIECE_BYTES, SHARED_BYTES_MIN
 from fileserver.model.files import FLAGS_ATTRIBUTE, Attributes, File, Name
 from fileserver.model.formats.released.origins import ORIGIN_KEY
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers

@@ -59,9 +59,10 @@ from typing import Any, Final, TypeAlias
 import attrs
 import cbor2
 
-from fileserver.model.blobs import PACKED_ID, BlobIds, pack_ids, unpack_ids
+from fileserver.model.access.users import ANONYMOUS, Author
 from fileserver.model.commands import DECLARATIONS, Cas, Command, KeyedId, Proposal, RequestId, Staged
-from fileserver.model.contents import PIECE_BYTES, as_content, loaded_pieces, size_of
+from fileserver.model.content.blobs import PACKED_ID, BlobIds, pack_ids, unpack_ids
+from fileserver.model.content.contents import PIECE_BYTES, as_content, loaded_pieces, size_of
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
     DATE_US_MAX,
@@ -71,8 +72,7 @@ from fileserver.model.files import (
     attributes_bytes,
 )
 from fileserver.model.formats.released.origins import ORIGIN_KEY
-from fileserver.model.skew import DoubtfulDate
-from fileserver.model.users import ANONYMOUS, Author
+from fileserver.model.health.skew import DoubtfulDate
 from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE, PREVIOUS_VERSION, PROPOSAL_ADDRESSES_SINCE
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block

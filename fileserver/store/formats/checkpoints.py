@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import partial
 
-from fileserver.model.dump_formats import WITHOUT_ORIGINS
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.files import File
+from fileserver.model.formats.dump_formats import WITHOUT_ORIGINS
 from fileserver.model.formats.record_kinds import record_lines, records_of
 from fileserver.model.formats.released.rule_lines import rule_lines
-from fileserver.model.metadata_table import Origin
 from fileserver.model.schema import fingerprint_of, to_json
 from fileserver.model.versions import DECLARED_ORIGINS_SINCE, NAMED_FIELDS_SINCE, REAL_FILES_SINCE
 from fileserver.store.formats.dumped_rows import dumped_row

@@ -13,12 +13,12 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from fileserver.model.contents import pieces_of, size_of, unused_bytes
-from fileserver.model.dump_formats import WITHOUT_ORIGINS, has_named_fields
+from fileserver.model.access.users import USER_BYTES_MAX
+from fileserver.model.content.contents import pieces_of, size_of, unused_bytes
 from fileserver.model.files import VERSION_MAX, File, Name
+from fileserver.model.formats.dump_formats import WITHOUT_ORIGINS, has_named_fields
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant
 from fileserver.model.schema import Schema, decode_json, encode_json_word
-from fileserver.model.users import USER_BYTES_MAX
 from fileserver.model.versions import NAMED_FIELDS_SINCE, SUPPORTED_VERSION
 from fileserver.store.formats.released import row_details
 from fileserver.store.tables.kept.dump_view import SEPARATOR, is_charged_elsewhere

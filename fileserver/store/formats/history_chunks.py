@@ -34,7 +34,7 @@ from typing import Any, Final, NamedTuple
 
 import cbor2
 
-from fileserver.model.contents import (
+from fileserver.model.content.contents import (
     PIECE_BYTES,
     SHARED_BYTES_MIN,
     Content,

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import cbor2
 
-from fileserver.model.contents import PIECE_BYTES, content_of, pieces_of
+from fileserver.model.content.contents import PIECE_BYTES, content_of, pieces_of
 from fileserver.model.files import attributes_bytes
 from fileserver.model.names import path_of
 from fileserver.store.formats.record_encoding import RecordEncoding

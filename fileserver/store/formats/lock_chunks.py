@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import cbor2
 
-from fileserver.model.file_locks import SPANS_MAX, encode_spans, parse_spans
+from fileserver.model.locks.file_locks import SPANS_MAX, encode_spans, parse_spans
 from fileserver.store.formats.snapshot_chunks import CLAIMS, LEASES, BadSnapshot, item_chunks
 from fileserver.store.tables.lock_table import Held, Lease, LockTable
 

@@ -20,17 +20,17 @@ from typing import Any, Final
 
 import cbor2
 
-from fileserver.model.admissions import Admissions
-from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.copy_records import CopyRecord
-from fileserver.model.domain import Domain
+from fileserver.model.access.admissions import Admissions
+from fileserver.model.access.domain import Domain
+from fileserver.model.attributes.metadata_table import Origin
+from fileserver.model.content.contents import PIECE_BYTES
+from fileserver.model.copies.copy_records import CopyRecord
+from fileserver.model.copies.standbys import StandbyRecord
 from fileserver.model.files import File, Name, PackedOrigin
 from fileserver.model.formats.record_kinds import parse_record, record_lines, records_of
-from fileserver.model.metadata_table import Origin
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.quotas import Quota
-from fileserver.model.rule_set import RuleSet
 from fileserver.model.schema import Schema, schema_of
-from fileserver.model.standbys import StandbyRecord
 from fileserver.model.versions import FIRST_RELEASES
 from fileserver.store.formats import snapshot_chunks as chunks
 from fileserver.store.formats.fields import are_attributes

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, Protocol
 
-from fileserver.model.admissions import Admissions
+from fileserver.model.access.admissions import Admissions
 from fileserver.model.files import File, Name
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.quotas import Quota
-from fileserver.model.rule_set import RuleSet
 from fileserver.model.versions import NAMED_FIELDS_SINCE
 from fileserver.store.formats import record_chunks
 from fileserver.store.formats.released import record_chunks as released_chunks

@@ -14,7 +14,7 @@ import cbor2
 
 from fileserver.model import errors
 from fileserver.model.commands import Aborted, Result
-from fileserver.model.contents import size_of
+from fileserver.model.content.contents import size_of
 from fileserver.model.errors import Error, Reason
 from fileserver.model.files import File, flags_of, with_flags
 from fileserver.store.formats.released.legacy import content_in_result

@@ -19,8 +19,16 @@ from itertools import chain, compress, islice, repeat
 from operator import ne
 from typing import Any, Final, NamedTuple
 
-from fileserver.model.blobs import LONGEST_HOLE, ZEROS, Blob, BlobId, Extent, as_blob_id, is_blob
-from fileserver.model.contents import PIECE_BYTES, SHARED_BYTES_MIN, SHARED_PIECES_MIN, Piece, Rope, is_loose, is_small
+from fileserver.model.content.blobs import LONGEST_HOLE, ZEROS, Blob, BlobId, Extent, as_blob_id, is_blob
+from fileserver.model.content.contents import (
+    PIECE_BYTES,
+    SHARED_BYTES_MIN,
+    SHARED_PIECES_MIN,
+    Piece,
+    Rope,
+    is_loose,
+    is_small,
+)
 from fileserver.model.files import Attributes
 from fileserver.store.content.blob_table import Sealer
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
-from fileserver.model.contents import SHARED_BYTES_MIN
+from fileserver.model.content.contents import SHARED_BYTES_MIN
 
 _LENGTH_MIN: Final = 65
 """Shorter values, such as checksums, take much less memory than the rest of a file."""

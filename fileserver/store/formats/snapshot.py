@@ -23,21 +23,21 @@ from typing import Any, ClassVar, Final, NamedTuple
 import attrs
 import cbor2
 
-from fileserver.model.admissions import Admissions
-from fileserver.model.blobs import Blob, BlobId
-from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
-from fileserver.model.copy_records import CopyRecord
-from fileserver.model.domain import Domain
+from fileserver.model.access.admissions import Admissions
+from fileserver.model.access.domain import Domain
+from fileserver.model.access.revocations import RevokedSecrets
+from fileserver.model.access.users import User
+from fileserver.model.content.blobs import Blob, BlobId
+from fileserver.model.content.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
+from fileserver.model.copies.copy_records import CopyRecord
+from fileserver.model.copies.standbys import StandbyRecord
 from fileserver.model.files import Attributes, File, as_file, with_flags
 from fileserver.model.formats.record_kinds import rule_set_among
 from fileserver.model.formats.released.origins import unfold_origin
 from fileserver.model.formats.released.rule_lines import parse_rule_lines
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
-from fileserver.model.revocations import RevokedSecrets
 from fileserver.model.schema import UnknownField
-from fileserver.model.standbys import StandbyRecord
-from fileserver.model.users import User
 from fileserver.model.versions import PACKED_FILES_SINCE, ROPE_PARTS_SINCE, SNAPSHOT_COLUMNS_SINCE
 from fileserver.store.formats import record_chunks
 from fileserver.store.formats import snapshot_chunks as chunks

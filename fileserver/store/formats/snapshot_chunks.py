@@ -56,7 +56,7 @@ from typing import Any, Final, NamedTuple
 
 import cbor2
 
-from fileserver.model.contents import PIECE_BYTES, Rope, pieces_of
+from fileserver.model.content.contents import PIECE_BYTES, Rope, pieces_of
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, PackedOrigin, attributes_bytes, flags_of
 from fileserver.model.multipart import MultipartUpload
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers

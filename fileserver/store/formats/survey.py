@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Any, Final
 
-from fileserver.model.blobs import Blob, BlobId
+from fileserver.model.content.blobs import Blob, BlobId
 from fileserver.store.content.blob_table import BlobTable, Pins, Sealer
 from fileserver.store.formats import snapshot_chunks
 from fileserver.store.formats.page_chunks import pages_in

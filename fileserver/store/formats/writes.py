@@ -13,11 +13,11 @@ from typing import Final
 
 import attrs
 
+from fileserver.model.access.users import Author
 from fileserver.model.commands import Cas, KeyedId, Proposal, RequestId, Write
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.files import FLAGS_ATTRIBUTE, SHORT_NAME_BYTES_MAX, Attributes, Exptime, Name
 from fileserver.model.s3.puts import put_of, small_put_in
-from fileserver.model.users import Author
 from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES
 
 _key_in: Final = itemgetter(0)

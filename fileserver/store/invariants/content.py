@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from fileserver.model.contents import (
+from fileserver.model.content.contents import (
     Content,
     extents_of,
 )

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import chain
 from zlib import crc32
 
-from fileserver.model.contents import (
+from fileserver.model.content.contents import (
     PIECE_BYTES,
     memory_of,
     size_of,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import accumulate
 
-from fileserver.model.contents import (
+from fileserver.model.content.contents import (
     is_small,
     pieces_of,
     size_of,

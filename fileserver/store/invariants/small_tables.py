@@ -6,14 +6,14 @@ from collections import Counter
 from itertools import chain
 from zlib import crc32
 
-from fileserver.model.contents import (
+from fileserver.model.access.users import ANYONE, Rights
+from fileserver.model.content.contents import (
     extents_of,
     pieces_of,
 )
-from fileserver.model.file_locks import encode_spans
 from fileserver.model.files import Name
+from fileserver.model.locks.file_locks import encode_spans
 from fileserver.model.schema import fingerprint_of
-from fileserver.model.users import ANYONE, Rights
 from fileserver.store.invariants.violation import require, require_equal, require_same_entries, require_same_order
 from fileserver.store.tables import bucket_table, multipart_table
 from fileserver.store.tables.bucket_table import BucketTable

@@ -22,7 +22,7 @@ from fileserver.model.commands import RemoveDue, RemoveDueVersions
 from fileserver.model.files import File, Name, as_file
 from fileserver.model.keeping.kept import DAY_US, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule, first_abort, first_expiry, key_of, midnight_after
-from fileserver.model.lock_marks import LOCK_MARK, is_lock
+from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.names import end_of_prefix, name_of, path_ranges, stem_of
 from fileserver.model.s3.buckets import bucket_of

@@ -7,7 +7,7 @@ from itertools import islice
 from typing import Final
 
 from fileserver.model.files import NO_FILE, File, Name, as_file
-from fileserver.model.lock_marks import QUEUE_INFIX, QUEUE_TOKEN_BYTES, is_announcement, is_lock
+from fileserver.model.locks.lock_marks import QUEUE_INFIX, QUEUE_TOKEN_BYTES, is_announcement, is_lock
 from fileserver.store.tables.files.file_table import FileTable
 
 SEARCHED_FILES_MAX: Final = 10_000

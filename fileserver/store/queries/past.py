@@ -10,7 +10,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.contents import Content
+from fileserver.model.content.contents import Content
 from fileserver.model.errors import Gone, Invalid, Reason
 from fileserver.model.files import FOLDER, File, Name
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, Unknown

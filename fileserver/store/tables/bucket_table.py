@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import attrs
 
+from fileserver.model.access.users import GET
 from fileserver.model.commands import ANY_VERSION
 from fileserver.model.errors import Invalid, Reason, WrongVersion
 from fileserver.model.files import ETAG_ATTRIBUTE, File, Name, with_tags
-from fileserver.model.lock_marks import as_data
+from fileserver.model.locks.lock_marks import as_data
 from fileserver.model.s3.buckets import ALL_BUCKET_SETTINGS_BYTES_MAX, NO_SETTINGS, BucketSettings, bucket_of
-from fileserver.model.users import GET
 from fileserver.store.refused import Refused
 
 

@@ -1,4 +1,4 @@
-"""The records of the prefixes that were copied to this cluster (:mod:`fileserver.model.copy_records`).
+"""The records of the prefixes that were copied to this cluster (:mod:`fileserver.model.copies.copy_records`).
 
 A change counts in every record that covers its file. After a failover or a restore, all of production's writes are
 foreign changes. The record then soon overflows, and once a copied file has changed, each batch only updates its ticks.
@@ -13,7 +13,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.copy_records import CopyRecord, ForeignChange
+from fileserver.model.copies.copy_records import CopyRecord, ForeignChange
 from fileserver.model.files import NO_FILE, Name, version_in
 from fileserver.store.tables.files.file_map import FileMap
 

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 import attrs
 
 from fileserver.model.files import DATE_US_MAX
-from fileserver.model.skew import TOLERANCE_US
+from fileserver.model.health.skew import TOLERANCE_US
 
 PROBATION_US: Final = 3_600_000_000
 """A jump of a clock is believed once it has lasted this long."""

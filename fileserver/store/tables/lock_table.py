@@ -1,4 +1,4 @@
-"""The leases of mounts, and what they have locked (:mod:`fileserver.model.file_locks`).
+"""The leases of mounts, and what they have locked (:mod:`fileserver.model.locks.file_locks`).
 
 Theory of operation
     Locks aren't files, so they take no versions, and cause no events. The table is small enough to be copied at once.
@@ -21,8 +21,8 @@ from zlib import crc32
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.model.file_locks import Span, encode_spans
 from fileserver.model.files import Name
+from fileserver.model.locks.file_locks import Span, encode_spans
 
 LEASES_MAX: Final = 4000
 ALL_SPANS_MAX: Final = 40_000

@@ -11,8 +11,8 @@ from typing import TypeAlias
 import attrs
 from sortedcontainers import SortedDict, SortedList
 
-from fileserver.model.blobs import Extent
-from fileserver.model.contents import pieces_of, unused_bytes
+from fileserver.model.content.blobs import Extent
+from fileserver.model.content.contents import pieces_of, unused_bytes
 from fileserver.model.files import Name
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, stem_of

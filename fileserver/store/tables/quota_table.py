@@ -25,7 +25,7 @@ class QuotaTable:
     """The sum of the fingerprints, which don't cover what is used."""
     fingerprint: Callable[[Quota], int] = attrs.field(default=fingerprint_of, init=False)
     counts_unused: bool = attrs.field(default=False, init=False)
-    """Whether content also counts with its :func:`~fileserver.model.contents.unused_bytes`."""
+    """Whether content also counts with its :func:`~fileserver.model.content.contents.unused_bytes`."""
     _lengths: Counter[int] = attrs.field(factory=Counter, init=False)
 
     def put(self, quota: Quota) -> None:

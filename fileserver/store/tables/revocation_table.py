@@ -1,4 +1,4 @@
-"""The most recently revoked secrets of each user (:mod:`fileserver.model.revocations`)."""
+"""The most recently revoked secrets of each user (:mod:`fileserver.model.access.revocations`)."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from collections.abc import Collection, Sequence
 
 import attrs
 
+from fileserver.model.access.revocations import HASHES_MAX, NAMES_MAX, RevokedSecrets, working_hashes
+from fileserver.model.access.users import User
 from fileserver.model.files import Name
-from fileserver.model.revocations import HASHES_MAX, NAMES_MAX, RevokedSecrets, working_hashes
 from fileserver.model.schema import fingerprint_of
-from fileserver.model.users import User
 
 
 @attrs.define(eq=False, repr=False)

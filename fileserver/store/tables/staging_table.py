@@ -19,8 +19,8 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.blobs import BlobId, Extent
-from fileserver.model.contents import Content, Piece, Rope, add_piece, content_of, extents_of, pieces_of
+from fileserver.model.content.blobs import BlobId, Extent
+from fileserver.model.content.contents import Content, Piece, Rope, add_piece, content_of, extents_of, pieces_of
 from fileserver.model.files import Name
 from fileserver.store.content.blob_table import Sealer
 

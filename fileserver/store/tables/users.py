@@ -22,11 +22,8 @@ from typing import Final
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.model.errors import DENIED, Invalid, Reason
-from fileserver.model.files import Name
-from fileserver.model.revocations import is_salted_hash
-from fileserver.model.schema import fingerprint_of
-from fileserver.model.users import (
+from fileserver.model.access.revocations import is_salted_hash
+from fileserver.model.access.users import (
     ADMIN,
     ALL_RIGHTS,
     ANONYMOUS,
@@ -46,6 +43,9 @@ from fileserver.model.users import (
     User,
     is_valid_key,
 )
+from fileserver.model.errors import DENIED, Invalid, Reason
+from fileserver.model.files import Name
+from fileserver.model.schema import fingerprint_of
 from fileserver.model.versions import EMPTY_PERMISSIONS_SINCE, REVOCATIONS_RECORDED_SINCE
 from fileserver.store.refused import Refused
 from fileserver.store.tables.revocation_table import RevocationTable

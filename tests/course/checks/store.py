@@ -3,7 +3,7 @@
 from io import BytesIO
 
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Delete, Proposal, Write
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.errors import NOT_FOUND, WrongVersion
 from fileserver.model.files import remaining_seconds, with_flags
 from fileserver.model.versions import SUPPORTED_VERSION

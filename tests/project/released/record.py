@@ -38,13 +38,13 @@ def commands():
 
 
 def stored_fields():
+    from fileserver.model.access.users import OldSecret
+    from fileserver.model.attributes.metadata_table import Origin
     from fileserver.model.formats.record_kinds import KINDS
     from fileserver.model.keeping.kept import Gap, Instant
     from fileserver.model.keeping.lifecycle import LifecycleRule
-    from fileserver.model.metadata_table import Origin
     from fileserver.model.s3.buckets import BucketSettings
     from fileserver.model.schema import Schema
-    from fileserver.model.users import OldSecret
     from fileserver.store.tables.kept.row import Row
 
     yield from (f"stored kind {word}" for word in KINDS)

@@ -252,7 +252,7 @@ class Declared:
 
     def __init__(self, store, random, has_users, theme):
         from fileserver.model import commands
-        from fileserver.model.users import Author
+        from fileserver.model.access.users import Author
         from fileserver.model.versions import SUPPORTED_VERSION
 
         store.upgrade(SUPPORTED_VERSION - theme.is_upgraded)
@@ -329,7 +329,7 @@ class Declared:
             staged = (getattr(model, "Staged", None) or model.Upload)(random.choice(FIELDS["staging"]), ())
         author = random.choice(self.authors)
         if title == "unlock" and random.random() < 0.3:
-            from fileserver.model.users import BY_SERVER, OPERATOR, Author
+            from fileserver.model.access.users import BY_SERVER, OPERATOR, Author
 
             author = Author(OPERATOR, BY_SERVER)
         proposal = model.Proposal(commands, once, is_transaction, author, staged)

@@ -12,7 +12,8 @@ from fileserver.backup.restoring import restore
 from fileserver.backup.sources import opened
 from fileserver.client import Client
 from fileserver.client.core.driver import run as run_call
-from fileserver.model import metadata_table
+from fileserver.model.attributes import metadata_table
+from fileserver.model.attributes.metadata_table import COPY, EDIT, FIELDS, OVERWRITE, RENAME, TABLE, Attribute, Origin
 from fileserver.model.commands import (
     ANY_VERSION,
     Checkpoint,
@@ -29,8 +30,7 @@ from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import File
 from fileserver.model.formats.dumped_origins import encode_origin
 from fileserver.model.formats.released.origins import fold_origin
-from fileserver.model.lock_marks import LOCK_MARK, is_lock
-from fileserver.model.metadata_table import COPY, EDIT, FIELDS, OVERWRITE, RENAME, TABLE, Attribute, Origin
+from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock
 from fileserver.model.schema import Schema, schema_of
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.details import encode_entry, parse_entry

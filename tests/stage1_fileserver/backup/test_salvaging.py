@@ -6,7 +6,7 @@ import pytest
 
 from fileserver.backup.archive import BLOCK_BYTES, FIRST_LINE_BYTES, FRAME_BYTES
 from fileserver.backup.sources import opened
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from tests.support.backups.damage import LARGE, STORED_DUMP, backup_of, flipped
 
 pytestmark = pytest.mark.full

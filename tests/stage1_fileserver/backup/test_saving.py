@@ -14,7 +14,7 @@ from fileserver.backup.archive import ArchiveReader
 from fileserver.backup.dumps import Interrupted
 from fileserver.backup.saving import ATTEMPTS, EVERYTHING, save, save_to_file
 from fileserver.client import BadRequestError, Client
-from fileserver.model.dump_formats import NEWEST_FORMAT
+from fileserver.model.formats.dump_formats import NEWEST_FORMAT
 from fileserver.protocol.replies import encode_lost_file
 from tests.support.backups.progress import Count
 from tests.support.scripted_server import Script, in_thread, scripted

@@ -19,7 +19,7 @@ from fileserver import testing
 from fileserver.client import BadRequestError, Client, GoneError
 from fileserver.client.history import removals
 from fileserver.client.sync import revert
-from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.locks.lock_marks import LOCK_MARK
 from tests.support.mounts import Mounted, require_mounts
 from tests.support.programs import invoke
 from tests.support.s3_clients import s3_client

@@ -17,10 +17,10 @@ from fileserver.client.selection.choosing import select
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.session import run
 from fileserver.client.sync.transfer import Transfer
+from fileserver.model.access.users import GET, LIST
 from fileserver.model.commands import ANY_VERSION, AcceptChanges, Proposal, SetBucket, TrackChanges
 from fileserver.model.files import VERSION_MAX
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.model.users import GET, LIST
 from tests.stage1_fileserver.cli.syncing import client, command_for, fs, paths, running, write  # noqa: F401 - fixtures
 from tests.support.processes import Process
 from tests.support.programs import awaited, invoke

@@ -17,7 +17,7 @@ from fileserver.client.operating.survey import Row
 from fileserver.client.operating.verdict import Verdict, judge, majority_digest
 from fileserver.config import Address
 from fileserver.local_cluster.registry import USUAL_SERVERS
-from fileserver.model.status import MemberStatus, ServerStatus
+from fileserver.model.health.status import MemberStatus, ServerStatus
 from tests.support.programs import invoke, one_line
 
 DOWN = "Connection refused"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.cli.fs_commands.admin.members import tolerance_of
-from fileserver.model.status import MemberStatus
+from fileserver.model.health.status import MemberStatus
 from tests.support.programs import Run, one_line
 
 

@@ -17,7 +17,7 @@ from fileserver.client.operating import survey
 from fileserver.client.operating.members import Members
 from fileserver.client.operating.survey import Row, find_members
 from fileserver.config import Address
-from fileserver.model.status import COLUMNS, ServerStatus
+from fileserver.model.health.status import COLUMNS, ServerStatus
 from tests.support.programs import on_terminal
 
 REFUSED = "Connection refused"

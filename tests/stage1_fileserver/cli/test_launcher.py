@@ -17,8 +17,8 @@ from fileserver.cli.common import warn
 from fileserver.host.ports.tls_acceptor import NEEDS_TLS
 from fileserver.host.process.programs import as_typed
 from fileserver.model.errors import Reason
-from fileserver.model.problems import with_problems
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.problems import with_problems
+from fileserver.model.health.status import ServerStatus
 
 pytestmark = pytest.mark.full
 

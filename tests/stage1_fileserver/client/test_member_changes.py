@@ -6,7 +6,7 @@ import pytest
 
 from fileserver.client.access.members import MemberChange
 from fileserver.config import Address, server_at
-from fileserver.model.status import MemberStatus
+from fileserver.model.health.status import MemberStatus
 
 VOTES, LEAVING, JOINING, LEARNS = (True, True), (True, False), (False, True), (False, False)
 NEW = Address("new", 8080)

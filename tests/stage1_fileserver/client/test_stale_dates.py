@@ -7,7 +7,7 @@ import pytest
 
 from fileserver.client import BadRequestError
 from fileserver.client.history.stale_dates import refuse_stale_date
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 
 
 def minute(number):

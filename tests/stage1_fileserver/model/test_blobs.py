@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fileserver.model.blobs import BLOCK_BYTES, Blob, BlobId, as_blocks
-from fileserver.model.contents import bytes_of, extents_of, is_loose, join_all, join_contents, size_of, slice_of
+from fileserver.model.content.blobs import BLOCK_BYTES, Blob, BlobId, as_blocks
+from fileserver.model.content.contents import bytes_of, extents_of, is_loose, join_all, join_contents, size_of, slice_of
 
 DATA = Random(0).randbytes(3 * BLOCK_BYTES + 5)
 offsets = st.builds(int.__add__, st.sampled_from(range(0, 4 * BLOCK_BYTES, BLOCK_BYTES)), st.integers(0, 6))

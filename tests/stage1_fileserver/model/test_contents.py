@@ -7,7 +7,7 @@ from itertools import accumulate, pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fileserver.model.contents import (
+from fileserver.model.content.contents import (
     PIECE_BYTES,
     Content,
     add_piece,

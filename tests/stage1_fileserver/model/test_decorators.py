@@ -14,7 +14,9 @@ import attrs
 import pytest
 
 from fileserver.client import FileVersion, results
-from fileserver.model import admin, answers, blobs, commands, errors, queries, quotas, users
+from fileserver.model import admin, answers, commands, errors, queries, quotas
+from fileserver.model.access import users
+from fileserver.model.content import blobs
 from fileserver.model.keeping.kept import Fate
 from fileserver.model.values import declared_fields, frozen, value
 from fileserver.protocol import reply_parser, requests

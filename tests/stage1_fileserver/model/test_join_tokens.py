@@ -5,7 +5,7 @@ import string
 import pytest
 
 from fileserver.config import Address
-from fileserver.model.join_tokens import JoinToken, Terms, pin_of
+from fileserver.model.access.join_tokens import JoinToken, Terms, pin_of
 
 SECRET = bytes(32)
 TERMS = Terms(1_800_000_000, 3)

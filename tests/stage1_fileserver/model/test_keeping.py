@@ -8,7 +8,7 @@ from fileserver.model.files import File
 from fileserver.model.formats.released.rule_lines import parse_rule_lines, rule_lines
 from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, KeepRule, RuleState, Version, VersionKind
 from fileserver.model.keeping.lifecycle import LifecycleRule
-from fileserver.model.rule_set import RuleSet
+from fileserver.model.keeping.rule_set import RuleSet
 
 
 @pytest.mark.parametrize(("age_us", "days"), [(DAY_US // 2, 0.5), (0, None), (AGE_US_MAX, None)])

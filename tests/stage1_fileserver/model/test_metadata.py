@@ -2,7 +2,7 @@
 
 import pytest
 
-from fileserver.model.metadata import (
+from fileserver.model.attributes.metadata import (
     attributes_for,
     exact_mode_in,
     mode_in,

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from fileserver.model.errors import IMPORTING, NotApplied, Reason
-from fileserver.model.problems import SEVERITIES, awaiting_upgrade, problems_of, with_problems
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.problems import SEVERITIES, awaiting_upgrade, problems_of, with_problems
+from fileserver.model.health.status import ServerStatus
 
 DAY = 86_400
 HEALTHY = {"id": 2, "leader": 1, "cluster_version": 4, "servers": [{"id": 2, "supported_version": 4}]}
@@ -110,7 +110,7 @@ def test_each_problem_says_what_is_wrong_and_what_to_do(facts: dict[str, Any], k
 
 
 def test_a_partial_opt_in_is_not_taken_for_an_old_release(monkeypatch) -> None:
-    monkeypatch.setattr("fileserver.model.problems.RELEASED_VERSION", 3)
+    monkeypatch.setattr("fileserver.model.health.problems.RELEASED_VERSION", 3)
     (problem,) = problems_of(ServerStatus.parse(HEALTHY | versions(3, 4, 3)))
     assert "is enabled on server 2, but not on servers 1, 3" in str(problem)
     assert "Unset QUINTET_UNRELEASED" in problem.advice
@@ -121,7 +121,7 @@ def test_a_partial_opt_in_is_not_taken_for_an_old_release(monkeypatch) -> None:
 def test_an_old_development_build_cannot_call_a_released_version_unreleased(monkeypatch) -> None:
     facts = HEALTHY | versions(4, 3, 3) | {"open_to_anyone": True}
     with monkeypatch.context() as old_build:
-        old_build.setattr("fileserver.model.problems.RELEASED_VERSION", 3)
+        old_build.setattr("fileserver.model.health.problems.RELEASED_VERSION", 3)
         old = with_problems(ServerStatus.parse(facts | {"supported_version": 3}))
     upgraded = with_problems(ServerStatus.parse(facts | {"supported_version": 4}))
     assert old.problems != upgraded.problems

@@ -5,8 +5,8 @@ import pytest
 
 from fileserver.config import local_cluster
 from fileserver.config.servers import with_s3
-from fileserver.model.protection import DeclaredProtection, all_disks_encrypted, why_not_tls_only
-from fileserver.model.status import MemberStatus
+from fileserver.model.health.protection import DeclaredProtection, all_disks_encrypted, why_not_tls_only
+from fileserver.model.health.status import MemberStatus
 
 TLS = {"cert": "server.pem", "ca": "ca.pem"}
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fileserver.model.skew import describe_skew
+from fileserver.model.health.skew import describe_skew
 
 
 def test_a_clock_within_the_tolerance_is_right() -> None:

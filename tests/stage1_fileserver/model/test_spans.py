@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fileserver.model.file_locks import (
+from fileserver.model.locks.file_locks import (
     END_MAX,
     SPANS_BYTES_MAX,
     SPANS_MAX,

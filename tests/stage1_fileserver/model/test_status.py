@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 
 from fileserver.config import Address
-from fileserver.model.status import MemberStatus, Room, ServerStatus
+from fileserver.model.health.status import MemberStatus, Room, ServerStatus
 
 
 def test_the_json_has_only_the_given_fields_in_their_order():

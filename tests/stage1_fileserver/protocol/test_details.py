@@ -6,10 +6,10 @@ import json
 
 import pytest
 
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import Proposal, Write
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX, VERSION_MAX, File, date_of, is_changed_since
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Version, VersionKind
-from fileserver.model.metadata_table import Origin
 from fileserver.model.queries import Read
 from fileserver.protocol.details import (
     JSON_BYTES_MAX,

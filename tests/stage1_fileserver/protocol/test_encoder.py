@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from fileserver.model import commands, queries
 from fileserver.model.admin import AdminRequest
 from fileserver.model.commands import Cas, Check, Delete, ImportFile, Proposal, RequestId, Write
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.files import (
     DATE_US_MAX,
     FLAGS_MAX,

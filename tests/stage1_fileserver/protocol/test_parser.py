@@ -31,7 +31,7 @@ from fileserver.model.commands import (
     Write,
     content_in,
 )
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.files import VERSION_MAX, with_flags
 from fileserver.model.queries import Dump, GetStatus, ListFiles, Log, Read, ReadRange, SignIn, Stat, Watch
 from fileserver.protocol.parser import RequestParser

@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model import answers, errors
+from fileserver.model.access.users import User
 from fileserver.model.answers import Answer, Contents, DumpHead, EventPage, FilePage
-from fileserver.model.blobs import Location
 from fileserver.model.commands import Aborted, Delete, Proposal, Result, Write
+from fileserver.model.content.blobs import Location
 from fileserver.model.errors import Reason
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import File, with_flags
 from fileserver.model.queries import Dump, ListFiles, Log
 from fileserver.model.quotas import Quota
-from fileserver.model.users import User
 from fileserver.protocol.grammar import GRAMMAR
 from fileserver.protocol.help import HELP_REPLY
 from fileserver.protocol.replies import (

@@ -13,11 +13,12 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from fileserver.model import answers, errors
+from fileserver.model.access.users import GET, LEVELS, User
 from fileserver.model.answers import Contents, DumpHead, EventPage, FilePage
-from fileserver.model.blobs import BlobId, Location
 from fileserver.model.commands import Aborted, Delete, Proposal
-from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.copy_records import CopyRecord, ForeignChange
+from fileserver.model.content.blobs import BlobId, Location
+from fileserver.model.content.contents import PIECE_BYTES
+from fileserver.model.copies.copy_records import CopyRecord, ForeignChange
 from fileserver.model.errors import Reason
 from fileserver.model.events import Amendment, Event, EventKind
 from fileserver.model.files import (
@@ -32,11 +33,10 @@ from fileserver.model.files import (
     with_flags,
 )
 from fileserver.model.formats.released.rule_lines import rule_lines
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
 from fileserver.model.quotas import Quota
-from fileserver.model.rule_set import RuleSet
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.model.users import GET, LEVELS, User
 from fileserver.protocol.error_parser import AbortedAt, parse_failure
 from fileserver.protocol.help import HELP_REPLY
 from fileserver.protocol.replies import (

@@ -14,7 +14,7 @@ from hashlib import sha256
 import pytest
 
 from fileserver.config import Address
-from fileserver.model.join_tokens import JoinToken
+from fileserver.model.access.join_tokens import JoinToken
 from fileserver.setup import founding
 from tests.support.prepared_servers import Site
 from tests.support.processes import Process

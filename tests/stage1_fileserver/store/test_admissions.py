@@ -1,6 +1,6 @@
 """The numbers with which servers agree on join tokens and new ids."""
 
-from fileserver.model.admissions import Admissions
+from fileserver.model.access.admissions import Admissions
 from fileserver.model.commands import Proposal, ReserveServerId, RevokeInvitations
 from tests.support.store.commands import new_store, restored, run
 

@@ -2,6 +2,9 @@
 
 import pytest
 
+from fileserver.model.access.domain import Domain
+from fileserver.model.access.revocations import RevokedSecrets, working_hashes
+from fileserver.model.access.users import ADMIN, BY_SERVER, OPERATOR, Author, User
 from fileserver.model.commands import (
     BeginImport,
     EndImport,
@@ -11,12 +14,9 @@ from fileserver.model.commands import (
     SetDomain,
     SetKey,
 )
-from fileserver.model.domain import Domain
 from fileserver.model.formats.settings import settings_lines
-from fileserver.model.revocations import RevokedSecrets, working_hashes
 from fileserver.model.schema import to_json
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.users import ADMIN, BY_SERVER, OPERATOR, Author, User
 from tests.support.store.commands import by, new_store, propose, restored, run
 
 DATE_US = 1_800_000_000 * 10**6

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from fileserver.model.access.users import Author
 from fileserver.model.commands import (
     DECLARATIONS,
     Cas,
@@ -27,10 +28,9 @@ from fileserver.model.commands import (
     TransactionCommand,
     Write,
 )
-from fileserver.model.contents import PIECE_BYTES, cut
+from fileserver.model.content.contents import PIECE_BYTES, cut
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, MAX_EXPTIME_SECONDS, NAME_BYTES_MAX, with_flags
 from fileserver.model.s3.puts import put_of
-from fileserver.model.users import Author
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.formats.batches import BadBatch, Writes, decode_batch
 from tests.support.store.commands import (

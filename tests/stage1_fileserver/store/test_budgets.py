@@ -14,7 +14,7 @@ from fileserver.model.commands import (
     ForgetDeleted,
     Write,
 )
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import Busy, Invalid, Reason
 from fileserver.store.formats.results import pack_results, unpack_results
 from fileserver.store.formats.snapshot_chunks import IN_LINEAGES, BadSnapshot

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from fileserver.model.access.users import Rights
 from fileserver.model.errors import DENIED
-from fileserver.model.users import Rights
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.refused import Refused
 from tests.support.store.commands import new_store, run, write

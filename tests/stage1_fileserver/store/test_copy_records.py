@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from fileserver.model.access.users import ANONYMOUS, BY_SERVER, OPERATOR, Author
 from fileserver.model.commands import (
     ANY_VERSION,
     Aborted,
@@ -21,10 +22,9 @@ from fileserver.model.commands import (
     TrackChanges,
     Write,
 )
-from fileserver.model.copy_records import NO_PROGRESS, CopyProgress
+from fileserver.model.copies.copy_records import NO_PROGRESS, CopyProgress
 from fileserver.model.errors import DENIED, NOT_FOUND, Reason
-from fileserver.model.lock_marks import LOCK_MARK
-from fileserver.model.users import ANONYMOUS, BY_SERVER, OPERATOR, Author
+from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.store.commands import copy_handlers
 from fileserver.store.tables import copy_table
 from tests.support.store.commands import new_store, restored, run

@@ -3,7 +3,7 @@
 import pytest
 
 from fileserver.model import commands as c
-from fileserver.model.blobs import BLOB_BYTES_MAX
+from fileserver.model.content.blobs import BLOB_BYTES_MAX
 from fileserver.model.keeping.kept import RuleState
 from tests.support.store.commands import copy, new_store, propose, run, together, write
 from tests.support.store.slices import NAMES, TOO_MUCH, sliced

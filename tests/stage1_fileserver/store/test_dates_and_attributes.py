@@ -10,7 +10,7 @@ import cbor2
 import pytest
 
 from fileserver.model.commands import ANY_VERSION, Extend, ImportFile, Increment, Prepend, Proposal, Write
-from fileserver.model.contents import PIECE_BYTES, pieces_of
+from fileserver.model.content.contents import PIECE_BYTES, pieces_of
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, NAME_BYTES_MAX
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import END, REPLACED, BadSnapshot

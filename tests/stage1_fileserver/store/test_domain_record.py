@@ -5,13 +5,13 @@ from __future__ import annotations
 import attrs
 import pytest
 
+from fileserver.model.access.domain import Domain
+from fileserver.model.access.users import ADMIN, Author, User
 from fileserver.model.commands import BeginImport, EndImport, SetDomain
-from fileserver.model.domain import Domain
 from fileserver.model.errors import DENIED, Invalid, Reason
 from fileserver.model.formats.settings import parse_settings, settings_lines
 from fileserver.model.schema import to_json
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.users import ADMIN, Author, User
 from tests.support.store.commands import by, new_store, propose, restored, run
 
 pytestmark = pytest.mark.covered

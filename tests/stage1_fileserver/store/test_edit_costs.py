@@ -9,8 +9,8 @@ import cbor2
 import pytest
 
 from fileserver.model import commands
-from fileserver.model.blobs import BLOB_BYTES_MAX
-from fileserver.model.contents import PIECE_BYTES, as_content
+from fileserver.model.content.blobs import BLOB_BYTES_MAX
+from fileserver.model.content.contents import PIECE_BYTES, as_content
 from fileserver.model.errors import Invalid, Reason
 from fileserver.store.formats.snapshot_chunks import PIECES, ROPE_PART, BadSnapshot
 from fileserver.store.formats.survey import SnapshotSurvey

@@ -6,7 +6,6 @@ import random
 
 import pytest
 
-from fileserver.model.blobs import BLOB_BYTES_MAX
 from fileserver.model.commands import (
     ZEROS_MAX,
     Aborted,
@@ -18,7 +17,8 @@ from fileserver.model.commands import (
     Revert,
     Write,
 )
-from fileserver.model.contents import PIECE_BYTES, as_content, extents_of, pieces_of, unused_bytes
+from fileserver.model.content.blobs import BLOB_BYTES_MAX
+from fileserver.model.content.contents import PIECE_BYTES, as_content, extents_of, pieces_of, unused_bytes
 from fileserver.model.errors import NOT_FOUND, OVER_QUOTA, OVERLOADED, TOO_LARGE, Invalid, Reason
 from fileserver.model.events import EventKind
 from fileserver.store.commands.compaction import WINDOW_BYTES, describe, is_wasteful, worst_window

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.commands import CopyStaging, Proposal, Staged, Write
-from fileserver.model.contents import PIECE_BYTES, as_content
+from fileserver.model.content.contents import PIECE_BYTES, as_content
 from fileserver.model.errors import STAGING_LOST
 from fileserver.model.events import EventKind
 from fileserver.model.files import remaining_seconds

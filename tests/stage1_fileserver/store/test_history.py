@@ -7,7 +7,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from fileserver.model.contents import PIECE_BYTES, Content, content_of, cut, join_contents, size_of
+from fileserver.model.content.contents import PIECE_BYTES, Content, content_of, cut, join_contents, size_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import File
 from fileserver.store.tables.history import trimming

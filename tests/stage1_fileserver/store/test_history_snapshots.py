@@ -10,10 +10,10 @@ from typing import Any
 import cbor2
 import pytest
 
+from fileserver.model.access.users import Author
 from fileserver.model.commands import ForgetContent, Proposal, Purge, SetRule, Write
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.users import Author
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
     CHANGES,

@@ -24,7 +24,7 @@ from fileserver.model.commands import (
     Truncate,
     Write,
 )
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
 from fileserver.model.events import EventKind
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, Attributes, with_flags

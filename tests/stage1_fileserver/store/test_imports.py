@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from fileserver.model.access.users import BY_SERVER, Author, hash_token
 from fileserver.model.commands import (
     Flush,
     Result,
     SetUser,
 )
-from fileserver.model.dump_formats import WITH_ORIGINS
 from fileserver.model.errors import (
     DENIED,
     IMPORTING,
@@ -20,7 +20,7 @@ from fileserver.model.errors import (
     WrongVersion,
 )
 from fileserver.model.files import File, flags_of, with_flags
-from fileserver.model.users import BY_SERVER, Author, hash_token
+from fileserver.model.formats.dump_formats import WITH_ORIGINS
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.store import Store
 from fileserver.store.tables.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS

@@ -7,14 +7,14 @@ import textwrap
 
 import pytest
 
-from fileserver.model.blobs import Blob
+from fileserver.model.access.users import ALL_RIGHTS
 from fileserver.model.commands import Patch, Seal
-from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.file_locks import Mode, Span
+from fileserver.model.content.blobs import Blob
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.formats.released.users import user_from
 from fileserver.model.keeping.kept import BEGINNING, KeepRule, RuleState
+from fileserver.model.locks.file_locks import Mode, Span
 from fileserver.model.multipart import MultipartUpload, UploadedPart
-from fileserver.model.users import ALL_RIGHTS
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.content.blob_table import BlobTable
 from fileserver.store.invariants.check import check_invariants

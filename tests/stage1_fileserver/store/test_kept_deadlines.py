@@ -2,6 +2,7 @@
 
 import pytest
 
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import (
     CopyVersion,
     DeleteVersion,
@@ -18,7 +19,6 @@ from fileserver.model.commands import (
 from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.keeping.ttls import Chosen, lost_deadline_after
-from fileserver.model.metadata_table import Origin
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.tables.kept.former_names import RENAMES_MAX
 from tests.support.store.commands import (

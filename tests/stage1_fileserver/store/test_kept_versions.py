@@ -9,6 +9,7 @@ import tracemalloc
 import cbor2
 import pytest
 
+from fileserver.model.access.users import BY_SERVER, Author
 from fileserver.model.commands import (
     SAME_LIMIT,
     Aborted,
@@ -34,17 +35,16 @@ from fileserver.model.commands import (
     SetUser,
     Write,
 )
-from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.dump_formats import WITH_ORIGINS
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import DENIED, NOT_FOUND, OVER_QUOTA, OVER_QUOTA_KEPT, Gone, Invalid, Reason, WrongVersion
 from fileserver.model.files import FOLDER, VERSION_MAX, File
+from fileserver.model.formats.dump_formats import WITH_ORIGINS
 from fileserver.model.formats.released import LAST_CLUSTER_VERSION
 from fileserver.model.keeping.kept import DAY_US, LATEST_ID, NULL_ID, PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import LifecycleRule
-from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.names import path_of
 from fileserver.model.queries import ListAllVersions
-from fileserver.model.users import BY_SERVER, Author
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.formats.dumped_rows import details_for, dumped_row, gap_without, has_undo_record, row_from
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX

@@ -7,9 +7,9 @@ from random import Random
 import attrs
 import pytest
 
+from fileserver.model.access.users import Author
 from fileserver.model.commands import AddToCounter, KeepReceipt, KeyedId, Proposal, Result
 from fileserver.model.files import COUNTER_MIN, File
-from fileserver.model.users import Author
 from fileserver.store.tables.clients import REMEMBERED_US
 from tests.support.store import commands
 from tests.support.store.commands import new_store, restored, run

@@ -6,9 +6,9 @@ from io import BytesIO
 
 import pytest
 
+from fileserver.model.access.users import BY_SERVER, OPERATOR, Author
 from fileserver.model.commands import BeginImport, Command, EndImport, NoteBackup, Proposal, Result, SetUser
 from fileserver.model.errors import IMPORTING, Invalid, Reason
-from fileserver.model.users import BY_SERVER, OPERATOR, Author
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 from tests.support.store.commands import restored

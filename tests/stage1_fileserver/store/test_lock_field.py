@@ -32,7 +32,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import Invalid, Reason, WrongVersion
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.lock_marks import LOCK_MARK, is_lock
+from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock
 from fileserver.model.s3.puts import put_of
 from fileserver.model.versions import LOCK_FIELD_SINCE
 from fileserver.protocol.details import encode_entry

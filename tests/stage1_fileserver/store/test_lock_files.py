@@ -1,7 +1,7 @@
 """Finding the locks of clients among the files that expire."""
 
 from fileserver.model.commands import Write
-from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.store.queries.lock_files import has_waiters, held_locks, holder_of
 from tests.support.fake_backend import Client
 

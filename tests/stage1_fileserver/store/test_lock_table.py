@@ -7,7 +7,7 @@ import pytest
 
 from fileserver.model.commands import Aborted, CheckIdentity, CheckLease, Proposal, ResumeLease, SetLease
 from fileserver.model.errors import DENIED, IMPORTING, LEASE_LOST, LOCKED, Invalid, Reason
-from fileserver.model.file_locks import LEASE_SECONDS_MAX, SPANS_MAX
+from fileserver.model.locks.file_locks import LEASE_SECONDS_MAX, SPANS_MAX
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import CLAIMS, LEASES, BadSnapshot
 from fileserver.store.store import Store

@@ -22,7 +22,7 @@ from fileserver.model.commands import (
     Seal,
     Unseal,
 )
-from fileserver.model.contents import FEW_PIECES, extents_of, is_loose
+from fileserver.model.content.contents import FEW_PIECES, extents_of, is_loose
 from fileserver.model.errors import OVER_QUOTA
 from fileserver.store.commands.sealing import holder_of, pack_ranges
 from fileserver.store.content.medium import cut_extents, is_equal

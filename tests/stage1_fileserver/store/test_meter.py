@@ -3,7 +3,7 @@
 import pytest
 
 from fileserver.model import commands as c
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.keeping.kept import RuleState
 from fileserver.store.tables.history import trimming
 from fileserver.store.tables.history.history import GRACE_US, History

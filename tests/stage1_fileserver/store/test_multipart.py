@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fileserver.model.commands import Aborted, AbortUpload, BeginUpload, CompleteUpload, CopyPart, Proposal, PutPart
-from fileserver.model.contents import PIECE_BYTES, as_content, join_all, pieces_of
+from fileserver.model.content.contents import PIECE_BYTES, as_content, join_all, pieces_of
 from fileserver.model.errors import NO_UPLOAD, NOT_FOUND, OVER_QUOTA, TOO_LARGE, Invalid, Reason, WrongVersion
 from fileserver.model.files import File
 from fileserver.model.multipart import ABANDONED_SECONDS, PART_ATTRIBUTES_BYTES_MAX, PARTS_MAX

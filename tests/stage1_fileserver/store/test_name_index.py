@@ -10,11 +10,11 @@ from random import Random
 
 import pytest
 
+from fileserver.model.access.users import Author
 from fileserver.model.commands import DeleteVersion, Patch, Purge, SetRule, Write
 from fileserver.model.events import EventKind
 from fileserver.model.files import NAME_BYTES_MAX, VERSION_MAX
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.users import Author
 from fileserver.store.queries.listings import readable_versions
 from fileserver.store.tables.history import name_index, search, trimming
 from fileserver.store.tables.history.history import ALL_VERSIONS, History

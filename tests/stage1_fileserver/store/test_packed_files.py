@@ -8,11 +8,11 @@ from random import Random
 import cbor2
 import pytest
 
-from fileserver.model.blobs import BlobId
 from fileserver.model.commands import Patch, Purge, RevertAll, SetRule, Truncate, Write
-from fileserver.model.contents import PIECE_BYTES, bytes_of
+from fileserver.model.content.blobs import BlobId
+from fileserver.model.content.contents import PIECE_BYTES, bytes_of
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.names import AFTER_ALL_PATHS, name_of, path_of
 from fileserver.model.versions import PACKED_FILES_SINCE
 from fileserver.store.content.blob_counts import SLICES, BlobCounts

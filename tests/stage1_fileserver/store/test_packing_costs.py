@@ -8,7 +8,7 @@ from unittest.mock import patch
 import cbor2
 import pytest
 
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.store.content.blob_table import BlobTable
 from fileserver.store.formats.snapshot_chunks import CURRENT_LINEAGES, BadSnapshot
 from fileserver.store.invariants.check import check_invariants

@@ -9,8 +9,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fileserver.model.blob_checksums import checksum_of
-from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
 from fileserver.model.commands import (
     AbortUpload,
     BeginUpload,
@@ -20,7 +18,9 @@ from fileserver.model.commands import (
     PutPart,
     StageBlob,
 )
-from fileserver.model.contents import PIECE_BYTES, extents_of, pieces_of, size_of, unused_bytes
+from fileserver.model.content.blob_checksums import checksum_of
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, BlobId
+from fileserver.model.content.contents import PIECE_BYTES, extents_of, pieces_of, size_of, unused_bytes
 from fileserver.model.errors import OVER_QUOTA, STAGING_LOST
 from fileserver.store.formats.batches import BadBatch, blobs_in, with_blobs
 from fileserver.store.formats.snapshot_chunks import RESERVED, BadSnapshot

@@ -9,7 +9,7 @@ import pytest
 from fileserver.model import commands as c
 from fileserver.model.errors import Gone
 from fileserver.model.keeping.kept import DAY_US
-from fileserver.model.lock_marks import LOCK_MARK, is_lock
+from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.past import Past
 from fileserver.store.tables.kept import rule_table

@@ -17,7 +17,7 @@ from fileserver.model.keeping.kept import (
     RuleState,
 )
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
-from fileserver.model.rule_set import RuleSet
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.versions import PROTECTION_SINCE, SUPPORTED_VERSION
 from fileserver.store.queries.past import Past
 from fileserver.store.queries.rule_changes import removed_by, rule_after

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.model.blobs import Blob, BlobId, Extent
 from fileserver.model.commands import DeleteVersion, NoteErased, Purge, SetRule
+from fileserver.model.content.blobs import Blob, BlobId, Extent
 from fileserver.model.files import VERSION_MAX
 from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState
 from fileserver.store.commands.compaction import WINDOW_BYTES, window_with

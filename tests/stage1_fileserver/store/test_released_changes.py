@@ -3,7 +3,7 @@
 import pytest
 
 from fileserver.model.commands import ZEROS_MAX, Append, Patch, Revert, SetRule, Truncate
-from fileserver.model.contents import PIECE_BYTES, bytes_of
+from fileserver.model.content.contents import PIECE_BYTES, bytes_of
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason
 from tests.support.store.commands import delete, new_store, propose, run, write
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import cbor2
 import pytest
 
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import (
     ANY_VERSION,
     Checkpoint,
@@ -14,11 +15,10 @@ from fileserver.model.commands import (
     SetAttributes,
     SetBucket,
 )
-from fileserver.model.dump_formats import WITH_ORIGINS, WITHOUT_ORIGINS
 from fileserver.model.errors import Invalid, Reason
+from fileserver.model.formats.dump_formats import WITH_ORIGINS, WITHOUT_ORIGINS
 from fileserver.model.formats.dumped_origins import encode_origin, parse_origin
 from fileserver.model.formats.released import LAST_CLUSTER_VERSION
-from fileserver.model.metadata_table import Origin
 from fileserver.store.formats.snapshot_chunks import ATTRIBUTES, BadSnapshot
 from tests.support.store.commands import begin_import, new_store, propose, rename, restored, run, write
 

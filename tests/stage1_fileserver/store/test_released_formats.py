@@ -10,7 +10,7 @@ from typing import Any
 import cbor2
 import pytest
 
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.store.formats.results import unpack_results
 from fileserver.store.store import Store
 from tests.support.store.commands import (

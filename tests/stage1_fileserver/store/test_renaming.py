@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, Aborted, Copy, Proposal, RenameAll, Write
 from fileserver.model.errors import DENIED, NOT_FOUND, OVER_QUOTA, Invalid, Reason, WrongVersion
 from fileserver.model.events import EventKind
 from fileserver.model.files import PATH_BYTES_MAX
-from fileserver.model.metadata_table import Origin
 from fileserver.store.store import Store
 from tests.support.store.commands import (
     by,

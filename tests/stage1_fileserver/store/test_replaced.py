@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fileserver.model.commands import ForgetContent, ForgetDeleted
-from fileserver.model.contents import PIECE_BYTES, extents_of
+from fileserver.model.content.contents import PIECE_BYTES, extents_of
 from fileserver.model.events import EventKind
 from fileserver.store.store import Store
 from fileserver.store.tables.history import search

@@ -8,7 +8,7 @@ import pytest
 from fileserver.model.commands import (
     Aborted,
 )
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import (
     DENIED,
     IMPORTING,

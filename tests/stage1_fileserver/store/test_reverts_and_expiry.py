@@ -7,7 +7,7 @@ from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.keeping.tombstones import recorded_ttl
-from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.locks.lock_marks import LOCK_MARK
 from tests.support.store.commands import (
     SECOND_US,
     delete,

@@ -6,9 +6,9 @@ import pytest
 
 from fileserver.model.commands import Aborted, CheckUnlocked, RevertAll, SetRule, Write
 from fileserver.model.errors import DENIED, Reason
-from fileserver.model.file_locks import in_use
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.locks.file_locks import in_use
+from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.store.store import Store
 from tests.support.store.commands import (
     SECOND_US,

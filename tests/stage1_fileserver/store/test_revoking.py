@@ -4,6 +4,8 @@ from io import BytesIO
 
 import pytest
 
+from fileserver.model.access.revocations import HASHES_MAX
+from fileserver.model.access.users import ANONYMOUS, BY_CERTIFICATE, NO_RIGHTS, Author
 from fileserver.model.commands import (
     BeginImport,
     EndImport,
@@ -14,11 +16,9 @@ from fileserver.model.commands import (
     SetKey,
     SetUser,
 )
-from fileserver.model.dump_formats import WITH_ORIGINS
 from fileserver.model.errors import DENIED, Invalid, Reason
+from fileserver.model.formats.dump_formats import WITH_ORIGINS
 from fileserver.model.formats.settings import parse_settings
-from fileserver.model.revocations import HASHES_MAX
-from fileserver.model.users import ANONYMOUS, BY_CERTIFICATE, NO_RIGHTS, Author
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 from fileserver.store.tables import revocation_table

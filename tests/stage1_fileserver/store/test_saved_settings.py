@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 from attrs import evolve
 
-from fileserver.model.admissions import Admissions
+from fileserver.model.access.admissions import Admissions
+from fileserver.model.access.users import ANYONE, SETTINGS_BYTES_MAX, WITHOUT_USERS, OldSecret, User
 from fileserver.model.commands import ALL_SETTINGS_BYTES_MAX
-from fileserver.model.dump_formats import WITH_ORIGINS
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import VERSION_MAX
+from fileserver.model.formats.dump_formats import WITH_ORIGINS
 from fileserver.model.formats.record_kinds import (
     BucketLifecycle,
     ConfiguredBucket,
@@ -26,7 +27,6 @@ from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import ALL_BUCKET_SETTINGS_BYTES_MAX, BucketSettings
 from fileserver.model.schema import UnknownField
 from fileserver.model.settings import RULE_TEXT_BYTES_MAX, USERS_BYTES_MAX
-from fileserver.model.users import ANYONE, SETTINGS_BYTES_MAX, WITHOUT_USERS, OldSecret, User
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.tables.kept.rule_table import GAPS_MAX, NAMES_WITH_GAPS_MAX
 from tests.support.store.commands import begin_import, end_import, new_store, run

@@ -8,9 +8,9 @@ from random import Random
 import cbor2
 import pytest
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
 from fileserver.model.commands import ForgetContent, Increment, Prepend
-from fileserver.model.contents import PIECE_BYTES, bytes_of, extents_of, pieces_of
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, BlobId
+from fileserver.model.content.contents import PIECE_BYTES, bytes_of, extents_of, pieces_of
 from fileserver.model.errors import STAGING_LOST
 from fileserver.store.formats.columns import pack_numbers
 from fileserver.store.formats.snapshot_chunks import BLOBS, CURRENT_LINEAGES, LINEAGE, PIECES, PLAIN, ROPE, BadSnapshot

@@ -7,6 +7,7 @@ from io import BytesIO
 
 import pytest
 
+from fileserver.model.access.users import ANYONE, BY_CERTIFICATE, Author
 from fileserver.model.commands import (
     Command,
     Proposal,
@@ -21,7 +22,6 @@ from fileserver.model.commands import (
 from fileserver.model.errors import DENIED, Invalid, Reason
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
-from fileserver.model.users import ANYONE, BY_CERTIFICATE, Author
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 from tests.support.store.commands import restored, saved_settings

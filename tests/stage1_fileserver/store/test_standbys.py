@@ -5,10 +5,10 @@ from random import Random
 
 import pytest
 
+from fileserver.model.access.users import ANONYMOUS, BY_SERVER, OPERATOR, Author
 from fileserver.model.commands import NoteStandby, Proposal, RemoveUser, RetireStandby, SetUser
+from fileserver.model.copies.standbys import STANDBYS_MAX, STANDBYS_PER_USER_MAX
 from fileserver.model.errors import DENIED, NOT_FOUND, Reason
-from fileserver.model.standbys import STANDBYS_MAX, STANDBYS_PER_USER_MAX
-from fileserver.model.users import ANONYMOUS, BY_SERVER, OPERATOR, Author
 from fileserver.store.formats.batches import encode_batch
 from tests.support.store.commands import new_store, restored
 

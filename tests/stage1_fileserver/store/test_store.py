@@ -8,7 +8,7 @@ import cbor2
 import pytest
 
 from fileserver.model.commands import Aborted, CopyStaging, Proposal
-from fileserver.model.contents import PIECE_BYTES, bytes_of, loaded_pieces
+from fileserver.model.content.contents import PIECE_BYTES, bytes_of, loaded_pieces
 from fileserver.model.errors import NOT_FOUND, STAGING_LOST, TOO_LARGE, WrongVersion
 from fileserver.model.files import File
 from fileserver.store.formats.batches import BadBatch

@@ -15,7 +15,7 @@ from fileserver.model.commands import (
     Proposal,
     content_in,
 )
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.store.formats.snapshot import StoreSnapshot
 from fileserver.store.tables.files.views import StoreView
 from fileserver.store.tables.history.history import History

@@ -7,12 +7,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from fileserver.model.access.users import Author
 from fileserver.model.commands import (
     Write,
 )
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.files import FLAGS_MAX, Attributes, with_flags
-from fileserver.model.users import Author
 from fileserver.store.formats.released.record_chunks import FORMAT
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX, FILES_PER_CHUNK
 from fileserver.store.formats.snapshot_chunks import (

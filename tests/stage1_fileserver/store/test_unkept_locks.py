@@ -22,7 +22,7 @@ from fileserver.model.commands import (
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import VERSION_MAX
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.lock_marks import LOCK_MARK, is_lock
+from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock
 from fileserver.model.versions import LOCK_FIELD_SINCE, LOCKS_NOT_KEPT_SINCE
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.listings import readable_versions

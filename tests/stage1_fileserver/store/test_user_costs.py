@@ -7,11 +7,11 @@ from io import BytesIO
 
 import pytest
 
+from fileserver.model.access.users import BY_SERVER, GET, LIST, READ, Author, Rights
 from fileserver.model.commands import SetKey
 from fileserver.model.formats.released.users import user_from
 from fileserver.model.quotas import Quota
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.model.users import BY_SERVER, GET, LIST, READ, Author, Rights
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 from tests.stage6_speed.counting import lines_run, peak_bytes

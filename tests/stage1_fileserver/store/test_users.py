@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from fileserver.model.access.users import ALL_RIGHTS, BY_CERTIFICATE, BY_SERVER, NO_RIGHTS, Author, Rights, hash_token
 from fileserver.model.commands import (
     ANY_VERSION,
     Aborted,
@@ -20,14 +21,13 @@ from fileserver.model.commands import (
     SetKey,
     SetUser,
 )
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import (
     DENIED,
     STAGING_LOST,
     Invalid,
     Reason,
 )
-from fileserver.model.users import ALL_RIGHTS, BY_CERTIFICATE, BY_SERVER, NO_RIGHTS, Author, Rights, hash_token
 from fileserver.store.formats.snapshot_chunks import USERS, decode_chunk
 from fileserver.store.store import Store
 from tests.support.store.commands import (

@@ -10,10 +10,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from fileserver.model.access.users import BY_CERTIFICATE, BY_SERVER, Author
 from fileserver.model.commands import DECLARATIONS, Aborted, Cas, Proposal, RemoveUser, SetRule, SetUser, Write
 from fileserver.model.errors import NOT_FOUND, WrongVersion
 from fileserver.model.s3.puts import put_of
-from fileserver.model.users import BY_CERTIFICATE, BY_SERVER, Author
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.commands.executor import execute
 from fileserver.store.meter import finish

@@ -12,7 +12,7 @@ import pytest
 
 from fileserver.cli.fs_commands.job_logins import is_safe_source
 from fileserver.cli.service_option import obstacle_in
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 from fileserver.systemd.jobs import mount_name
 from fileserver.systemd.ownership import handed_back
 from fileserver.systemd.requirements import HIDDEN, ServiceError, check_directory, check_program

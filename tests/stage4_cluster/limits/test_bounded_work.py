@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, eventually, noise
 from tests.support.line_client import LineClient, change, connected
 

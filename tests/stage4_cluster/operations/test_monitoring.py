@@ -18,7 +18,7 @@ import trio
 
 from fileserver.client import AsyncClient
 from fileserver.model.commands import NoteStandby, RetireStandby
-from fileserver.model.problems import SEVERITIES
+from fileserver.model.health.problems import SEVERITIES
 from tests.support.clusters import ROOT, ProcessCluster, eventually
 from tests.support.effort import slow
 from tests.support.markers import needs

@@ -13,7 +13,7 @@ import pytest
 
 from fileserver.client import Client
 from fileserver.local_cluster import login_file
-from fileserver.model.join_tokens import JoinToken
+from fileserver.model.access.join_tokens import JoinToken
 from tests.support.clusters import ROOT, eventually, noise
 from tests.support.mounts import until
 from tests.support.prepared_servers import PATIENCE_SECONDS, Site

@@ -20,7 +20,7 @@ from fileserver.client import Address, Client, OutcomeUnknownError
 from fileserver.client.operating.members import Members
 from fileserver.client.session import BlockingDriver, NoConnectionError
 from fileserver.model.admin import MoveLeader
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 from tests.support.aged_cluster import SERVERS
 from tests.support.clusters import RARE_ELECTIONS, ROOT, ProcessCluster
 from tests.support.programs import invoke

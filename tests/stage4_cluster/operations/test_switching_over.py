@@ -16,7 +16,7 @@ import pytest
 from fileserver.backup.standby.comparing import WrongSource
 from fileserver.backup.standby.following import State
 from fileserver.client import Client, DeniedError
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 from fileserver.server.monitoring.metrics import standby_metric
 from fileserver.testing import cluster
 from tests.product.clusters import eventually

@@ -6,7 +6,7 @@ from contextlib import closing
 from http.client import HTTPConnection
 
 from fileserver.client import Client
-from fileserver.model.blobs import BLOB_BYTES_MAX
+from fileserver.model.content.blobs import BLOB_BYTES_MAX
 from fileserver.testing import cluster
 from tests.support.clusters import noise
 

@@ -11,8 +11,8 @@ from http.client import HTTPConnection
 import pytest
 
 from fileserver.client.session import run
+from fileserver.model.access.domain import Domain
 from fileserver.model.commands import Proposal, SetDomain
-from fileserver.model.domain import Domain
 from fileserver.model.schema import to_json
 from tests.support.mounts import until
 from tests.support.prepared_servers import PATIENCE_SECONDS, Site

@@ -15,8 +15,8 @@ import pytest
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError
 from fileserver.client.session import run
 from fileserver.config import Address, load_config
+from fileserver.model.access.join_tokens import JoinToken
 from fileserver.model.admin import Invite
-from fileserver.model.join_tokens import JoinToken
 from fileserver.server.certificates.renewal import renew_if_due
 from tests.support.mounts import until
 from tests.support.prepared_servers import PATIENCE_SECONDS, Site

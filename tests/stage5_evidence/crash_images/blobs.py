@@ -15,8 +15,8 @@ from unittest.mock import patch
 from crc32c import crc32c
 
 from fileserver.host.blob_format import BlobDamaged, file_name, footer_bytes
-from fileserver.model.blobs import BLOCK_BYTES, BlobId
-from fileserver.model.contents import cut
+from fileserver.model.content.blobs import BLOCK_BYTES, BlobId
+from fileserver.model.content.contents import cut
 from fileserver.server.blobs import directory as directory_module
 from fileserver.server.blobs.directory import BlobDirectory
 from raftnode.storage.errors import DiskFull, DiskHealth

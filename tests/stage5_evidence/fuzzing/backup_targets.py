@@ -13,7 +13,7 @@ from fileserver.backup.archive import BadBackup
 from fileserver.backup.manifest import MANIFEST, Record, Summary, write_manifest
 from fileserver.backup.restoring import check
 from fileserver.lab.simulation.backup import IN_MEMORY
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.versions import SUPPORTED_VERSION
 from tests.stage5_evidence.fuzzing.target import Target
 

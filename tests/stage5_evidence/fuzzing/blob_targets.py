@@ -10,7 +10,7 @@ from crc32c import crc32c
 
 from fileserver.host import blob_format
 from fileserver.host.blob_format import BlobDamaged, encode_footer
-from fileserver.model.blobs import BlobId
+from fileserver.model.content.blobs import BlobId
 from fileserver.server.blobs import directory, messages
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.messages import BlobAhead, BlobList, BlobMessage, Kind, StagingKey, Step, decode

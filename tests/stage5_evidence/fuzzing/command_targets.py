@@ -8,7 +8,7 @@ from itertools import pairwise
 from random import Random
 from typing import Final
 
-from fileserver.model import contents
+from fileserver.model.access.users import Author
 from fileserver.model.commands import (
     AbortUpload,
     AcceptChanges,
@@ -91,9 +91,9 @@ from fileserver.model.commands import (
     Write,
     WriteKeepingExpiry,
 )
-from fileserver.model.contents import Content, add_piece, content_of, cut, join_contents, pieces_of
+from fileserver.model.content import contents
+from fileserver.model.content.contents import Content, add_piece, content_of, cut, join_contents, pieces_of
 from fileserver.model.files import MAX_EXPTIME_SECONDS
-from fileserver.model.users import Author
 from fileserver.server.backend import machine
 from fileserver.server.backend.machine import StoreMachine
 from fileserver.store import store
@@ -404,7 +404,7 @@ def _whole(content: Content) -> bytes:
 
 
 def _check(content: Content) -> None:
-    """Check the invariants of :mod:`fileserver.model.contents`."""
+    """Check the invariants of :mod:`fileserver.model.content.contents`."""
     if isinstance(content, bytes):
         assert len(content) <= PIECE_BYTES
         return

@@ -10,8 +10,8 @@ from struct import Struct
 from typing import Final
 from zlib import crc32
 
+from fileserver.model.access.users import Author
 from fileserver.model.commands import SealStaging, SetRule, SetUser, StageBlob, Write
-from fileserver.model.users import Author
 from fileserver.server.backend.machine import PREVIOUS, SUPPORTED, StoreMachine
 from fileserver.store.formats import (
     columns,

@@ -9,9 +9,9 @@ from itertools import product
 
 from fileserver.gateway.s3 import policies, tags, xml
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.access.users import GET
 from fileserver.model.names import name_of, path_of
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.model.users import GET
 from tests.stage5_evidence.fuzzing.target import Target
 from tests.support.policies import ARN, for_root, getting, listing, policy, statement, tls_only
 

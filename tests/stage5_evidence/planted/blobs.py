@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 from fileserver.lab.simulation.cluster.blob_files import WatchedDirectory
 from fileserver.lab.simulation.cluster.disks import TimedDisk
-from fileserver.model.blobs import Blob
+from fileserver.model.content.blobs import Blob
 from fileserver.server.blobs import directory
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import DIRECTORY_NAME, BlobDirectory

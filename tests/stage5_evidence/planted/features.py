@@ -11,12 +11,12 @@ import cbor2
 
 from fileserver.lab.simulation.checks.model import batch_in
 from fileserver.lab.simulation.cluster.server import AnyConnection
+from fileserver.model.access.users import Author
 from fileserver.model.commands import Checkpoint, Result
-from fileserver.model.contents import PIECE_BYTES, pieces_of, slice_of
+from fileserver.model.content.contents import PIECE_BYTES, pieces_of, slice_of
 from fileserver.model.errors import invalid
 from fileserver.model.files import File
 from fileserver.model.queries import SignIn
-from fileserver.model.users import Author
 from fileserver.protocol import fields
 from fileserver.server.backend import comparison
 from fileserver.server.backend.machine import SUPPORTED

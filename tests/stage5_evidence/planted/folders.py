@@ -8,9 +8,9 @@ from typing import Any
 from unittest.mock import patch
 
 from fileserver.lab.simulation.checks.model import batch_in
+from fileserver.model.access.users import ALL_RIGHTS
 from fileserver.model.commands import Rename, RenameAll, Result
 from fileserver.model.files import File
-from fileserver.model.users import ALL_RIGHTS
 from fileserver.store.commands import changes, executor, handlers
 from fileserver.store.commands.changes import Changes
 from fileserver.store.formats.batches import Payload

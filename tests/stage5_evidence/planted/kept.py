@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import attrs
 
-from fileserver.model.rule_set import RuleSet
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.store.commands import shortcut
 from fileserver.store.commands.changes import Changes
 from fileserver.store.queries.due import Due

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import cbor2
 
-from fileserver.model.users import ALL_RIGHTS, Author, Rights
+from fileserver.model.access.users import ALL_RIGHTS, Author, Rights
 from fileserver.store.formats.snapshot_chunks import ATTRIBUTES, FLAGGED, QUOTAS, RECORDS, USERS
 from fileserver.store.store import Store
 from fileserver.store.tables.users import UserTable

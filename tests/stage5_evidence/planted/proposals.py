@@ -9,9 +9,9 @@ from unittest.mock import patch
 
 import attrs
 
+from fileserver.model.access.users import Author
 from fileserver.model.commands import Aborted, Command, Proposal, Result
 from fileserver.model.errors import Error
-from fileserver.model.users import Author
 from fileserver.server.service import batches as service_batches
 from fileserver.server.service.scheduler import Scheduler
 from fileserver.server.service.uploads import staging

@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 
 from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.model import commands as c
+from fileserver.model.access.users import Author
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Proposal, RequestId, Staged, Write
 from fileserver.model.files import File, with_flags
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.users import Author
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.store.store import Store
 from tests.stage5_evidence.simulation.batches import SECOND_US, encode

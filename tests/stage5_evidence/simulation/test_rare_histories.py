@@ -9,7 +9,7 @@ import pytest
 
 from fileserver.model import commands as c
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.versions import KEPT_DEADLINES_SINCE, SUPPORTED_VERSION
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.row import KEPT, PAST

@@ -7,6 +7,8 @@ from io import BytesIO
 
 import attrs
 
+from fileserver.model.access.users import Author
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import (
     ANY_VERSION,
     KEEP_EXPTIME,
@@ -34,13 +36,11 @@ from fileserver.model.commands import (
     Write,
     content_in,
 )
-from fileserver.model.contents import Content, bytes_of, size_of
-from fileserver.model.dump_formats import agreed_format
+from fileserver.model.content.contents import Content, bytes_of, size_of
 from fileserver.model.files import PackedOrigin, with_flags
+from fileserver.model.formats.dump_formats import agreed_format
 from fileserver.model.formats.settings import settings_lines
-from fileserver.model.metadata_table import Origin
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.users import Author
 from fileserver.model.values import replace
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.content.blob_table import BlobTable, Sealer

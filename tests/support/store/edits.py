@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from fileserver.model.commands import Patch, Proposal, Truncate
-from fileserver.model.contents import as_content
+from fileserver.model.content.contents import as_content
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
 from tests.support.store.commands import MAX_FILE_BYTES, append, new_store, propose, run, write

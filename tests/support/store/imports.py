@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from fileserver.model.commands import ImportVersion, Proposal
-from fileserver.model.contents import PIECE_BYTES, as_content
-from fileserver.model.dump_formats import WITHOUT_ORIGINS
+from fileserver.model.content.contents import PIECE_BYTES, as_content
+from fileserver.model.formats.dump_formats import WITHOUT_ORIGINS
 from fileserver.model.formats.settings import settings_lines
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import SUPPORTED_VERSION

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fileserver.model.commands import Proposal, ResumeLease, SetLease, SetLocks
-from fileserver.model.file_locks import encode_spans
+from fileserver.model.locks.file_locks import encode_spans
 from fileserver.store.commands.lock_handlers import visible_claims
 from fileserver.store.store import Store
 from tests.support.store.commands import propose

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from fileserver.model.access.users import ALL_RIGHTS
 from fileserver.model.formats.released.users import user_from
-from fileserver.model.users import ALL_RIGHTS
 from fileserver.store.store import Store
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from fileserver.model.access.users import BY_SERVER, Author
 from fileserver.model.commands import ANY_VERSION, Seal
-from fileserver.model.users import BY_SERVER, Author
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.store import Store
 from fileserver.store.tables.files.packing_limits import PackingLimits

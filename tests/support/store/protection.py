@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from fileserver.model import commands as c
+from fileserver.model.access.users import BY_SERVER, OPERATOR, Author
 from fileserver.model.keeping.kept import DAY_US, Protection, RetentionMode, RuleState
-from fileserver.model.lock_marks import LOCK_MARK
-from fileserver.model.users import BY_SERVER, OPERATOR, Author
+from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.invariants.check import check_invariants
 from fileserver.store.queries.due import Due

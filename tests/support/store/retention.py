@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from fileserver.model.access.users import BY_SERVER, Author
 from fileserver.model.commands import Proposal, SetLifecycle, SetRule
-from fileserver.model.contents import PIECE_BYTES, as_content
+from fileserver.model.content.contents import PIECE_BYTES, as_content
 from fileserver.model.files import VERSION_MAX
 from fileserver.model.keeping.kept import DAY_US, RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
-from fileserver.model.users import BY_SERVER, Author
 from fileserver.store.queries.due import Due
 from fileserver.store.queries.listings import readable_versions
 from fileserver.store.queries.past import Past

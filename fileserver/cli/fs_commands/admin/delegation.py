@@ -19,7 +19,7 @@ from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.session import Auth
 from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.registry import operator_token_of
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 
 
 @contextmanager

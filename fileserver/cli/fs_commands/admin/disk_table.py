@@ -13,8 +13,8 @@ from fileserver.client import Client, ClientError
 from fileserver.client.operating.members import Members
 from fileserver.client.operating.survey import Row
 from fileserver.client.session import status_in
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import GetStatus
-from fileserver.model.status import ServerStatus
 from raftnode.network.tls.files import TlsFiles
 
 POLL_SECONDS: Final = 0.1

@@ -16,12 +16,12 @@ from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.client import DeniedError
 from fileserver.client.operating.survey import of_one_cluster
 from fileserver.client.session import run
+from fileserver.model.access.domain import Domain
 from fileserver.model.commands import Proposal, SetDomain
-from fileserver.model.domain import Domain
-from fileserver.model.problems import RENAMING_ADVICE, domain_problems, members_named_like_domain, named
+from fileserver.model.health.problems import RENAMING_ADVICE, domain_problems, members_named_like_domain, named
+from fileserver.model.health.status import DomainStatus, ServerStatus
 from fileserver.model.queries import GetRights
 from fileserver.model.schema import to_json
-from fileserver.model.status import DomainStatus, ServerStatus
 
 _SPREAD_SECONDS: Final = 3.0
 _POLL_SECONDS: Final = 0.05

@@ -24,8 +24,8 @@ from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import advice_as_typed
 from fileserver.local_cluster.registry import USUAL_SERVERS
-from fileserver.model.problems import named
-from fileserver.model.status import HIDDEN, RuleGrowth, ServerStatus
+from fileserver.model.health.problems import named
+from fileserver.model.health.status import HIDDEN, RuleGrowth, ServerStatus
 
 POLL_SECONDS: Final = 0.25
 ANSWER_SECONDS: Final = 2.0

@@ -16,7 +16,7 @@ from fileserver.client import BadRequestError, DeniedError, OutcomeUnknownError
 from fileserver.client.operating.members import Members
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.admin import LEADER, MoveLeader
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 
 POLL_SECONDS: Final = 0.05
 REPEAT_SECONDS: Final = 1.0

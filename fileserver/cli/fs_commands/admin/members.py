@@ -24,11 +24,11 @@ from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.registry import SERVICE_DIRECTORY
+from fileserver.model.access.join_tokens import VALID_SECONDS, VALID_SECONDS_MAX
 from fileserver.model.admin import LEADER, ChangeMembers, Invite
 from fileserver.model.answers import Status
 from fileserver.model.commands import Proposal, RetireStandby, RevokeInvitations
-from fileserver.model.join_tokens import VALID_SECONDS, VALID_SECONDS_MAX
-from fileserver.model.status import MemberStatus, ServerStatus
+from fileserver.model.health.status import MemberStatus, ServerStatus
 
 NO_LEADER: Final = as_typed("no server leads: bin/fs health says why")
 POLL_SECONDS: Final = 0.1

@@ -14,7 +14,7 @@ from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import how_to_reach
 from fileserver.cli.terminal import is_terminal
 from fileserver.host.process.exit_status import Exit
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 
 
 @click.command()

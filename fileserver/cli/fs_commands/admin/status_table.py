@@ -13,8 +13,8 @@ from fileserver.cli.terminal import visible
 from fileserver.cli.units import short_size
 from fileserver.client.operating.survey import Row
 from fileserver.host.process.programs import advice_as_typed
-from fileserver.model.problems import CRITICAL, problems_of, roughly
-from fileserver.model.status import COLUMNS, ServerStatus
+from fileserver.model.health.problems import CRITICAL, problems_of, roughly
+from fileserver.model.health.status import COLUMNS, ServerStatus
 
 _KEPT_LONGEST = ("release", "free_disk", "free_memory", "applied", "files", "bytes", "version", "term", "leader")
 """The order in which columns stay on a narrow terminal. Those that aren't listed are left out first."""

@@ -22,7 +22,7 @@ from fileserver.config import Address
 from fileserver.host.process.programs import as_typed
 from fileserver.local_cluster.registry import operator_token_of, running_servers
 from fileserver.model.admin import Stop
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 
 _REPLY_SECONDS: Final = 5.0
 _STOP_SECONDS: Final = 30.0

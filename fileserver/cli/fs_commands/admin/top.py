@@ -22,7 +22,7 @@ from fileserver.client.session import expect, run
 from fileserver.host.monitoring.top import Fields, combine, is_active
 from fileserver.model.admin import Top
 from fileserver.model.answers import Status
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 
 ANSWER_SECONDS: Final = 3.0
 MANY_CONNECTIONS: Final = 100

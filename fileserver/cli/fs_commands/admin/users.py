@@ -29,11 +29,11 @@ from fileserver.client.access.users import permission_settings
 from fileserver.client.arguments import encode_client, encode_prefix
 from fileserver.client.session import expect, run
 from fileserver.host.process.programs import as_typed
+from fileserver.model.access.users import ANYONE, Permission, Settings
 from fileserver.model.answers import Status
 from fileserver.model.commands import Proposal, RevokeSecrets, SetKey
 from fileserver.model.errors import Reason
 from fileserver.model.queries import GetRights
-from fileserver.model.users import ANYONE, Permission, Settings
 
 _ANYONE: Final = ANYONE.decode()
 _FOR_BACKUPS: Final = ("backup", "backup_keys")

@@ -21,8 +21,8 @@ from fileserver.client.operating.members import Members, why_silent
 from fileserver.client.operating.verdict import majority_digest
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.admin import Compare
-from fileserver.model.problems import REWRITING_ADVICE, named
-from fileserver.model.status import CheckpointStatus, ServerStatus
+from fileserver.model.health.problems import REWRITING_ADVICE, named
+from fileserver.model.health.status import CheckpointStatus, ServerStatus
 
 POLL_SECONDS: Final = 0.1
 UNREADABLE_ADVICE: Final = (

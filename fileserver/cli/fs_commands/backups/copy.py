@@ -30,7 +30,7 @@ from fileserver.client.session import rule_set_in, run
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.files import Name
-from fileserver.model.protection import all_disks_encrypted
+from fileserver.model.health.protection import all_disks_encrypted
 from fileserver.model.queries import ListRules
 from fileserver.platforms import support
 from raftnode.network.tls.files import TlsFiles

@@ -31,9 +31,9 @@ from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import ClientError, DeniedError
 from fileserver.host.process.exit_status import Exit
-from fileserver.model.problems import domain_problems
+from fileserver.model.access.users import ADMIN, ANYONE
+from fileserver.model.health.problems import domain_problems
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.users import ADMIN, ANYONE
 from fileserver.model.versions import RELEASED_VERSION, RESTORES_RECORDED_SINCE, SUPPORTED_VERSION, UNRELEASED_VARIABLE
 
 

@@ -22,9 +22,9 @@ from fileserver.client.arguments import DEFAULT_LINK_SECONDS
 from fileserver.client.options import variable_for
 from fileserver.client.session import run
 from fileserver.config.addresses import Address, is_loopback
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.names import path_of
 from fileserver.model.s3.links import Endpoint
-from fileserver.model.status import ServerStatus
 
 
 @click.command(cls=FileCommand)

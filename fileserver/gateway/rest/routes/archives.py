@@ -19,9 +19,9 @@ from fileserver.gateway.rest.zip_writer import ZipMember, ZipWriter
 from fileserver.gateway.upstreams import Upstream, content_of
 from fileserver.host.http.errors import Problem
 from fileserver.model.answers import FilePage
-from fileserver.model.contents import bytes_of
+from fileserver.model.attributes.metadata import mode_in, parse_mtime
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, MTIME_ATTRIBUTE, File, Name
-from fileserver.model.metadata import mode_in, parse_mtime
 from fileserver.model.names import path_of
 from fileserver.model.queries import Dump
 

@@ -18,9 +18,9 @@ from fileserver.gateway.s3.bucket_rules import RuleCache
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
+from fileserver.model.access.users import ANYONE, GET, Rights, is_within
 from fileserver.model.files import Name
 from fileserver.model.s3.buckets import bucket_of
-from fileserver.model.users import ANYONE, GET, Rights, is_within
 
 
 async def list_settings(request: Request, upstream: Upstream) -> Response:

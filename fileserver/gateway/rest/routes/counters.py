@@ -18,7 +18,7 @@ from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.answers import Excerpt
 from fileserver.model.commands import KEEP_EXPTIME, AddToCounter, Check
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import COUNTER_BYTES_MAX, COUNTER_MAX, COUNTER_MIN, Name, parse_counter
 from fileserver.model.queries import ReadRange

@@ -41,7 +41,7 @@ from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.answers import Details, Excerpt
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
-from fileserver.model.contents import PIECE_BYTES, bytes_of
+from fileserver.model.content.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import VERSION_MAX, Attributes, File
 from fileserver.model.keeping.kept import At
 from fileserver.model.queries import Info, ReadRange

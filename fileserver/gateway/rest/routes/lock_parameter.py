@@ -16,7 +16,7 @@ from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.commands import Cas
 from fileserver.model.files import Name
-from fileserver.model.lock_marks import LOCK_MARK, is_lock
+from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock
 
 _UNSUITABLE_HEADERS: Final = ("If-Match", "If-None-Match", "If-Unmodified-Since", "File-Mode", "Keep-Attributes")
 

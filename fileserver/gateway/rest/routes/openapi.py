@@ -21,11 +21,11 @@ from fileserver.gateway.rest.routes.locks import WAIT_SECONDS_MAX
 from fileserver.gateway.rest.routes.rules import DAYS_MAX, VERSIONS_MAX
 from fileserver.gateway.rest.routes.versions import LISTED_MAX
 from fileserver.gateway.rest.transaction_steps import STEPS
+from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
 from fileserver.model.files import COUNTER_MAX, COUNTER_MIN, MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
 from fileserver.model.keeping.kept import FATE_FIELDS
 from fileserver.model.s3.signing import EXPIRES_SECONDS_MAX
-from fileserver.model.users import USER_BYTES_MAX
 
 Json: TypeAlias = dict[str, Any]
 

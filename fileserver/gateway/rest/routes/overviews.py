@@ -25,9 +25,9 @@ from fileserver.model import queries
 from fileserver.model.admin import Top
 from fileserver.model.answers import FilePage, Quotas, Status, Users
 from fileserver.model.files import Name
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.names import path_of
 from fileserver.model.quotas import Quota
-from fileserver.model.status import ServerStatus
 
 SIZED_FILES_MAX: Final = 100_000
 """The store has no folders, so their sizes take a listing. An open page mustn't keep a server busy with that."""

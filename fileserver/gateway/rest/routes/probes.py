@@ -14,7 +14,7 @@ import attrs
 
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.host.http.probes import METRICS_TYPE, Metrics, respond_as_minio, text_response
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 
 ANSWER_SECONDS: Final = 2.0
 NO_ANSWER: Final = f"the server process hasn't answered within {ANSWER_SECONDS:.0f} s: check whether its disk hangs"

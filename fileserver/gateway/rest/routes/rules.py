@@ -16,13 +16,13 @@ from fileserver.gateway.rest.instants import describe
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
+from fileserver.model.access.users import ADMIN
 from fileserver.model.answers import Users
 from fileserver.model.commands import LockRule, SetRule
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, KeepRule, RuleState
 from fileserver.model.names import name_of, path_of
 from fileserver.model.queries import ListUsers
-from fileserver.model.users import ADMIN
 
 DAYS_MAX: Final = AGE_US_MAX // DAY_US
 VERSIONS_MAX: Final = 10**9

@@ -22,11 +22,11 @@ from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.s3.api.buckets import REGION
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
+from fileserver.model.access.users import ANYONE, LEVELS, Permission
 from fileserver.model.commands import RevokeSecrets
 from fileserver.model.errors import Reason
 from fileserver.model.queries import GetStatus
 from fileserver.model.s3.links import Endpoint
-from fileserver.model.users import ANYONE, LEVELS, Permission
 
 _ROUTE: Final = "/users/*"
 _FIELDS: Final = {level.decode(): level for level in LEVELS}

@@ -21,10 +21,10 @@ from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.payload import Payload
 from fileserver.model.commands import Cas, CheckPrefix, Command, Proposal
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
+from fileserver.model.health.status import MemberStatus
 from fileserver.model.names import name_of
 from fileserver.model.queries import GetBucket, GetStatus, ListAllVersions, ListFiles, ListUploads, MayWrite, Stat
 from fileserver.model.s3.buckets import BucketSettings, bucket_of
-from fileserver.model.status import MemberStatus
 
 OWNER_ID: Final = "quintet"
 """Files have no owners, so everything belongs to the cluster."""

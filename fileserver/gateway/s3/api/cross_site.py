@@ -16,8 +16,8 @@ from fileserver.gateway.s3.api.call import Location, S3Call
 from fileserver.gateway.s3.api.conditions import COPY_SOURCE, parse_copy_source
 from fileserver.gateway.s3.bucket_defaults import WITHOUT_CORS, cors_document
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.access.users import GET
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.model.users import GET
 
 _REFUSAL: Final = (
     "A page of another site needs a user's signature, a public object, or a CORS rule of the bucket {bucket!r} that "

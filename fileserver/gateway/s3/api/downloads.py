@@ -18,14 +18,14 @@ from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.signatures import is_signed
 from fileserver.host.http.errors import Problem
 from fileserver.host.http.responses import http_date
+from fileserver.model.access.users import LIST
 from fileserver.model.answers import Excerpt
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, File
 from fileserver.model.keeping.kept import Version
 from fileserver.model.multipart import PARTS_MAX
 from fileserver.model.queries import ListFiles, ReadRange
 from fileserver.model.s3.links import location_of
-from fileserver.model.users import LIST
 
 _BEGINNING_BYTES: Final = 512 * 1024
 """How much is read on the connections that requests share."""

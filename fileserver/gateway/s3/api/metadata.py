@@ -17,7 +17,7 @@ from typing import Final
 from fileserver.gateway.s3 import tags, xml
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.signatures import has_control_character, is_header_name
-from fileserver.model.checksums import ALGORITHMS
+from fileserver.model.attributes.checksums import ALGORITHMS
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
     CHECKSUM_PREFIX,

@@ -29,7 +29,7 @@ from fileserver.gateway.s3.api.subresources import object_lock
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import check_size
 from fileserver.model.answers import PartList
-from fileserver.model.checksums import ALGORITHMS
+from fileserver.model.attributes.checksums import ALGORITHMS
 from fileserver.model.commands import (
     AbortUpload,
     BeginUpload,

@@ -21,6 +21,7 @@ from fileserver.gateway.s3.api.subresources import encryption
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier, check_size
 from fileserver.host.http.responses import http_date
+from fileserver.model.attributes.metadata import after_overwrite
 from fileserver.model.commands import Check, CheckTags, Command, Copy, CopyVersion, Revert, Write
 from fileserver.model.files import (
     ETAG_ATTRIBUTE,
@@ -32,7 +33,6 @@ from fileserver.model.files import (
     with_flags,
     with_tags,
 )
-from fileserver.model.metadata import after_overwrite
 from fileserver.model.queries import MayWrite, ReadRange
 
 _DIRECTIVE: Final = "x-amz-metadata-directive"

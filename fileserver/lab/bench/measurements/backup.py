@@ -22,7 +22,7 @@ from fileserver.config import Address
 from fileserver.lab.bench.local import await_settled, local_servers, process_figure
 from fileserver.lab.bench.results import TextTable
 from fileserver.model.commands import Write
-from fileserver.model.contents import as_content
+from fileserver.model.content.contents import as_content
 
 _IN_FLIGHT: Final = 20
 _BATCH_BYTES: Final = 4 << 20

@@ -21,7 +21,7 @@ import attrs
 
 from fileserver.lab.bench.load.figures import Figures, figures_of
 from fileserver.lab.bench.results import TextTable
-from fileserver.model.blobs import BLOB_BYTES_MAX
+from fileserver.model.content.blobs import BLOB_BYTES_MAX
 from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.segments import SIZE_BYTES_MAX, discard, make_blank
 

@@ -10,8 +10,8 @@ from itertools import chain
 from math import inf
 
 from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.model.blobs import Blob, BlobId, BlobIds, Extent
-from fileserver.model.contents import Content, bytes_of, extents_of, is_hole, pieces_of, size_of, unused_bytes
+from fileserver.model.content.blobs import Blob, BlobId, BlobIds, Extent
+from fileserver.model.content.contents import Content, bytes_of, extents_of, is_hole, pieces_of, size_of, unused_bytes
 from fileserver.model.files import NO_FILE, File
 from fileserver.store.content.medium import hidden_bytes
 from fileserver.store.store import Store

@@ -6,9 +6,9 @@ import re
 
 import attrs
 
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.files import Attributes, PackedOrigin, with_flags
-from fileserver.model.lock_marks import LOCK_MARK
-from fileserver.model.metadata_table import Origin
+from fileserver.model.locks.lock_marks import LOCK_MARK
 
 COUNTER_RANGE = range(-(2**63), 2**63)
 

@@ -25,10 +25,10 @@ from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.blobs import BlobBytes
 from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import Request, Violation
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.events import EventKind
 from fileserver.model.files import with_flags
-from fileserver.model.lock_marks import shown_attributes
+from fileserver.model.locks.lock_marks import shown_attributes
 from fileserver.model.queries import Log, Read, ReadEntry
 from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import CHANGES_MIN, GRACE_US, HISTORY_BYTES_DEFAULT, History

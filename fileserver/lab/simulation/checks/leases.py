@@ -9,7 +9,7 @@ from typing import NamedTuple
 from fileserver.lab.simulation.checks.requests import Violation, bytes_in
 from fileserver.model.commands import ResumeLease, SetLease, SetLocks
 from fileserver.model.errors import LEASE_LOST, LOCKED, Error
-from fileserver.model.file_locks import Mode, Span, conflict, parse_spans
+from fileserver.model.locks.file_locks import Mode, Span, conflict, parse_spans
 from fileserver.store.store import Store
 
 

@@ -10,7 +10,7 @@ from fileserver.lab.simulation.checks.model_state import ModelState
 from fileserver.lab.simulation.checks.requests import bytes_in
 from fileserver.model import commands as c
 from fileserver.model.errors import Error
-from fileserver.model.file_locks import Mode, in_use, machine_of, parse_spans
+from fileserver.model.locks.file_locks import Mode, in_use, machine_of, parse_spans
 
 LockingCommand: TypeAlias = c.SetLease | c.ResumeLease | c.CheckLease | c.SetLocks | c.CheckUnlocked
 

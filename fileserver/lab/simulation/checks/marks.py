@@ -11,7 +11,7 @@ import attrs
 from fileserver.lab.simulation.checks.file_state import FileState
 from fileserver.model import commands as c
 from fileserver.model.commands import Command
-from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.locks.lock_marks import LOCK_MARK
 
 
 class Marks:

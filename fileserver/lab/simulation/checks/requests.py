@@ -36,7 +36,7 @@ from fileserver.model.commands import (
     Unlock,
     content_in,
 )
-from fileserver.model.contents import loaded_pieces
+from fileserver.model.content.contents import loaded_pieces
 from fileserver.model.files import FLAGS_ATTRIBUTE, Attributes
 from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, ReadRange, Stat
 from fileserver.model.values import replace

@@ -12,10 +12,10 @@ from fileserver.lab.simulation.checks.kept import Entry
 from fileserver.lab.simulation.checks.kept_rows import check_rows, check_rules
 from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.model.contents import Content, bytes_of
+from fileserver.model.content.contents import Content, bytes_of
 from fileserver.model.errors import Gone
 from fileserver.model.formats.record_kinds import records_of
-from fileserver.model.rule_set import skipped_between
+from fileserver.model.keeping.rule_set import skipped_between
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from fileserver.model.access.users import ANYONE, BY_SERVER, OLD_SECRETS_MAX
 from fileserver.model.errors import Invalid, Reason
-from fileserver.model.users import ANYONE, BY_SERVER, OLD_SECRETS_MAX
 
 
 class UsersModel:

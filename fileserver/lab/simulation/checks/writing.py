@@ -12,11 +12,11 @@ from fileserver.lab.simulation.checks.model_state import ModelState
 from fileserver.lab.simulation.checks.requests import attributes_in, bytes_in
 from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import NOT_FOUND, TOO_LARGE, Error, Invalid, Reason, WrongVersion
 from fileserver.model.events import EventKind
 from fileserver.model.files import Attributes, flags_of
-from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.store.commands.changes import LOOSE_ZEROS_MAX
 
 FileChange: TypeAlias = c.Write | c.Cas | c.Delete | c.Append | c.Touch | c.Extend | c.Prepend | c.Increment | c.Fetch

@@ -10,7 +10,7 @@ from fileserver.lab.replies import Reply, ReplyBuffer
 from fileserver.lab.simulation.checks.model import IDLE_SECONDS
 from fileserver.lab.simulation.cluster.server import AnyConnection, SimulatedServer
 from fileserver.lab.simulation.environment import Environment
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 
 LATENCY_US = (50, 500)
 """From a client to a server."""

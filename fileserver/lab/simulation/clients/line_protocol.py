@@ -43,7 +43,7 @@ from fileserver.model.commands import (
     Truncate,
     Write,
 )
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.files import Attributes, flags_of
 from fileserver.model.keeping.kept import At
 from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, ReadRange, Stat

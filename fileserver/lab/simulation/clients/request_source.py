@@ -31,9 +31,9 @@ from fileserver.model.commands import (
     Write,
     WriteKeepingExpiry,
 )
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.files import Attributes, with_flags
-from fileserver.model.lock_marks import LOCK_MARK
+from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, ReadRange, Stat
 from fileserver.model.values import replace
 

@@ -15,9 +15,9 @@ from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
 from fileserver.lab.simulation.environment import Cluster, Environment
 from fileserver.lab.simulation.options import RunOptions
-from fileserver.model.blob_checksums import checksum_of
-from fileserver.model.blobs import Blob, BlobId, Extent
-from fileserver.model.contents import cut
+from fileserver.model.content.blob_checksums import checksum_of
+from fileserver.model.content.blobs import Blob, BlobId, Extent
+from fileserver.model.content.contents import cut
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import DIRECTORY_NAME, BlobDirectory
 from fileserver.server.blobs.messages import BlobAhead, BlobList, BlobMessage, Kind, Step

@@ -8,7 +8,7 @@ from random import Random
 import attrs
 
 from fileserver.lab.simulation.checks.blobs import BlobBytes
-from fileserver.model.contents import as_content
+from fileserver.model.content.contents import as_content
 from fileserver.model.files import File
 from fileserver.store.tables.files.views import StoreView
 

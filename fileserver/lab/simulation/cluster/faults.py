@@ -20,7 +20,7 @@ from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.options import FaultKind, RunOptions
 from fileserver.lab.torture.network.shapes import Links, Shape, stages
-from fileserver.model.blobs import BlobId
+from fileserver.model.content.blobs import BlobId
 from fileserver.server.backend.members import configuration_of
 from raftnode.storage.simulated_disk import Call
 

@@ -30,8 +30,8 @@ from fileserver.lab.simulation.cluster.tcp import Channel
 from fileserver.lab.simulation.cluster.wall_clocks import WallClocks
 from fileserver.lab.simulation.environment import Cluster, Environment, config_of
 from fileserver.lab.simulation.options import FaultKind, RunOptions
+from fileserver.model.access.users import ANONYMOUS, NO_RIGHTS, WITHOUT_USERS, Author, Rights
 from fileserver.model.commands import Proposal, Result
-from fileserver.model.users import ANONYMOUS, NO_RIGHTS, WITHOUT_USERS, Author, Rights
 from fileserver.server.backend.cluster_backend import ClusterBackend
 from fileserver.server.backend.machine import PREVIOUS, SUPPORTED, StoreMachine, served_versions
 from fileserver.server.backend.members import configuration_of

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from fileserver.lab.simulation.cluster.server import AnyConnection
 from fileserver.lab.simulation.cluster.simulated_time import Action, Loop
-from fileserver.model.blobs import Blob
+from fileserver.model.content.blobs import Blob
 from fileserver.server.alone import AloneBackend
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.service.service import Service

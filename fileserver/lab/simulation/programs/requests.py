@@ -29,7 +29,7 @@ from fileserver.lab.simulation.programs.program import Program
 from fileserver.lab.simulation.programs.tunnel import TunnelledDriver
 from fileserver.model.answers import Contents, Details, Done, FilePage, Metadata
 from fileserver.model.commands import Proposal
-from fileserver.model.contents import bytes_of
+from fileserver.model.content.contents import bytes_of
 from fileserver.model.errors import Invalid
 from fileserver.model.files import MICROSECONDS
 from fileserver.model.queries import Info, ListFiles, Read, ReadRange, Stat

@@ -16,7 +16,7 @@ from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.driver import SimulatedDriver
 from fileserver.model.answers import Status
-from fileserver.model.status import MemberStatus, ServerStatus
+from fileserver.model.health.status import MemberStatus, ServerStatus
 from fileserver.protocol.replies import encode_answer
 
 TUNNEL: Final = Address("tunnel.test", 8080)

@@ -22,7 +22,7 @@ import attrs
 
 from fileserver.lab.simulation.options import MOUNT_WEIGHTS, WEIGHTS, BadLink, FaultKind, Load, RunOptions
 from fileserver.lab.sites import Sites
-from fileserver.model.blobs import BLOB_BYTES_MAX
+from fileserver.model.content.blobs import BLOB_BYTES_MAX
 from raftnode.storage.simulated_disk import Survival
 
 Value: TypeAlias = int | float | bool | tuple[int, ...] | tuple[enum.Enum, ...] | None

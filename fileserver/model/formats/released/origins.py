@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.files import Attributes, PackedOrigin
-from fileserver.model.metadata_table import Origin
 
 ORIGIN_KEY: Final = ""
 """The key of a folded origin. Clients can't use it."""

@@ -20,7 +20,7 @@ from fileserver.model.files import NAME_BYTES_MAX, VERSION_MAX, Name
 from fileserver.model.formats.released import LAST_CLUSTER_VERSION
 from fileserver.model.keeping.kept import Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule, parse_lifecycle
-from fileserver.model.rule_set import RuleSet
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.schema import to_json
 

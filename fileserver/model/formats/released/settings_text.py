@@ -1,10 +1,10 @@
 """Users, quotas and rules in the backups of formats 1 to 4.
 
-Each line is ``user <name> <setting>``, where the setting is one that :class:`~fileserver.model.users.Settings` reads,
-``key <name> <secret>``, ``old-token`` or ``old-key`` with ``<name> <microseconds left> <secret>``,
-``quota <bytes> <files> <prefix>``, or one of :mod:`~fileserver.model.formats.released.rule_lines`. A line
-``rows <count>`` says how many of the backup's files stand for kept versions and tombstones. Such a line can go on with
-``dates <name>`` and the dates of that user's token, key and old secrets.
+Each line is ``user <name> <setting>``, where the setting is one that :class:`~fileserver.model.access.users.Settings`
+reads, ``key <name> <secret>``, ``old-token`` or ``old-key`` with ``<name> <microseconds left> <secret>``, ``quota
+<bytes> <files> <prefix>``, or one of :mod:`~fileserver.model.formats.released.rule_lines`. A line ``rows <count>`` says
+how many of the backup's files stand for kept versions and tombstones. Such a line can go on with ``dates <name>`` and
+the dates of that user's token, key and old secrets.
 """
 
 from __future__ import annotations
@@ -16,14 +16,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.errors import Reason
-from fileserver.model.files import MAX_EXPTIME_SECONDS, QUOTA_PREFIX_BYTES_MAX, Name
-from fileserver.model.formats.released.rule_lines import BACKUP_WORDS, parse_rule_lines, rule_lines
-from fileserver.model.formats.released.users import user_from, user_settings, with_dates
-from fileserver.model.quotas import Quota
-from fileserver.model.rule_set import RuleSet
-from fileserver.model.settings import ClusterSettings
-from fileserver.model.users import (
+from fileserver.model.access.users import (
     ANYONE,
     OLD_SECRET_BYTES_MAX,
     OLD_SECRETS_MAX,
@@ -35,6 +28,13 @@ from fileserver.model.users import (
     grants_backups,
     is_valid_key,
 )
+from fileserver.model.errors import Reason
+from fileserver.model.files import MAX_EXPTIME_SECONDS, QUOTA_PREFIX_BYTES_MAX, Name
+from fileserver.model.formats.released.rule_lines import BACKUP_WORDS, parse_rule_lines, rule_lines
+from fileserver.model.formats.released.users import user_from, user_settings, with_dates
+from fileserver.model.keeping.rule_set import RuleSet
+from fileserver.model.quotas import Quota
+from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import BACKUP_USERS_SINCE, SECRET_DATES_SINCE
 
 _OLD_WORDS: Final = (b"old-token", b"old-key")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from fileserver.model.access.users import REQUESTS, TOKEN, OldSecret, Settings, User
 from fileserver.model.files import Name
-from fileserver.model.users import REQUESTS, TOKEN, OldSecret, Settings, User
 
 
 def user_settings(user: User) -> bytes:

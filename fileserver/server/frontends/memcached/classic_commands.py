@@ -8,7 +8,7 @@ from itertools import chain
 from typing import Final, TypeAlias
 
 from fileserver.model.commands import Delete, Fetch, Flush, Increment, Proposal, Write
-from fileserver.model.contents import Content, bytes_of
+from fileserver.model.content.contents import Content, bytes_of
 from fileserver.model.errors import NotFound, WrongVersion
 from fileserver.model.files import File, Name, flags_of
 from fileserver.server.frontends.memcached import replies, storing

@@ -11,7 +11,7 @@ from typing import Final, assert_never, cast
 
 from fileserver.model.answers import Files
 from fileserver.model.commands import Flush, Proposal, Result, Write, name_in
-from fileserver.model.contents import Piece
+from fileserver.model.content.contents import Piece
 from fileserver.model.errors import Error, NotFound, WrongVersion
 from fileserver.model.queries import ReadMany
 from fileserver.model.values import replace

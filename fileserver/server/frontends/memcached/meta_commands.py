@@ -13,7 +13,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.commands import EXPIRE_NOW, KEEP_EXPTIME, Cas, Delete, Extend, Fetch, Increment, Prepend
-from fileserver.model.contents import Content
+from fileserver.model.content.contents import Content
 from fileserver.model.errors import Error, NotFound, WrongVersion
 from fileserver.model.files import MAX_EXPTIME_SECONDS, File, flags_of
 from fileserver.server.frontends.memcached import storing

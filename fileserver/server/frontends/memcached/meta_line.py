@@ -13,7 +13,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.commands import ANY_VERSION
-from fileserver.model.contents import Content, size_of
+from fileserver.model.content.contents import Content, size_of
 from fileserver.model.files import File, Name, flags_of
 from fileserver.server.frontends.memcached.fields import (
     NUMBER_MAX,

@@ -12,7 +12,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from fileserver.model.contents import PIECE_BYTES, Content
+from fileserver.model.content.contents import PIECE_BYTES, Content
 from fileserver.model.values import replace
 from fileserver.protocol.input_buffer import InputBuffer
 from fileserver.server.frontends.memcached import classic_commands, meta_commands

@@ -7,7 +7,7 @@ from itertools import chain
 from typing import Final, TypeAlias, assert_never
 
 from fileserver.model import errors
-from fileserver.model.contents import Piece, pieces_of
+from fileserver.model.content.contents import Piece, pieces_of
 from fileserver.model.errors import Error, Reason
 from fileserver.model.files import File
 

@@ -10,9 +10,9 @@ import re
 from enum import Enum, auto
 from typing import Final
 
+from fileserver.model.access.users import OPERATOR
 from fileserver.model.commands import name_in
 from fileserver.model.queries import SignIn
-from fileserver.model.users import OPERATOR
 from fileserver.server.frontends.memcached.calls import ChangeCall
 from fileserver.server.service.caller import Caller
 from fileserver.server.service.service import Service

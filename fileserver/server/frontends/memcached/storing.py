@@ -16,7 +16,7 @@ from fileserver.model.commands import (
     Prepend,
     Write,
 )
-from fileserver.model.contents import Content
+from fileserver.model.content.contents import Content
 from fileserver.model.files import Exptime, Name, with_flags
 from fileserver.server.frontends.memcached.replies import CLIENT_FLAGS
 

@@ -18,8 +18,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 from fileserver.host.monitoring.top import RATES
 from fileserver.host.monitoring.traffic import OTHERS, Traffic, Who, load_of
 from fileserver.model.commands import Proposal
-from fileserver.model.file_locks import Mode
 from fileserver.model.files import MICROSECONDS, Name
+from fileserver.model.locks.file_locks import Mode
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.accounting.tally import MOUNT, RELAYED
 from fileserver.server.service.caller import Caller

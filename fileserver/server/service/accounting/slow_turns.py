@@ -9,8 +9,8 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from fileserver.model.access.users import Author
 from fileserver.model.commands import Proposal, Write
-from fileserver.model.users import Author
 
 SLOW_TURN_US: Final = 100_000
 SUSPECT_US: Final = 20_000

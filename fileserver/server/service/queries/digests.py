@@ -1,4 +1,4 @@
-"""Computes :mod:`fileserver.model.digests`, and remembers them, so that an edit costs only its blocks."""
+"""Computes :mod:`fileserver.model.content.digests`, and remembers them, so that an edit costs only its blocks."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections.abc import Callable, Generator, Iterator
 from typing import Final, TypeAlias
 
 from fileserver.model.answers import FilePage, LostFile, StreamItem
-from fileserver.model.blobs import Extent
-from fileserver.model.contents import Content, Piece, pieces_of
-from fileserver.model.digests import BLOCK_BYTES, TINY_BYTES_MAX, digest_of
+from fileserver.model.content.blobs import Extent
+from fileserver.model.content.contents import Content, Piece, pieces_of
+from fileserver.model.content.digests import BLOCK_BYTES, TINY_BYTES_MAX, digest_of
 from fileserver.model.files import SOURCE_ATTRIBUTE, File, Name
 
 _REMEMBERED_MAX: Final = 200_000

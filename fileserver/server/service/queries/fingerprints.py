@@ -15,7 +15,7 @@ from hashlib import sha256
 from typing import Final
 
 from fileserver.model.answers import FINGERPRINT_BYTES, FilePage
-from fileserver.model.contents import pieces_of
+from fileserver.model.content.contents import pieces_of
 from fileserver.model.files import File, Name
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.dump_view import SEPARATOR

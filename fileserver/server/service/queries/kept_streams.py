@@ -9,15 +9,15 @@ from typing import Final, TypeAlias
 
 import attrs
 
+from fileserver.model.access.users import Rights
 from fileserver.model.answers import FilePage, FoundInstant, Removals, RulePage, StreamItem, VersionPage
 from fileserver.model.commands import SetRule
 from fileserver.model.errors import NOT_FOUND, Error, Gone
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import BEGINNING, NO_RULE_PROTECTION, Instant, KeepRule, Partly, Version, VersionKind
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.names import path_of
 from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListRules, ListVersions, PreviewRule
-from fileserver.model.rule_set import RuleSet
-from fileserver.model.users import Rights
 from fileserver.server.service.scheduler import ITEM_COST, Account, Scheduler
 from fileserver.store.queries.fates import Fates, has_fates
 from fileserver.store.queries.listings import all_versions, readable_versions

@@ -6,14 +6,14 @@ import time
 
 from fileserver.config import ClusterConfig
 from fileserver.host.http.origins import Origins
+from fileserver.model.access.users import ANYONE, GET, OPERATOR
 from fileserver.model.answers import Link
 from fileserver.model.errors import Invalid, Reason, invalid
 from fileserver.model.files import File, Name
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import Share
 from fileserver.model.s3.links import SECRET_OF_ANYONE, Endpoint, link_to
 from fileserver.model.s3.signing import EXPIRES_SECONDS_MAX
-from fileserver.model.status import ServerStatus
-from fileserver.model.users import ANYONE, GET, OPERATOR
 from fileserver.server.service.backend import Backend
 
 

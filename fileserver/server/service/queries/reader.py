@@ -13,6 +13,7 @@ from typing import Final, TypeAlias, assert_never
 import attrs
 
 from fileserver.model import answers, queries
+from fileserver.model.access.users import ANONYMOUS, GET, LEVELS, Author, Rights, User, is_within, matches_hash
 from fileserver.model.admin import AdminRequest, ChangeMembers, Compare, Invite, Join, MoveLeader, Stop, Top
 from fileserver.model.answers import DONE, Answer, Contents, Excerpt, Files
 from fileserver.model.errors import (
@@ -29,11 +30,10 @@ from fileserver.model.errors import (
 )
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
+from fileserver.model.health.status import public_part
 from fileserver.model.keeping.kept import NO_FATE, At
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.s3.buckets import BucketSettings, is_bucket
-from fileserver.model.status import public_part
-from fileserver.model.users import ANONYMOUS, GET, LEVELS, Author, Rights, User, is_within, matches_hash
 from fileserver.protocol.details import format_date
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.accounting.activity import Activity

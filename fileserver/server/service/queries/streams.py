@@ -19,13 +19,14 @@ from typing import Final, TypeAlias, TypeVar, assert_never, cast
 
 import attrs
 
+from fileserver.model.access.users import LIST, Rights, is_within
 from fileserver.model.answers import Contents, DumpHead, EventPage, FilePage, Fingerprints, LostFile, StreamItem
-from fileserver.model.blobs import Extent
-from fileserver.model.contents import extents_of
-from fileserver.model.dump_formats import WITH_PROTECTION, agreed_format, has_named_fields, readable_format
+from fileserver.model.content.blobs import Extent
+from fileserver.model.content.contents import extents_of
 from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Invalid, NotApplied, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
+from fileserver.model.formats.dump_formats import WITH_PROTECTION, agreed_format, has_named_fields, readable_format
 from fileserver.model.formats.settings import settings_lines
 from fileserver.model.queries import (
     Dump,
@@ -40,7 +41,6 @@ from fileserver.model.queries import (
     UserQuery,
 )
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.users import LIST, Rights, is_within
 from fileserver.model.versions import FIRST_RELEASES, PROTECTION_IN_CLUSTER_TIME_SINCE
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend

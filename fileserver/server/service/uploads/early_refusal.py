@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 
+from fileserver.model.access.users import Author
 from fileserver.model.commands import Cas, Compact, ImportFile, ImportVersion, Patch, PutPart, Write
 from fileserver.model.files import Name
-from fileserver.model.users import Author
 from fileserver.server.service.uploads.piece_queue import FileCommand
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.file_change import FileChange

@@ -20,7 +20,6 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId, BlobIds
 from fileserver.model.commands import (
     DECLARATIONS,
     Command,
@@ -32,7 +31,8 @@ from fileserver.model.commands import (
     StageBlob,
     Staged,
 )
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, BlobId, BlobIds
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import STAGING_LOST, Busy, Error, NotApplied, OutcomeUnknown, Reason
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.batches import ChangeBatch

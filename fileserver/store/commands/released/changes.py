@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
+from fileserver.model.attributes.metadata_table import Survives, after_edit
 from fileserver.model.commands import ZEROS_MAX
-from fileserver.model.contents import PIECE_BYTES, Content, join_all, pieces_of, slice_of
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, Extent
+from fileserver.model.content.contents import PIECE_BYTES, Content, join_all, pieces_of, slice_of
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import Attributes, File, Name, PackedOrigin
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.lock_marks import LOCK_MARK, without_mark
-from fileserver.model.metadata_table import Survives, after_edit
+from fileserver.model.locks.lock_marks import LOCK_MARK, without_mark
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.versions import (
     BOUNDED_WORK_SINCE,

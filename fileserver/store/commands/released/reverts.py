@@ -7,7 +7,7 @@ from fileserver.model.errors import NOT_FOUND, Invalid, Reason
 from fileserver.model.files import Attributes, File, Name
 from fileserver.model.keeping.kept import UNRECORDED, exptime_for
 from fileserver.model.keeping.tombstones import recorded_ttl
-from fileserver.model.lock_marks import is_lock, without_mark
+from fileserver.model.locks.lock_marks import is_lock, without_mark
 from fileserver.model.versions import (
     FILE_REVERTS_SPARE_LOCKS_SINCE,
     FOLDER_REVERTS_CHECK_LOCKS_SINCE,

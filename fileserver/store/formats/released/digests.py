@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from hashlib import blake2b
 
-from fileserver.model.admissions import Admissions
+from fileserver.model.access.admissions import Admissions
+from fileserver.model.access.users import User
 from fileserver.model.files import File
 from fileserver.model.formats.released.origins import fold_origin
 from fileserver.model.formats.released.users import old_secret_fields, user_settings
 from fileserver.model.quotas import Quota
-from fileserver.model.users import User
 from fileserver.store.state import State
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from fileserver.model.contents import Content, size_of
+from fileserver.model.content.contents import Content, size_of
 from fileserver.model.files import Name
 from fileserver.store.tables.history import trimming
 from fileserver.store.tables.history.history import History

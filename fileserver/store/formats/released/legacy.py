@@ -34,10 +34,10 @@ from itertools import islice
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model import commands as c
+from fileserver.model.access.users import Author
 from fileserver.model.commands import ANY_VERSION, Command, Proposal, RequestId, Staged
-from fileserver.model.contents import PIECE_BYTES, as_content
+from fileserver.model.content.contents import PIECE_BYTES, as_content
 from fileserver.model.files import FLAGS_MAX, with_flags
-from fileserver.model.users import Author
 from fileserver.model.values import replace
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import decompress_block

@@ -27,8 +27,9 @@ from typing import Any, Final
 import attrs
 import cbor2
 
-from fileserver.model.admissions import Admissions
-from fileserver.model.contents import PIECE_BYTES, group_up_to
+from fileserver.model.access.admissions import Admissions
+from fileserver.model.access.users import OldSecret, User
+from fileserver.model.content.contents import PIECE_BYTES, group_up_to
 from fileserver.model.files import File, Name
 from fileserver.model.formats.released.origins import fold_origin, unfold_origin
 from fileserver.model.formats.released.rule_lines import rule_lines
@@ -38,10 +39,9 @@ from fileserver.model.formats.released.users import (
     user_settings,
     with_dates,
 )
+from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.quotas import Quota
-from fileserver.model.rule_set import RuleSet
 from fileserver.model.schema import INT64_MAX
-from fileserver.model.users import OldSecret, User
 from fileserver.store.formats import snapshot_chunks as chunks
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.fields import are_attributes

@@ -21,7 +21,7 @@ from zlib import crc32
 
 import attrs
 
-from fileserver.model.contents import PIECE_BYTES, Content, memory_of, slice_of
+from fileserver.model.content.contents import PIECE_BYTES, Content, memory_of, slice_of
 from fileserver.model.files import (
     FLAGS_MAX,
     NO_FILE,
@@ -32,7 +32,7 @@ from fileserver.model.files import (
     StoredFile,
     as_file,
 )
-from fileserver.model.lock_marks import shown_attributes
+from fileserver.model.locks.lock_marks import shown_attributes
 from fileserver.model.names import end_of_prefix
 from fileserver.model.quotas import Quota
 from fileserver.store.content.layout import LONG_ROPE_PIECES, Layout
@@ -93,7 +93,7 @@ class FileTable:
     """The part of ``content_bytes`` that is in ropes, but not in large files."""
     sealable: SealableIndex[Name] = attrs.field(factory=SealableIndex, init=False)
     unused: dict[Name, int] = attrs.field(factory=dict, init=False)
-    """The :func:`~fileserver.model.contents.unused_bytes` of the few files that have any."""
+    """The :func:`~fileserver.model.content.contents.unused_bytes` of the few files that have any."""
     layouts: dict[Name, Layout] = attrs.field(factory=dict, init=False)
     """The layouts of the files that have unused or enclosed bytes, or many pieces."""
     reshaped: dict[Name, None] = attrs.field(factory=dict, init=False)

@@ -8,9 +8,9 @@ from operator import add
 from typing import Final, NamedTuple
 from zlib import crc32
 
-from fileserver.model.contents import PIECE_BYTES, memory_of
+from fileserver.model.attributes.metadata_table import Origin
+from fileserver.model.content.contents import PIECE_BYTES, memory_of
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, Attributes, File, Name, PackedOrigin
-from fileserver.model.metadata_table import Origin
 from fileserver.model.schema import to_json
 
 _RELEASED_FIELDS: Final = 8

@@ -29,7 +29,7 @@ from typing import Final
 import attrs
 from sortedcontainers import SortedKeyList, SortedList
 
-from fileserver.model.contents import pieces_of
+from fileserver.model.content.contents import pieces_of
 from fileserver.model.files import FOLDER, NO_FILE, File, StoredFile, as_file, size_in
 from fileserver.model.names import AFTER_ALL_PATHS, end_of_prefix, path_of, path_ranges
 from fileserver.store.tables.files.file_map import FileMap, path_of_item

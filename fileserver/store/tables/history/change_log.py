@@ -21,7 +21,7 @@ from typing import Self
 
 import attrs
 
-from fileserver.model.contents import Content
+from fileserver.model.content.contents import Content
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
 from fileserver.store.tables.history.lineages import LineageTable

@@ -11,7 +11,7 @@ from collections.abc import Container, Sequence
 from functools import partial
 from itertools import filterfalse, groupby
 
-from fileserver.model.contents import size_of
+from fileserver.model.content.contents import size_of
 from fileserver.model.events import EventKind
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.replaced import Replaced

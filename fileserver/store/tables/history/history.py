@@ -23,10 +23,10 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from fileserver.model.contents import PIECE_BYTES, Content, is_small, pieces_of
+from fileserver.model.content.contents import PIECE_BYTES, Content, is_small, pieces_of
 from fileserver.model.events import EventKind
 from fileserver.model.files import VERSION_MAX, Attributes, File, Name, StoredFile
-from fileserver.model.lock_marks import shown_attributes
+from fileserver.model.locks.lock_marks import shown_attributes
 from fileserver.store.tables.history.change_log import ChangeLog
 from fileserver.store.tables.history.lineages import PIECE_BYTES_MIN, Lineage, LineageTable
 from fileserver.store.tables.history.name_index import NameIndex

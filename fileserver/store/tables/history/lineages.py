@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.model.contents import Content, is_small, pieces_of, slice_from_end
+from fileserver.model.content.contents import Content, is_small, pieces_of, slice_from_end
 from fileserver.model.files import Name
 
 PIECE_BYTES_MIN: Final = 64

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 import cbor2
 
-from fileserver.model.contents import Content, size_of
+from fileserver.model.content.contents import Content, size_of
 from fileserver.model.files import Attributes, File
 
 WRITES_MAX: Final = 256

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from fileserver.model.contents import size_of
+from fileserver.model.content.contents import size_of
 from fileserver.model.files import File, Name
 from fileserver.store.tables.history.history import ALL_VERSIONS, History
 from fileserver.store.tables.history.name_index import NameRange, chunk_of, name_range

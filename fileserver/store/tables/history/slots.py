@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from fileserver.model.contents import Content
+from fileserver.model.content.contents import Content
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, Name
 from fileserver.store.tables.history.lineages import LineageTable

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from fileserver.model.contents import size_of
+from fileserver.model.content.contents import size_of
 from fileserver.model.files import File, Name
 from fileserver.store.content.undo import is_record
 from fileserver.store.tables.files.views import StoreView

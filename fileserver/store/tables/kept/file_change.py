@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import attrs
 
-from fileserver.model.contents import Content, size_of
+from fileserver.model.content.contents import Content, size_of
 from fileserver.model.files import Attributes, File, Name
 
 

@@ -18,9 +18,9 @@ from typing import Final
 
 import attrs
 
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.files import MICROSECONDS, File
 from fileserver.model.keeping.kept import PURGED_AT_ONCE, KeepRule
-from fileserver.model.metadata_table import Origin
 from fileserver.store.tables.kept.renamed import RenamedVersions
 from fileserver.store.tables.kept.row import (
     CURRENT,

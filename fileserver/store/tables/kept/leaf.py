@@ -17,7 +17,7 @@ from typing import Any, Final
 
 import attrs
 
-from fileserver.model.contents import Content
+from fileserver.model.content.contents import Content
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import UNPROTECTED, Instant, Protection
 from fileserver.store.tables.kept.file_change import FileChange

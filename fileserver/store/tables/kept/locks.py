@@ -11,7 +11,7 @@ import attrs
 
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import KeepRule, RuleState
-from fileserver.model.lock_marks import is_lock
+from fileserver.model.locks.lock_marks import is_lock
 from fileserver.store.tables.kept.file_change import FileChange
 from fileserver.store.tables.kept.row import KEPT
 from fileserver.store.tables.kept.row_index import RowIndex

@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.model.files import DATE_US_MAX, File, Name
+from fileserver.model.health.skew import TOLERANCE_US
 from fileserver.model.keeping.kept import DAY_US, UNPROTECTED, KeepRule, Protection
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.schema import INT64_MAX
-from fileserver.model.skew import TOLERANCE_US
 from fileserver.store.tables.date_table import PROBATION_US
 from fileserver.store.tables.kept.row import CURRENT, TOMBSTONE, Row
 from fileserver.store.tables.kept.rule_table import RuleTable

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Annotated, Any, Final, NamedTuple
 
-from fileserver.model.contents import Content
+from fileserver.model.content.contents import Content
 from fileserver.model.files import Attributes, File, Name, PackedOrigin
 from fileserver.model.keeping.kept import UNPROTECTED, Instant, Protection
 from fileserver.model.schema import ClockUs, Since, StoredAs

@@ -21,7 +21,7 @@ from itertools import accumulate, compress, groupby
 from operator import attrgetter
 from typing import Final, TypeAlias
 
-from fileserver.model.contents import Content
+from fileserver.model.content.contents import Content
 from fileserver.model.files import VERSION_MAX, File, Name
 from fileserver.model.keeping.kept import UNPROTECTED, Protection
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges, stem_of

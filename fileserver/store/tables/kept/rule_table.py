@@ -24,7 +24,7 @@ from sortedcontainers import SortedList
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, KeepRule, RuleProtection, rule_in_force
 from fileserver.model.keeping.lifecycle import LifecycleIndex, LifecycleRule, key_of
-from fileserver.model.rule_set import SKIPPED, RuleSet
+from fileserver.model.keeping.rule_set import SKIPPED, RuleSet
 from fileserver.model.s3.buckets import bucket_of
 from fileserver.store.tables.kept.row import Row
 

@@ -34,7 +34,7 @@ from typing import Any, Final
 
 import attrs
 
-from fileserver.model.contents import Content, memory_of, pieces_of, slice_from_end, unused_bytes
+from fileserver.model.content.contents import Content, memory_of, pieces_of, slice_from_end, unused_bytes
 from fileserver.model.files import VERSION_MAX, Attributes, File, Name
 from fileserver.model.keeping.kept import (
     BEGINNING,

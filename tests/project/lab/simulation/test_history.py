@@ -9,9 +9,9 @@ from fileserver.lab.simulation.checks.blobs import BlobBytes
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
 from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import Operation, Request, Violation
+from fileserver.model.access.users import Author
 from fileserver.model.commands import Append, Command, Delete, Proposal, Write
 from fileserver.model.queries import Log, Read, ReadEntry
-from fileserver.model.users import Author
 from fileserver.store.store import Store
 from fileserver.store.tables.history.history import History
 from tests.stage5_evidence.simulation.batches import SECOND_US, SIZE_MAX, encode

@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from fileserver.model.users import hash_token
+from fileserver.model.access.users import hash_token
 from tests.support.gateway import Web, alone, web_next_to
 
 

@@ -14,7 +14,7 @@ from fileserver.gateway.s3.checksums import describes_content
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier
 from fileserver.gateway.s3.signatures import signature_of
-from fileserver.model.checksums import ALGORITHMS
+from fileserver.model.attributes.checksums import ALGORITHMS
 
 pytestmark = pytest.mark.covered
 

@@ -6,7 +6,7 @@ import pytest
 
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.policies import POLICY_BYTES_MAX, Grants, grants_of, text_of
-from fileserver.model.users import GET, LIST
+from fileserver.model.access.users import GET, LIST
 from tests.support.policies import ARN, for_root, getting, listing, policy, statement, tls_only
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from fileserver.config import Address, ServerConfig, local_cluster
 from fileserver.host.http.origins import Origins, is_foreign_to_s3
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 
 LOCAL = local_cluster(nodes=3, host="127.0.0.1", port=8080)
 SPREAD = attrs.evolve(

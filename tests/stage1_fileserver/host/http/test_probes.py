@@ -3,7 +3,7 @@
 import pytest
 
 from fileserver.host.http.probes import respond_as_minio
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 
 
 def status_of(role, leader, *others):

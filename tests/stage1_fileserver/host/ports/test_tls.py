@@ -18,8 +18,8 @@ import pytest
 from fileserver.config import ClusterConfig, ConfigError, local_cluster
 from fileserver.host.ports.tls import Encryption
 from fileserver.local_cluster.certificates import LOCAL_TLS, make_certificates
-from fileserver.model.problems import problems_of
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.problems import problems_of
+from fileserver.model.health.status import ServerStatus
 from raftnode.network.tls.certificates import RenewedContext, client_context
 from raftnode.network.tls.files import TlsFiles
 

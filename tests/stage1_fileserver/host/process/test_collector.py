@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 
 from fileserver.host.process.collector import INTERVAL_SECONDS, MANY_OBJECTS, Collector, loading
-from fileserver.model.blobs import BlobId
+from fileserver.model.content.blobs import BlobId
 from fileserver.store.content.blob_table import BlobTable
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from fileserver.model.blobs import BlobId
+from fileserver.model.content.blobs import BlobId
 from fileserver.server.blobs import blob_heap
 from fileserver.server.blobs.blob_heap import BlobHeap
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fileserver.model.blobs import Blob, BlobId
+from fileserver.model.content.blobs import Blob, BlobId
 from fileserver.server.blobs.cache import STEPS_MAX, BlobCache
 from fileserver.store.content.blob_table import BlobTable
 

@@ -11,7 +11,7 @@ import pytest
 from crc32c import crc32c
 
 from fileserver.host.blob_format import BlobDamaged, footer_bytes
-from fileserver.model.blobs import BLOCK_BYTES, BlobId, as_blocks
+from fileserver.model.content.blobs import BLOCK_BYTES, BlobId, as_blocks
 from fileserver.server.blobs.directory import BlobDirectory
 from raftnode.storage.errors import DiskFailed, DiskFull, DiskHealth
 from raftnode.storage.filesystem import OsFileSystem

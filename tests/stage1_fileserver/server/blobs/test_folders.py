@@ -12,7 +12,7 @@ from crc32c import crc32c
 
 from fileserver.gateway.blob_file import BlobFile
 from fileserver.host.blob_format import RUN_BLOBS, BlobDamaged, file_name, id_in
-from fileserver.model.blobs import BlobId
+from fileserver.model.content.blobs import BlobId
 from fileserver.model.versions import BLOB_FOLDERS_SINCE
 from fileserver.server.blobs.directory import BlobDirectory
 from raftnode.storage.errors import DiskHealth

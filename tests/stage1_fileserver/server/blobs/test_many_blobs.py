@@ -12,7 +12,7 @@ import trio
 import trio.lowlevel
 from crc32c import crc32c
 
-from fileserver.model.blobs import BlobId
+from fileserver.model.content.blobs import BlobId
 from fileserver.model.versions import BLOBS_SINCE
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import BlobDirectory

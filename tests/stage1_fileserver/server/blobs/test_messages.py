@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, BLOCK_BYTES, BlobId
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, BLOCK_BYTES, BlobId
 from fileserver.server.blobs.messages import AHEAD, BlobAhead, BlobList, BlobMessage, Kind, StagingKey, Step, decode
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec

@@ -6,7 +6,7 @@ from itertools import product
 
 import pytest
 
-from fileserver.model.blobs import BlobId
+from fileserver.model.content.blobs import BlobId
 from fileserver.server.blobs.states import BlobState, BlobStates, Trigger
 from fileserver.store.content.blob_counts import BlobCounts
 

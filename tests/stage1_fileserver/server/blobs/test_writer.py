@@ -9,7 +9,7 @@ import pytest
 import trio
 from crc32c import crc32c
 
-from fileserver.model.blobs import BlobId
+from fileserver.model.content.blobs import BlobId
 from fileserver.model.versions import BLOBS_SINCE
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.directory import BlobDirectory

@@ -21,7 +21,7 @@ import trio.testing
 from fileserver.host.ports import listeners as listeners_module
 from fileserver.host.ports.binding import listen
 from fileserver.model.commands import Write
-from fileserver.model.contents import PIECE_BYTES, bytes_of
+from fileserver.model.content.contents import PIECE_BYTES, bytes_of
 from fileserver.model.errors import OutcomeUnknown, Reason, Redirect
 from fileserver.server.frontends import client_loop
 from fileserver.server.frontends.limits import Limits, raise_open_files_limit

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fileserver.model.commands import Proposal, Write
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import Busy, NotApplied, OutcomeUnknown, Reason
 from fileserver.protocol.replies import encode_error
 from fileserver.server.frontends.client_loop import STOPPING

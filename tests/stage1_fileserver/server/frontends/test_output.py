@@ -7,9 +7,9 @@ from random import Random
 
 import pytest
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, BLOCK_BYTES
 from fileserver.model.commands import Append, Write
-from fileserver.model.contents import as_content, extents_of
+from fileserver.model.content.blobs import BLOB_BYTES_MAX, BLOCK_BYTES
+from fileserver.model.content.contents import as_content, extents_of
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.service.reply_budget import OUTPUT_BYTES_MAX

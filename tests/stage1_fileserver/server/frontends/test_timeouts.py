@@ -9,8 +9,8 @@ import pytest
 import trio
 import trio.testing
 
-from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.users import hash_token
+from fileserver.model.access.users import hash_token
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.server.frontends import client_loop
 from fileserver.server.frontends.limits import Limits
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.service.uploads.staging_memory import STAGING_MEMORY_BYTES
 from tests.support.fake_backend import Client

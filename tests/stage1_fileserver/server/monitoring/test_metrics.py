@@ -9,7 +9,7 @@ from typing import Any
 from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
 from fileserver.host.monitoring.exposition import text_of
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 from fileserver.server.monitoring.metrics import request_times, server_metrics, status_metrics
 from fileserver.server.service.accounting.answer_times import AnswerTimes
 

@@ -5,9 +5,9 @@ from io import BytesIO
 import pytest
 
 from fileserver.model.commands import BeginUpload, Proposal, SetLifecycle, SetRule, Write
+from fileserver.model.health.skew import describe_skew
 from fileserver.model.keeping.kept import DAY_US, RuleState
 from fileserver.model.keeping.lifecycle import first_abort
-from fileserver.model.skew import describe_skew
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.store.formats.batches import encode_batch

@@ -9,7 +9,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from fileserver.model.commands import Patch, Purge, Revert, SetQuota, SetRule, Truncate, Write
-from fileserver.model.contents import as_content, bytes_of
+from fileserver.model.content.contents import as_content, bytes_of
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation

@@ -15,7 +15,7 @@ from trio.testing import MockClock
 from fileserver.host.process import heap
 from fileserver.host.process.free_memory import FreeMemory, Memory
 from fileserver.model.commands import Append, BeginUpload, Proposal, PutPart, Write
-from fileserver.model.contents import cut
+from fileserver.model.content.contents import cut
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.alone import serve_alone

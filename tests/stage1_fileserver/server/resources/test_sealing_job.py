@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from fileserver.model.blobs import Extent
+from fileserver.model.content.blobs import Extent
 from fileserver.server.resources.sealing import SealingJob
 from fileserver.store.content.medium import cut_extents
 from fileserver.store.store import Store

@@ -11,7 +11,7 @@ import pytest
 
 from fileserver.host.monitoring.top import combine
 from fileserver.host.monitoring.traffic import OTHERS, ROWS_MAX
-from fileserver.model.file_locks import Mode, Span
+from fileserver.model.locks.file_locks import Mode, Span
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.service.accounting.activity import CLIENTS_MAX, LOCKS_MAX, WINDOW_US
 from fileserver.store.tables.lock_table import Held, Lease

@@ -7,10 +7,10 @@ import zlib
 
 import pytest
 
+from fileserver.model.access.users import GET, LIST
 from fileserver.model.formats.released.rule_lines import parse_rule_lines
 from fileserver.model.formats.settings import parse_settings
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, NO_SETTINGS, TLS_ONLY, BucketSettings
-from fileserver.model.users import GET, LIST
 from fileserver.protocol.reply_parser import ReplyParser
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from tests.support.fake_backend import Client, Server

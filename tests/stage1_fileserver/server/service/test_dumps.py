@@ -9,7 +9,7 @@ import pytest
 
 from fileserver.model.answers import FilePage, Fingerprints
 from fileserver.model.commands import Delete, Write
-from fileserver.model.contents import PIECE_BYTES, as_content
+from fileserver.model.content.contents import PIECE_BYTES, as_content
 from fileserver.model.errors import Busy, NotApplied, Reason
 from fileserver.model.queries import Dump
 from fileserver.protocol.encoder import encode_request

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.commands import KEEP_EXPTIME, AddToCounter, CasKeepingExpiry, Fetch, WriteKeepingExpiry
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import TOO_LARGE
 from fileserver.protocol.reply_parser import Counted, ReplyParser
 from tests.support.fake_backend import Client, Server

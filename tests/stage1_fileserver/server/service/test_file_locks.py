@@ -7,8 +7,8 @@ import pytest
 from fileserver.model.answers import Locks
 from fileserver.model.commands import CheckIdentity, CheckLease, Proposal, SetAttributes, SetLease, SetLocks, Write
 from fileserver.model.errors import DENIED, LEASE_LOST, LOCKED, NOT_FOUND, NotApplied, Reason
-from fileserver.model.file_locks import Claim, parse_spans
 from fileserver.model.keeping.kept import At
+from fileserver.model.locks.file_locks import Claim, parse_spans
 from fileserver.model.queries import FindFile, Info, ListFiles, ListLocks, ReadRange
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.requests import Request

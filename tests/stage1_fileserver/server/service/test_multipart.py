@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.model.contents import PIECE_BYTES, size_of
+from fileserver.model.content.contents import PIECE_BYTES, size_of
 from fileserver.model.errors import NO_UPLOAD
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.queries import ListParts, ListUploads

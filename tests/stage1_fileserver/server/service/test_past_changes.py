@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.commands import Append, Delete, Write
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.server.service.queries.streams import COLLECTED_MAX
 from fileserver.server.service.reply_budget import OUTPUT_BYTES_MAX
 from fileserver.store.tables.history.history import History

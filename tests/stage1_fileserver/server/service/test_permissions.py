@@ -6,12 +6,12 @@ import json
 
 import pytest
 
+from fileserver.model.access.users import OldSecret, User, hash_token
 from fileserver.model.commands import EndImport, Proposal
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.formats.settings import settings_lines
 from fileserver.model.quotas import Quota
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.users import OldSecret, User, hash_token
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.grammar import GRAMMAR
 from fileserver.server.service.access import describe_change

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from fileserver.model.access.users import Author
 from fileserver.model.commands import DECLARATIONS, Touch
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import Invalid, OutcomeUnknown, Reason
-from fileserver.model.users import Author
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.replies import encode_error
 from tests.support.fake_backend import Client, Server

@@ -7,6 +7,7 @@ from io import BytesIO
 
 import pytest
 
+from fileserver.model.access.users import Author
 from fileserver.model.commands import (
     NOTE_BYTES_MAX,
     AddToCounter,
@@ -20,7 +21,6 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import DENIED, NOT_FOUND, Busy, NotApplied, Reason
 from fileserver.model.queries import ListFiles
-from fileserver.model.users import Author
 from fileserver.model.versions import IDEMPOTENCY_KEYS_SINCE
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.parser import RequestParser

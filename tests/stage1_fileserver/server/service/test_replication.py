@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from fileserver.model.commands import Write
-from fileserver.model.contents import extents_of
+from fileserver.model.content.contents import extents_of
 from fileserver.model.files import SOURCE_ATTRIBUTE
 from fileserver.store.tables import amendments
 from tests.support.fake_backend import Client

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from fileserver.model.commands import DropStaging, StageBlob
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import Busy, Error, NotApplied, OutcomeUnknown, Reason
 from fileserver.protocol.replies import encode_error
 from fileserver.server.service.uploads.staging import PIECES_IN_FLIGHT_MAX

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from fileserver.model.blobs import Extent
+from fileserver.model.access.users import hash_token
 from fileserver.model.commands import (
     DECLARATIONS,
     Copy,
@@ -17,7 +17,8 @@ from fileserver.model.commands import (
     StageBlob,
     Write,
 )
-from fileserver.model.contents import PIECE_BYTES, bytes_of, pieces_of
+from fileserver.model.content.blobs import Extent
+from fileserver.model.content.contents import PIECE_BYTES, bytes_of, pieces_of
 from fileserver.model.errors import (
     DENIED,
     OVER_QUOTA,
@@ -29,7 +30,6 @@ from fileserver.model.errors import (
     OutcomeUnknown,
     Reason,
 )
-from fileserver.model.users import hash_token
 from fileserver.model.versions import PREVIOUS_VERSION, SUPPORTED_VERSION
 from fileserver.protocol.replies import encode_error
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation

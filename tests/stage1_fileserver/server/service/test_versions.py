@@ -7,11 +7,11 @@ from io import BytesIO
 
 import pytest
 
+from fileserver.model.access.users import BY_SERVER, Author
 from fileserver.model.answers import FoundInstant, RulePage, VersionPage
 from fileserver.model.commands import Delete, Proposal, Purge, SetRule, SetUser, Write
 from fileserver.model.keeping.kept import Instant, KeepRule, RuleState, Unknown, VersionKind
 from fileserver.model.queries import FindVersion, ListAllVersions, ListFiles, ListVersions
-from fileserver.model.users import BY_SERVER, Author
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.reply_buffer import MalformedReplyError
 from fileserver.protocol.reply_parser import ReplyParser

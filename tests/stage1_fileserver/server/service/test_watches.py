@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.commands import Delete, Write
-from fileserver.model.contents import PIECE_BYTES, as_content
+from fileserver.model.content.contents import PIECE_BYTES, as_content
 from fileserver.server.service.queries.streams import PAGE_BYTES
 from fileserver.server.service.queries.watches import RECENT_MAX
 from fileserver.server.service.reply_budget import OUTPUT_BYTES_MAX

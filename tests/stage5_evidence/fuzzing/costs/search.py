@@ -16,7 +16,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
-from fileserver.model.contents import pieces_of
+from fileserver.model.content.contents import pieces_of
 from fileserver.model.files import attributes_bytes
 from fileserver.protocol.grammar import GRAMMAR, Syntax
 from tests.stage5_evidence.fuzzing.costs import checks

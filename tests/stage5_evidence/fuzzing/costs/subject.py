@@ -11,9 +11,9 @@ from random import Random
 from types import coroutine
 from typing import Final
 
-from fileserver.model.blobs import Extent
+from fileserver.model.access.users import BY_CERTIFICATE, Author
+from fileserver.model.content.blobs import Extent
 from fileserver.model.keeping.kept import DAY_US
-from fileserver.model.users import BY_CERTIFICATE, Author
 from fileserver.server.alone import AloneBackend
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.resources import compactor, pruner

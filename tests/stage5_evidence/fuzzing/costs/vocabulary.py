@@ -7,7 +7,7 @@ from itertools import product
 from typing import Final
 
 from fileserver.model.commands import DECLARATIONS
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.protocol.grammar import GRAMMAR, Syntax
 from tests.stage5_evidence.fuzzing.costs.web import for_file, is_web
 

@@ -12,7 +12,7 @@ from random import Random
 from typing import Final
 
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES
 from tests.stage5_evidence.fuzzing.server.templates import MAX_FILE_BYTES, TEXT
 
 _SMALL_FILES: Final = 2000

@@ -12,9 +12,9 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.access.users import USER_BYTES_MAX
+from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX, QUOTA_PREFIX_BYTES_MAX, SHORT_NAME_BYTES_MAX
-from fileserver.model.users import USER_BYTES_MAX
 from fileserver.protocol.requests import LINE_BYTES_MAX
 
 MAX_FILE_BYTES: Final = 2 * PIECE_BYTES + 1000

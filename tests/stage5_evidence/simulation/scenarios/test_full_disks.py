@@ -5,8 +5,8 @@ from __future__ import annotations
 from random import Random
 
 from fileserver.host.http.probes import why_unhealthy
-from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.status import ServerStatus
+from fileserver.model.content.contents import PIECE_BYTES
+from fileserver.model.health.status import ServerStatus
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario

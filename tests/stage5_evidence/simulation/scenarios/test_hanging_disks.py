@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario

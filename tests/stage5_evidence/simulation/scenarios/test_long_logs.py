@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fileserver.host.http.probes import why_unhealthy
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.status import ServerStatus
 from tests.stage5_evidence.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.disks import lay_log
 from tests.stage5_evidence.simulation.scenarios.requests import read, write

@@ -7,8 +7,8 @@ import pytest
 from fileserver.client.operating import verdict
 from fileserver.client.operating.survey import Row
 from fileserver.config import Address
-from fileserver.model.problems import HUNG_DISK_SECONDS, problems_of
-from fileserver.model.status import MemberStatus, ServerStatus
+from fileserver.model.health.problems import HUNG_DISK_SECONDS, problems_of
+from fileserver.model.health.status import MemberStatus, ServerStatus
 from raftnode.disk_tasks.disk_timer import DiskTimer
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import write

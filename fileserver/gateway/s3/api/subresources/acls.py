@@ -18,9 +18,9 @@ from fileserver.gateway.s3.api.subresources.public_access import BLOCK_ACLS, IGN
 from fileserver.gateway.s3.api.subresources.settings import confirm, require_target
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.host.process.programs import as_typed
+from fileserver.model.access.users import GET, LIST
 from fileserver.model.queries import MayWrite
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.model.users import GET, LIST
 
 HEADER: Final = "x-amz-acl"
 OWNERSHIP: Final = "ownershipControls"

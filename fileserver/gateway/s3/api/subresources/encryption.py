@@ -13,7 +13,7 @@ from fileserver.gateway.s3.api.call import S3Call, xml_response
 from fileserver.gateway.s3.api.subresources import bucket_settings
 from fileserver.gateway.s3.api.subresources.settings import confirm
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.problems import named
+from fileserver.model.health.problems import named
 
 HEADER: Final = "x-amz-server-side-encryption"
 DOCUMENT: Final = "encryption"

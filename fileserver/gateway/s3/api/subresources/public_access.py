@@ -13,7 +13,7 @@ from fileserver.gateway.s3 import policies, xml
 from fileserver.gateway.s3.api.call import S3Call, xml_response
 from fileserver.gateway.s3.api.subresources import bucket_settings
 from fileserver.gateway.s3.errors import S3Error, translated
-from fileserver.model.protection import why_not_tls_only
+from fileserver.model.health.protection import why_not_tls_only
 from fileserver.model.queries import GetBucket
 from fileserver.model.s3.buckets import TLS_ONLY, BucketSettings
 

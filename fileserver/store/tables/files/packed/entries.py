@@ -20,11 +20,11 @@ from zlib import crc32
 
 import cbor2
 
-from fileserver.model.blobs import PACKED_ID, ZEROS, BlobId, Extent, as_blob_id, pack_ids
-from fileserver.model.contents import SHARED_BYTES_MIN, SHARED_PIECES_MIN, Content, Piece, Rope, extents_of
+from fileserver.model.attributes.metadata_table import Origin
+from fileserver.model.content.blobs import PACKED_ID, ZEROS, BlobId, Extent, as_blob_id, pack_ids
+from fileserver.model.content.contents import SHARED_BYTES_MIN, SHARED_PIECES_MIN, Content, Piece, Rope, extents_of
 from fileserver.model.files import PATH_BYTES_MAX, Attributes, Name, StoredFile, as_file
-from fileserver.model.lock_marks import LOCK_MARK, is_lock
-from fileserver.model.metadata_table import Origin
+from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock
 from fileserver.model.names import path_of
 from fileserver.model.schema import from_json, to_json
 from fileserver.store.content.blob_table import BlobTable

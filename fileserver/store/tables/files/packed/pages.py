@@ -20,7 +20,7 @@ from typing import Final
 
 import cramjam
 
-from fileserver.model.blob_checksums import add_to_checksum
+from fileserver.model.content.blob_checksums import add_to_checksum
 from fileserver.model.files import Name
 from fileserver.store.tables.files.packed.entries import (
     HASH_BYTES,

@@ -7,9 +7,9 @@ from functools import partial
 
 import pytest
 
+from fileserver.model.access.users import hash_token
 from fileserver.model.commands import EXPIRE_NOW, Proposal, Write
 from fileserver.model.errors import Busy, Error, NotApplied, OutcomeUnknown, Reason, Redirect
-from fileserver.model.users import hash_token
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.frontends.memcached.fields import seconds_to_live
 from fileserver.server.service.reply_budget import OUTPUT_BYTES_MAX

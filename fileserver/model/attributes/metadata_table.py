@@ -47,7 +47,7 @@ class Origin(NamedTuple):
     former_identity: Annotated[int, Since(KEPT_DEADLINES_SINCE)] = 0
     """The identity under which the file was renamed, before a write gave it a new one but kept its deadline."""
     is_lock: Annotated[bool, Since(LOCK_FIELD_SINCE)] = False
-    """Whether this version is a lock. Replies show that as an attribute (:mod:`fileserver.model.lock_marks`)."""
+    """Whether this version is a lock. Replies show that as an attribute (:mod:`fileserver.model.locks.lock_marks`)."""
 
     @property
     def packed(self) -> PackedOrigin:

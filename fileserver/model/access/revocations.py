@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import Annotated, Final, NamedTuple
 
+from fileserver.model.access.users import User, hash_token, matches_hash
 from fileserver.model.files import Name
 from fileserver.model.schema import Since
-from fileserver.model.users import User, hash_token, matches_hash
 from fileserver.model.versions import REVOCATIONS_RECORDED_SINCE
 
 HASHES_MAX: Final = 16

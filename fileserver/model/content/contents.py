@@ -5,8 +5,8 @@ Theory of operation
     files are received, extended and sent piece by piece, so that no step copies much or blocks the event loop for long.
     An append shares the pieces that were there before.
 
-    In a store, a piece can also be an extent of a blob (:mod:`fileserver.model.blobs`), whose bytes may be on disk.
-    Even a short slice of such content is a rope. All other pieces are *loose*.
+    In a store, a piece can also be an extent of a blob (:mod:`fileserver.model.content.blobs`), whose bytes may be on
+    disk. Even a short slice of such content is a rope. All other pieces are *loose*.
 
 Invariants
     No piece of a rope is empty, no loose piece is longer than `PIECE_BYTES`, and any two loose neighbours are longer
@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, groupby
 from typing import Final, TypeAlias
 
-from fileserver.model.blobs import BLOCK_BYTES, ZEROS, Extent
+from fileserver.model.content.blobs import BLOCK_BYTES, ZEROS, Extent
 
 PIECE_BYTES: Final = BLOCK_BYTES
 """The maximum length of a loose piece. Longer content is *large*."""

@@ -14,9 +14,9 @@ from datetime import datetime
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model.errors import Reason
-from fileserver.model.protection import describe_plain_ports
-from fileserver.model.skew import describe_skew
-from fileserver.model.status import ServerStatus
+from fileserver.model.health.protection import describe_plain_ports
+from fileserver.model.health.skew import describe_skew
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION, UNRELEASED_VARIABLE
 
 CRITICAL: Final = "critical"

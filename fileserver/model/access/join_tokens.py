@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from zlib import crc32
 
 from fileserver.config.addresses import Address, parse_hosts
-from fileserver.model.users import BY_SERVER, OPERATOR, Author
+from fileserver.model.access.users import BY_SERVER, OPERATOR, Author
 
 VALID_SECONDS: Final = 3600
 VALID_SECONDS_MAX: Final = 7 * 86400

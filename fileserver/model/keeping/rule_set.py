@@ -7,11 +7,11 @@ from typing import Final
 
 import attrs
 
+from fileserver.model.access.users import Permission
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Gap, Instant, KeepRule
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.s3.buckets import BucketSettings
-from fileserver.model.users import Permission
 from fileserver.model.values import frozen
 
 SKIPPED: Final = b"skipped versions"

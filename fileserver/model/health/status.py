@@ -69,7 +69,7 @@ class MemberStatus(_JsonObject):
     alive: bool | None = None
     encrypted_disks: bool | None = None
     plain_ports: Sequence[str] | None = None
-    """What the member has last declared (:mod:`fileserver.model.protection`)."""
+    """What the member has last declared (:mod:`fileserver.model.health.protection`)."""
 
 
 class Room(_JsonObject):

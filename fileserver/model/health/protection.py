@@ -11,7 +11,7 @@ from typing import Final
 import attrs
 
 from fileserver.config import ClusterConfig
-from fileserver.model.status import MemberStatus
+from fileserver.model.health.status import MemberStatus
 
 CLIENT_PORTS: Final = ("client", "http", "memcached", "s3")
 

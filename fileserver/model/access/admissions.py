@@ -1,4 +1,4 @@
-"""What all servers have to agree on in order to let new ones join (:mod:`fileserver.model.join_tokens`)."""
+"""What all servers have to agree on in order to let new ones join (:mod:`fileserver.model.access.join_tokens`)."""
 
 from __future__ import annotations
 

@@ -10,8 +10,8 @@ from functools import cache
 from posixpath import splitext
 from typing import Final
 
+from fileserver.model.attributes.metadata_table import LASTING_ATTRIBUTES
 from fileserver.model.files import GID_ATTRIBUTE, MODE_ATTRIBUTE, MTIME_ATTRIBUTE, UID_ATTRIBUTE, Attributes
-from fileserver.model.metadata_table import LASTING_ATTRIBUTES
 
 TYPE_ATTRIBUTE: Final = "content-type"
 SPECIAL_KINDS: Final = {

@@ -6,8 +6,8 @@ import re
 from typing import Annotated, Final, NamedTuple
 
 from fileserver.model.files import MICROSECONDS, Name
+from fileserver.model.health.status import StandbyStatus
 from fileserver.model.schema import Since
-from fileserver.model.status import StandbyStatus
 from fileserver.model.versions import STANDBYS_SINCE
 
 STANDBYS_MAX: Final = 100

@@ -14,10 +14,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.files import Attributes, File, PackedOrigin
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED
 from fileserver.model.keeping.ttls import began_permanent
-from fileserver.model.metadata_table import Origin
 
 LOCK_MARK: Final = ("quintet-lock", "1")
 ANNOUNCER_KEY: Final = "quintet-announcer"

@@ -1,0 +1,1 @@
+"""The content of files: in pieces, in blobs, and as digests. Start with `contents`."""

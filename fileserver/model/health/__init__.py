@@ -1,0 +1,1 @@
+"""A server's status, and the problems that follow from it. Start with `status`."""
