@@ -309,7 +309,7 @@ BUGS = {
     "returning-copy-undoes-a-failover": Bug("0cc2b504", "copies,costly", "after a failover",
         "backup/standby/following.py", "await guard.refuse_divergence(originals, copies)", "pass"),
     "running-copy-undoes-a-failover": Bug("e376f07a", "copies,costly", "a change in the standby",
-        "backup/standby/record_guard.py", "self._differences(originals, copies).refuse_foreign(record)", "pass"),
+        "backup/standby/guard.py", "self._differences(originals, copies).refuse_foreign(record)", "pass"),
     "put-deletes-a-lock": Bug("17bc58e0", "folders,locks", "^put.*a lock",
         "client/sync/put.py", "refused = self._refused(tree)", _DELETE_LOCKS + "refused = self._refused(tree)"),
     "lock-lets-get-delete-everything": Bug("08a3d936", "folders,locks", "^get",

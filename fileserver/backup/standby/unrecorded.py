@@ -1,0 +1,93 @@
+"""Judges the files that the target has no record of.
+
+Usually the target is new, and the first copy may overwrite it. But releases before 0.10.0 kept no record either, so
+nobody can tell who caused a difference in one of their standbys.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import permutations
+from typing import NamedTuple
+
+from fileserver.backup.standby.comparing import Pair
+from fileserver.backup.standby.divergence import Differences, Diverged, describe_change
+from fileserver.backup.standby.reading import OUTDATED, Inventory, Side
+from fileserver.client import BadRequestError
+from fileserver.client.session import expect
+from fileserver.model.answers import EventPage
+from fileserver.model.copies.copy_records import CopyRecord
+from fileserver.model.events import EventKind
+from fileserver.model.files import Name
+from fileserver.model.queries import Log
+
+
+class PossibleWork(NamedTuple):
+    """The differing files whose state in the target may exist nowhere else."""
+
+    unreceived: list[Name]
+    """The changes that a reverse copy has missed."""
+    unexplained: list[Name]
+
+    @property
+    def names(self) -> list[Name]:
+        """All of these files."""
+        return self.unreceived + self.unexplained
+
+    def refuse(self, copies: Inventory) -> None:
+        """Raise Diverged if there are any."""
+        if self.unreceived:
+            name = self.unreceived[0]
+            raise Diverged(describe_change(name, copies.files), name)
+        if self.unexplained:
+            name = self.unexplained[0]
+            raise Diverged(f"{name.decode()} differs, and the standby has no record of who changed it", name)
+
+
+async def find_possible_work(
+    pair: Pair,
+    originals: Inventory,
+    copies: Inventory,
+    source_records: Sequence[CopyRecord],
+    recorded: tuple[Name, ...] = (),
+) -> PossibleWork:
+    """Examine the files outside the ``recorded`` prefixes. The source's records have to precede the inventories."""
+    reverse = pair.reverse_among(source_records)
+    differences = Differences(pair, originals.without(recorded), copies.without(recorded), reverse)
+    known = (*recorded, *(record.prefix for record in reverse))
+    unexplained = [name for name in differences.names if not name.startswith(known)]
+    if unexplained and await _is_new(pair, originals.without(known), copies.without(known), known):
+        unexplained = []
+    return PossibleWork(differences.unreceived(), unexplained)
+
+
+async def _is_new(pair: Pair, originals: Inventory, copies: Inventory, known: tuple[Name, ...]) -> bool:
+    """Return whether neither cluster can have been the other's standby, apart from the ``known`` prefixes."""
+    sources = {stamp.partition(":")[0] for stamp in originals.stamps.values()}
+    if copies.stamps or pair.target.cluster_id in sources:
+        return False
+    for side, other in permutations((pair.source, pair.target)):
+        filled = [it for it in side.status.standbys if it.cluster_id == other.cluster_id and it.version is not None]
+        if copies.files and any(side.prefix.startswith(it.prefix.encode()) for it in filled):
+            return False
+    return not await _may_have_had_copies(pair.target, copies, known)
+
+
+async def _may_have_had_copies(target: Side, copies: Inventory, known: tuple[Name, ...]) -> bool:
+    """Return False only if the target's complete history shows that no deleted or replaced file was a copy.
+
+    A restore leaves no stamps, but the history then doesn't reach back to the first version.
+    """
+    if not copies.version:
+        return False
+    current = {file.version for file in copies.files.values()}
+    try:
+        for page in expect(list, await target.session.call(Log(1, copies.version, target.prefix))):
+            for event in expect(EventPage, page).events:
+                if event.kind is EventKind.WRITE and event.version not in current and not event.name.startswith(known):
+                    former = await target.inventory(event.name, event.version)
+                    if former.stamps or former.lost:
+                        return True
+    except (*OUTDATED, BadRequestError):
+        return True
+    return False
