@@ -22,13 +22,13 @@ from fileserver.backup.manifest import FILES, MANIFEST, OTHER, Manifest, Record,
 from fileserver.backup.previous import Previous
 from fileserver.backup.progress import Progress
 from fileserver.backup.sources import DamagedContent
-from fileserver.client.selection.kinds import kind_of
 from fileserver.client.selection.paths import ancestors_of, is_plain, parent_of
 from fileserver.client.sync.file_systems import NEEDS_FSYNC_FIRST, FileSystems, flush_whole
 from fileserver.host.durable_file import flush_directory
 from fileserver.model.answers import FilePage
 from fileserver.model.content.contents import loaded_pieces
 from fileserver.model.files import File, Name
+from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.names import path_of
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file
 from fileserver.store.tables.kept.dump_view import SEPARATOR
@@ -117,7 +117,7 @@ class TreeWriter:
         old = self._previous.find(fingerprint) if self._previous else None
         is_empty = not (old or file.size)
         # A lock among the plain files would lose its expiry when somebody puts them into a cluster.
-        if SEPARATOR not in name and not kind_of(name, file):
+        if SEPARATOR not in name and not is_lock(file):
             try:
                 path = FILES + path_of(name)
                 if is_plain(path):

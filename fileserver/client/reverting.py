@@ -17,7 +17,6 @@ from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.past import AnySession
 from fileserver.client.history.removals import Removals, find_removals
 from fileserver.client.selection.clashes import refuse_clash
-from fileserver.client.selection.kinds import kind_of
 from fileserver.client.session import Download, Upload, expect
 from fileserver.model.answers import Details, Excerpt
 from fileserver.model.attributes.metadata import after_overwrite
@@ -25,6 +24,7 @@ from fileserver.model.attributes.metadata_table import after_edit
 from fileserver.model.commands import KEEP_EXPTIME, Cas, Check, Command, Proposal, Revert, Touch
 from fileserver.model.files import VERSION_MAX, File, Name
 from fileserver.model.keeping.ttls import Chosen
+from fileserver.model.locks.lock_marks import is_lock, was_lock
 from fileserver.model.queries import Info, Query, ReadRange
 
 
@@ -178,18 +178,16 @@ async def _removals_of(session: AnySession, name: Name, version: int) -> Removal
 
 
 def _refuse_held_lock(name: Name, current: File) -> None:
-    kind = kind_of(name, current)
-    if kind is not None:
+    if is_lock(current):
         text = name.decode(errors="replace")
-        raise BadRequestError(f"{text} is {kind.noun}, which a revert never replaces: wait until it is released")
+        raise BadRequestError(f"{text} is a lock, which a revert never replaces: wait until it is released")
 
 
 async def _refuse_released_lock(session: AnySession, name: Name, version: int) -> None:
     old = expect(Details, await session.call(Info(name, version=version))).file
-    kind = kind_of(name, old, is_past=True)
-    if kind is not None:
+    if was_lock(old):
         text = name.decode(errors="replace")
-        raise BadRequestError(f"version {version} of {text} belongs to {kind.noun}, which a revert never brings back")
+        raise BadRequestError(f"version {version} of {text} belongs to a lock, which a revert never brings back")
 
 
 async def _write_again(

@@ -80,7 +80,7 @@ _NO_CHECKS_IN_REVERTS = (
     "if now is not None and is_lock(now):",
     "if then is None and now is not None and is_lock(now):",
 )
-_DELETE_LOCKS = """for path in self._remote.skipped.keys() - self._local.keys() if self._rules.deletes else ():
+_DELETE_LOCKS = """for path in self._remote.skipped - self._local.keys() if self._rules.deletes else ():
             await transfer.client.delete(name_of(transfer.remote_path(path)))
         """
 _FILES = "store/commands/file_handlers.py"
@@ -300,7 +300,7 @@ BUGS = {
     "revert-displaces-a-holder": Bug("e3aa3282", "past,locks", "^revert.*a lock",
         *_NO_CHECKS_IN_REVERTS),
     "restore-displaces-a-holder": Bug("2ff50805", "backups,locks", "^restore.*a lock",
-        "backup/partial/writing.py", "elif kind := step.present_kind:", "elif False:",
+        "backup/partial/writing.py", "elif step.meets_lock:", "elif False:",
         (("store/commands/lock_handlers.py", "and is_lock(file):", "and False:"),)),
     "standby-misses-touches": Bug("c40d65dc", "copies", "standby|switch_over",
         "store/commands/commit.py", "if file := table.get(name):", "if file := None:"),

@@ -45,13 +45,13 @@ SAVE_EVERYTHING = {
     "backup/sources.py:OpenBackup",
 }
 """A backup is the whole cluster at one instant, so it has the locks with their expiry."""
-ASK_FOR_KINDS = {
+CHECK_FOR_LOCKS = {
     "backup/standby/reading.py:Side",
     "backup/standby/sending.py:Sender",
     "client/sync/revert.py:revert_at_once",
     "gateway/rest/routes/archives.py:zip_response",
 }
-"""Functions that ask ``kind_of`` about each streamed file, or leave the work to the store, which knows locks."""
+"""Functions that call ``is_lock`` for each streamed file, or leave the work to the store, which knows locks."""
 
 
 def bypasses_in(source):
@@ -81,7 +81,7 @@ def test_commands_get_their_files_from_select():
         for path in (*(PACKAGE / folder).rglob("*.py"), *PACKAGE.glob(f"{folder}.py"))
         for name in bypasses_in(path.read_text())
     }
-    known = SHOW_EVERY_FILE | DO_AS_TOLD | SAVE_EVERYTHING | ASK_FOR_KINDS
+    known = SHOW_EVERY_FILE | DO_AS_TOLD | SAVE_EVERYTHING | CHECK_FOR_LOCKS
     assert sorted(found - known) == [], 'use select, as "Choosing files" in docs/development/extending.md shows'
     assert sorted(known - found) == [], "remove these exceptions"
 

@@ -28,29 +28,16 @@ def test_the_example():
     assert replies.endswith(b'"attributes": {"content-type": "text/plain"}}\r\n')
 """
 CHOOSING = """
-from pathlib import Path
-from fileserver.client import Client
 from fileserver.client.selection.choosing import select
 from fileserver.client.session import run
-from tests.stage1_fileserver.cli.syncing import client, fs, running
-from tests.support.without_raft import server_without_raft
+from tests.stage1_fileserver.cli.syncing import client, running
 
-def test_the_examples(fs, client):
-    client.keep("photos/")
-    client.write("photos/old", "x", attributes=dict(scratch="1"))
-    at = client.write("photos/a", "x")
-    client.write("photos/new", "xx", attributes=dict(scratch="1"))
-    assert fs("backup", "saved").returncode == 0
-    client.delete("photos/old")
+def test_the_example(client):
+    client.write("photos/a", "x")
+    client.write("photos/b", "xx")
+    client.write("photos/lock", "xxx", attributes={{"quintet-lock": "1"}}, expires_in_seconds=600)
 {command}
-    assert largest == [b"photos/a"]
-    for words in "get photos/ out", "put out photos/ --delete", "restore saved --only photos/":
-        assert fs(*words.split()).returncode == 0
-    assert fs("revert", "-r", "photos/", "--at", str(at)).returncode == 0
-    assert [each.name for each in Path("out").iterdir()] == ["a"]
-    assert [each.name for each in client.list("photos/")] == [b"photos/a", b"photos/new"]
-    with server_without_raft() as other:
-        assert fs("copy", "--to", other.servers[0]).stdout == b"1 file copied\\n"
+    assert largest == [b"photos/b", b"photos/a"]
 """
 PERMISSIONS = "tests/stage1_fileserver/server/service/test_permissions.py"
 REPLAY = "tests/project/released/test_logs.py::test_a_released_log_has_the_same_results"
@@ -109,9 +96,8 @@ def test_the_example_of_a_command(source: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_the_examples_of_choosing_files(source: Path, tmp_path: Path) -> None:
-    command, kind = examples_in("Choosing files")
-    insert(source / "client/selection/kinds.py", "def kind_of", kind)
+def test_the_example_of_choosing_files(source: Path, tmp_path: Path) -> None:
+    (command,) = examples_in("Choosing files")
     (tmp_path / "tests/test_example.py").write_text(CHOOSING.format(command=textwrap.indent(command, "    ")))
     done = run_tests(tmp_path, "tests/test_example.py")
     assert done.returncode == 0, done.stdout + done.stderr

@@ -18,9 +18,9 @@ from fileserver.backup.manifest import Record
 from fileserver.backup.salvaging import UNNAMED
 from fileserver.backup.sources import DirectorySource, OpenBackup, why_absent
 from fileserver.client import ProtocolError
-from fileserver.client.selection.kinds import kind_of
 from fileserver.model.content.contents import bytes_of, loaded_pieces
 from fileserver.model.files import File, Name
+from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.names import name_of, path_of
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 
@@ -95,7 +95,7 @@ class ChosenFiles:
         for name, file in _files_in(dump):
             if not left:
                 return
-            if SEPARATOR in name or kind_of(name, file):
+            if SEPARATOR in name or is_lock(file):
                 continue
             if target := self._choice.target_of(name):
                 left -= 1
@@ -107,7 +107,7 @@ class ChosenFiles:
             if SEPARATOR in name:
                 self.has_kept_versions |= bool(self._choice.target_of(name.partition(SEPARATOR)[0]))
                 continue
-            if kind_of(name, file):  # A restored lock would name a holder that has gone, or displace the present one.
+            if is_lock(file):  # A restored lock would name a holder that has gone, or displace the present one.
                 continue
             while stems and not name.startswith(stems[-1]):
                 stems.pop()

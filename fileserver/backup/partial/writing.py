@@ -27,7 +27,6 @@ from fileserver.client import (
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.selection.clashes import explain_clash, find_obstacles, obstacle_for
-from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.session import Reply, expect, run
 from fileserver.client.sync.report import Report
 from fileserver.model.answers import Details, Excerpt
@@ -36,7 +35,7 @@ from fileserver.model.commands import Cas, CheckUnlocked, Command, Proposal
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import CHECKSUM_PREFIX, PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, with_flags
-from fileserver.model.locks.lock_marks import without_mark
+from fileserver.model.locks.lock_marks import is_lock, without_mark
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import Info, Query, ReadRange
 
@@ -61,9 +60,9 @@ class _Step(NamedTuple):
     """The file that it replaces."""
 
     @property
-    def present_kind(self) -> Kind | None:
-        """What the present file is, if it isn't data."""
-        return None if self.present is None else kind_of(self.entry.name, self.present)
+    def meets_lock(self) -> bool:
+        """Whether the present file is a lock."""
+        return self.present is not None and is_lock(self.present)
 
     @property
     def attributes(self) -> Attributes:
@@ -129,7 +128,7 @@ class Writer:
             run(refuse_locked(session, [entry.name for entry in selection if not is_too_long(entry.name)]))
             return
         for batch in self._batches(selection, lambda _name, _why: None):
-            steps = (step for step in self._differing(batch) if not step.present_kind)
+            steps = (step for step in self._differing(batch) if not step.meets_lock)
             run(refuse_locked(session, [step.entry.name for step in steps]))
 
     def _batches(self, entries: Iterable[Entry], fail: Callable[[Name, str], None]) -> Iterator[list[Entry]]:
@@ -177,8 +176,8 @@ class Writer:
                 self._report.unchanged()
             elif step.present and not self._overwrites:
                 self._report.skipped(path_of(step.entry.name))
-            elif kind := step.present_kind:
-                self._fail(step.entry.name, f"it is {kind.noun} now: wait until that is gone, or use --into")
+            elif step.meets_lock:
+                self._fail(step.entry.name, "it is a lock now: wait until that is gone, or use --into")
             else:
                 needed.append(step)
         return needed

@@ -7,7 +7,6 @@ from typing import Final
 
 from fileserver.backup.batches import naming
 from fileserver.backup.standby.reading import Inventory, Side
-from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.session import Session, expect
 from fileserver.model.answers import EventPage
 from fileserver.model.attributes.metadata import parse_mtime
@@ -66,12 +65,9 @@ def is_due(file: File, now_us: int) -> bool:
     return 0 < file.deadline_us <= now_us + LATE_US_MAX + MICROSECONDS
 
 
-def spared_kind(name: Name, file: File) -> Kind | None:
-    """Return what a file of the target is, unless a copy may change it. Only a lock that was copied has an mtime."""
-    kind = kind_of(name, file)
-    if kind and kind.is_copied and MTIME_ATTRIBUTE in dict(file.attributes):
-        return None
-    return kind
+def is_own_lock(file: File) -> bool:
+    """Return whether a file is a lock that was acquired in the target. Only a lock that was copied has an mtime."""
+    return is_lock(file) and MTIME_ATTRIBUTE not in dict(file.attributes)
 
 
 class Pair:
@@ -176,7 +172,7 @@ class Pair:
         """
         if not self.deletes:
             return
-        foreign = {name for name, file in extra.items() if not kind_of(name, file)}
+        foreign = {name for name, file in extra.items() if not is_lock(file)}
         if not foreign:
             return
         count = len(await self.source.listed(self.prefix, limit=len(foreign)))

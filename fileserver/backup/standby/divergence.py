@@ -10,9 +10,9 @@ from typing import Final
 
 from fileserver.backup.standby.comparing import Pair, WrongSource, looks_alike
 from fileserver.backup.standby.reading import Inventory
-from fileserver.client.selection.kinds import kind_of
 from fileserver.model.copies.copy_records import CopyRecord, ForeignChange, innermost
 from fileserver.model.files import Name
+from fileserver.model.locks.lock_marks import is_lock
 
 
 class Diverged(WrongSource):
@@ -55,7 +55,7 @@ class Differences:
 
     def _is_data(self, name: Name) -> bool:
         sides = (self._originals.files, self._copies.files)
-        return any(name in files and not kind_of(name, files[name]) for files in sides)
+        return any(name in files and not is_lock(files[name]) for files in sides)
 
     def refuse_foreign(self, record: CopyRecord) -> None:
         """Raise ChangedByOthers if any difference is `foreign`."""

@@ -12,25 +12,24 @@ from fileserver.client.errors import DeniedError, NoSuchFileError
 from fileserver.client.history.past import AnySession, check_known, explaining_gaps, find_instant, list_known
 from fileserver.client.history.removals import Removals, find_removals
 from fileserver.client.selection.exclusions import Exclusions
-from fileserver.client.selection.kinds import LOCK, Kind, kind_of
 from fileserver.client.selection.paths import parent_of
 from fileserver.client.session import expect, files_in
 from fileserver.model.answers import Details
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import At, Unknown
-from fileserver.model.locks.lock_marks import is_announcement
+from fileserver.model.locks.lock_marks import is_announcement, is_lock, was_lock
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import Info, ListFiles, ListRules
 
-_Classify: TypeAlias = Callable[[Name, File], Kind | None]
+_IsLock: TypeAlias = Callable[[Name, File], bool]
 _NONE: Final = Exclusions()
 
 
 class Selection:
     """The files that one argument of a command stands for. They are sorted out lazily, since a revert needs few."""
 
-    def __init__(self, listing: Mapping[Name, File], top: Name, exclusions: Exclusions, classify: _Classify) -> None:
+    def __init__(self, listing: Mapping[Name, File], top: Name, exclusions: Exclusions, skips: _IsLock) -> None:
         """``top`` is the folder at which the patterns begin."""
         self.names: Final = listing.keys()
         """Every name that is taken, whether its file is chosen or not. Empty if the argument has matched nothing."""
@@ -39,7 +38,7 @@ class Selection:
         self._listing: Final = listing
         self._top_bytes: Final = len(path_of(top))
         self._exclusions: Final = exclusions
-        self._classify: Final = classify
+        self._skips: Final = skips
 
     @cached_property
     def files(self) -> dict[Name, File]:
@@ -47,9 +46,9 @@ class Selection:
         return {name: file for name in self.names if (file := self.get(name)) is not None}
 
     @cached_property
-    def skipped(self) -> dict[Name, Kind]:
-        """The files that aren't data, even if they are also excluded."""
-        return {name: kind for name in self.names if (kind := self._kind_of(name))}
+    def skipped(self) -> dict[Name, File]:
+        """The locks, even if they are also excluded."""
+        return {name: file for name, file in self._listing.items() if self._skips(name, file)}
 
     @cached_property
     def excluded(self) -> dict[Name, File]:
@@ -61,14 +60,15 @@ class Selection:
         return None if self.leaves_alone(name) else self._listing.get(name)
 
     def leaves_alone(self, name: Name) -> bool:
-        """Return whether a name is excluded, or belongs to a file that isn't data."""
-        if self._kind_of(name) is not None:
+        """Return whether a name is excluded, or belongs to a lock."""
+        file = self._listing.get(name)
+        if file is not None and self._skips(name, file):
             return True
         return bool(self._exclusions.patterns) and self.relative(name) in self._exclusions
 
     def announcements(self) -> dict[Name, File]:
         """Return the skipped files that are announcements, unless they are excluded."""
-        files = {name: self._listing[name] for name in self.skipped if self.relative(name) not in self._exclusions}
+        files = {name: file for name, file in self.skipped.items() if self.relative(name) not in self._exclusions}
         return {name: file for name, file in files.items() if is_announcement(file)}
 
     def touched(self) -> dict[Name, File]:
@@ -86,10 +86,6 @@ class Selection:
         new = self._listing
         changed = [name for name, file in old.items() if name not in new or new[name].version != file.version]
         return sorted((*changed, *(new.keys() - old.keys())))
-
-    def _kind_of(self, name: Name) -> Kind | None:
-        file = self._listing.get(name)
-        return None if file is None else self._classify(name, file)
 
 
 async def select(
@@ -114,11 +110,11 @@ async def select(
     if top is None:
         top = prefix[: prefix.rfind(b"/") + 1]
     if at is None:
-        return Selection(dict(files_in(await session.call(query))), top, exclusions, kind_of)
+        return Selection(dict(files_in(await session.call(query))), top, exclusions, _is_lock_now)
     if not isinstance(at, int):
         at = (await find_instant(session, prefix, at, is_prefix=True, partly=True)).version
     listing = dict(files_in(await list_known(session, query, at)))
-    selection = Selection(listing, top, exclusions, await classify_past(session, prefix, listing))
+    selection = Selection(listing, top, exclusions, await _find_past_locks(session, prefix, listing))
     selection.unknown = await check_known(
         session, prefix, at, lambda name: exclusions.covers(selection.relative(name)), skips=skips_unknown
     )
@@ -126,9 +122,9 @@ async def select(
 
 
 async def select_file(
-    session: AnySession, name: Name, exclusions: Exclusions = _NONE, *, at: int | None = None, any_kind: bool = False
+    session: AnySession, name: Name, exclusions: Exclusions = _NONE, *, at: int | None = None, takes_lock: bool = False
 ) -> Selection:
-    """Like `select`, for the one file with a name. With ``any_kind``, even a lock is chosen."""
+    """Like `select`, for the one file with a name. With ``takes_lock``, even a lock is chosen."""
     listing = {}
     with suppress(NoSuchFileError):
         if at is None:
@@ -137,27 +133,29 @@ async def select_file(
             async with explaining_gaps(session, name, at, is_prefix=False):
                 reply = await session.call(Info(name, version=At(at)))
         listing[name] = expect(Details, reply).file
-    classify: _Classify = kind_of
-    if any_kind:
-        classify = _as_data
+    skips: _IsLock = _is_lock_now
+    if takes_lock:
+        skips = _never
     elif at is not None:
-        classify = await classify_past(session, name, listing)
-    return Selection(listing, parent_of(name), exclusions, classify)
+        skips = await _find_past_locks(session, name, listing)
+    return Selection(listing, parent_of(name), exclusions, skips)
 
 
-def _as_data(_name: Name, _file: File) -> None:
-    return None
+def _is_lock_now(_name: Name, file: File) -> bool:
+    return is_lock(file)
 
 
-async def classify_past(session: AnySession, prefix: Name, listing: Mapping[Name, File]) -> _Classify:
-    """Return `kind_of` for some versions of the past. They show no deadline, so look up what they have recorded."""
-    marked = {
-        name: file.version for name, file in listing.items() if file.attributes and LOCK.matches(name, file, True)
-    }
+def _never(_name: Name, _file: File) -> bool:
+    return False
+
+
+async def _find_past_locks(session: AnySession, prefix: Name, listing: Mapping[Name, File]) -> _IsLock:
+    """Return a test for locks among past versions. These show no deadline, so look up what they have recorded."""
+    marked = {name: file.version for name, file in listing.items() if file.attributes and was_lock(file)}
     removals = Removals()
     with suppress(DeniedError):  # Then the mark alone counts.
         removals = await find_removals(session, prefix, marked)
-    return lambda name, file: kind_of(name, file, is_past=not removals.began_permanent(name))
+    return lambda name, file: is_lock(file) if removals.began_permanent(name) else was_lock(file)
 
 
 async def may_read_all(session: AnySession, prefix: Name, *, counts_public: bool = False) -> bool:

@@ -28,7 +28,7 @@ class Announcements:
         self._current = {path for path in remote.announced if self._follows or parent_of(path) in self._transfer.roots}
         for path in self._current:
             remote.files[path] = remote.announced[path]
-            del remote.skipped[path]
+            remote.skipped.remove(path)
 
     async def protected(self, remote: RemoteTree) -> set[bytes]:
         """Return the local files that ``--delete`` must keep.

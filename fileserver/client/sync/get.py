@@ -69,7 +69,7 @@ class Get:
         """Pairs that were found to be the same. Later runs needn't read them again."""
         self._last_files: dict[bytes, list[RemoteFile]] = {}
         """What each root had when it was last downloaded, without empty folders."""
-        self._skipped: Collection[bytes] = ()
+        self._skipped: set[bytes] = set()
         """What the last listing had that isn't data. Later runs needn't name it again."""
 
     async def run(self) -> bool:
@@ -105,8 +105,8 @@ class Get:
         if self._follows and transfer.rules.deletes:
             await self._losses.update(remote)
         self._known = {path: pair for path, pair in self._known.items() if path in remote.files}
-        transfer.report_skipped({path: kind for path, kind in remote.skipped.items() if path not in self._skipped})
-        self._skipped = remote.skipped.keys()
+        transfer.report_skipped(remote.skipped - self._skipped)
+        self._skipped = remote.skipped
         attempt = _Attempt(transfer, self.target, self._known)
         try:
             await attempt.run(remote, partial, self._losses.paths | protected)
@@ -270,7 +270,7 @@ class _Attempt:
             for path, error in tree.errors.items():
                 transfer.report.failed(path, reason_for(error))
         self._local = tree.files
-        kept = tree.excluded | tree.errors.keys() | (tree.files.keys() & remote.skipped.keys())
+        kept = tree.excluded | tree.errors.keys() | (tree.files.keys() & remote.skipped)
         kept |= tree.files.keys() & lost
         kept |= {path for path in remote.files.keys() - self._remote.keys() if why_forbidden(path)} & tree.files.keys()
         if unknown := remote.unknown:

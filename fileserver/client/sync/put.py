@@ -42,7 +42,7 @@ from fileserver.model.names import name_of
 from fileserver.platforms.entries import entries
 from fileserver.platforms.local_names import why_forbidden
 
-_NOT_DATA: Final = "the cluster has {} of this name; remove or exclude the local file"
+_IS_LOCK: Final = "the cluster has a lock of this name; remove or exclude the local file"
 
 
 class Put:
@@ -53,7 +53,7 @@ class Put:
         self._rules: Final = transfer.rules
         self._report: Final = transfer.report
         self._local: dict[bytes, LocalFile] = {}
-        self._remote = RemoteTree({}, {}, {}, Unknown(), {})
+        self._remote = RemoteTree({}, {}, set(), Unknown(), {})
         self._parents: set[bytes] = set()
         """The local directories from which something is uploaded."""
 
@@ -122,15 +122,15 @@ class Put:
             return "the name isn't valid UTF-8; rename it"
         if len(remote_path) > PATH_BYTES_MAX:
             return f"the path would have {len(remote_path):,} bytes; {PATH_BYTES_MAX:,} are allowed"
-        if kind_there := self._remote.skipped.get(path):
-            return _NOT_DATA.format(kind_there.noun)
+        if path in self._remote.skipped:
+            return _IS_LOCK
         return None
 
     def _extra(self, refused: dict[bytes, str]) -> list[bytes]:
         """Return the remote files that don't exist locally. What is unreadable or excluded may exist."""
         unknown = {*refused, *map(counterpart_of, refused)}
         skipped = self._remote.skipped
-        self._transfer.report_skipped({path: skipped[path] for path in skipped.keys() - self._local.keys()})
+        self._transfer.report_skipped(skipped - self._local.keys())
         missing = [path for path in self._remote.files if path not in self._local]
         kept = {
             path
@@ -293,8 +293,8 @@ class Put:
                 await client.cas(name, version, content, attributes=attributes)
                 return
             now = await select_file(client.session, name)
-            if kind := now.skipped.get(name):
-                raise OSError(errno.EEXIST, _NOT_DATA.format(kind.noun))
+            if name in now.skipped:
+                raise OSError(errno.EEXIST, _IS_LOCK)
             if isinstance(content, _Source):
                 content.seek(0)
             version = None if now.names else 0  # Somebody who writes data here could outrun every further condition.

@@ -22,7 +22,6 @@ from fileserver.client.reverting import describe_files, log_expiring, log_perman
 from fileserver.client.selection.choosing import Selection, select
 from fileserver.client.selection.clashes import ClashError, existing, namesakes_in, obstacles_among, refuse_clash
 from fileserver.client.selection.exclusions import Exclusions
-from fileserver.client.selection.kinds import KINDS, LOCK
 from fileserver.client.selection.pattern_mistakes import corrected
 from fileserver.client.session import expect
 from fileserver.model.answers import Contents
@@ -191,8 +190,7 @@ async def compare(
     depends_on_date = any(
         removals.was_permanent(name, at) != removals.was_permanent(name, Chosen(version)) for name in old_versions
     )
-    skips_same_kinds = KINDS == (LOCK,)
-    suits_store = skips_same_kinds and not removals.unmarked and not depends_on_date and not clashing
+    suits_store = not removals.unmarked and not depends_on_date and not clashing
     return Plan(changed, then.unknown, sorted(expired), permanent, sorted(expiring), sorted(blocked), suits_store)
 
 

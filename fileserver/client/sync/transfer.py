@@ -2,25 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Final, NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 import attrs
 
 from fileserver.client.selection.choosing import Selection, may_read_all, select, select_file
 from fileserver.client.selection.exclusions import Exclusions
-from fileserver.client.selection.kinds import Kind, kind_of
 from fileserver.client.selection.paths import ancestors_of, as_folder, is_directory, last_of, parent_of
 from fileserver.client.sync.local import Directory, Tree
 from fileserver.client.sync.parallel import gathered
 from fileserver.client.sync.remote import Remote, RemoteFile, remote_file
 from fileserver.client.sync.report import Report
-from fileserver.model.files import File
 from fileserver.model.keeping.kept import Unknown
 from fileserver.model.names import name_of, path_of
-
-_LOCAL_FILE: Final = File(0, 0, 0, b"")
-"""A local file has neither attributes nor an expiry, so only its name can tell that it isn't data."""
 
 
 @attrs.frozen
@@ -40,7 +35,8 @@ class RemoteTree(NamedTuple):
 
     files: dict[bytes, RemoteFile]
     excluded: dict[bytes, RemoteFile]
-    skipped: dict[bytes, Kind]
+    skipped: set[bytes]
+    """The locks."""
     unknown: Unknown
     announced: dict[bytes, RemoteFile]
     """The current announcements, which are among the skipped files at first."""
@@ -99,21 +95,16 @@ class Transfer:
             path = last_of(self.roots[root]) + path[len(root.removesuffix(b"/")) :]
         return path
 
-    def report_skipped(self, skipped: Mapping[bytes, Kind]) -> None:
-        """Name the files that are left alone because they aren't data, except those that the user has excluded."""
+    def report_skipped(self, skipped: Iterable[bytes]) -> None:
+        """Name the locks that are left alone, except those that the user has excluded."""
         for path in sorted(skipped):
             if not self.is_excluded(path):
                 shown = self.remote_path(path).decode(errors="backslashreplace")
-                self.report.warn(f"skipped, because it is {skipped[path].noun}: {shown}")
+                self.report.warn(f"skipped, because it is a lock: {shown}")
 
     def local_files(self) -> Tree:
         """List the local side."""
-
-        def is_left_alone(path: bytes) -> bool:
-            kind = None if path in self.roots else kind_of(name_of(self.remote_path(path)), _LOCAL_FILE)
-            return kind is not None or self.is_excluded(path)
-
-        return self.directory.scan(self.roots, is_left_alone)
+        return self.directory.scan(self.roots, self.is_excluded)
 
     async def remote_files(self, *, skips_unknown: bool = False, takes_named_locks: bool = False) -> RemoteTree:
         """List the remote side, each root at one instant. Raises UnknownPastError."""
@@ -125,17 +116,17 @@ class Transfer:
         async def selected(root: bytes) -> Selection:
             name = name_of(self.roots[root])
             if not is_directory(root):
-                return await select_file(session, name, exclusions, at=at, any_kind=takes_named_locks)
+                return await select_file(session, name, exclusions, at=at, takes_lock=takes_named_locks)
             top = parent_of(name) if root else name
             return await select(session, name, exclusions, at=at, skips_unknown=skips_unknown, top=top)
 
-        tree = RemoteTree({}, {}, {}, Unknown(), {})
+        tree = RemoteTree({}, {}, set(), Unknown(), {})
         unknown = Unknown()
         for root, selection in (await gathered(selected, self.roots)).items():
             paths = {name: root + path_of(name)[len(self.roots[root]) :] for name in selection.names}
             tree.files.update((paths[name], remote_file(name, file)) for name, file in selection.files.items())
             tree.excluded.update((paths[name], remote_file(name, file)) for name, file in selection.excluded.items())
-            tree.skipped.update((paths[name], kind) for name, kind in selection.skipped.items())
+            tree.skipped.update(paths[name] for name in selection.skipped)
             if at is None:
                 announced = selection.announcements()
                 tree.announced.update((paths[name], remote_file(name, file)) for name, file in announced.items())

@@ -11,13 +11,13 @@ from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session, raise_if_unsupported
 from fileserver.client.errors import BadRequestError, NoSuchFileError, NotAppliedError, VersionError
 from fileserver.client.guesses.targets import lock_error
-from fileserver.client.selection.kinds import LOCK, kind_of
 from fileserver.client.updates.turns import UpdateQueues, call_function
 from fileserver.model.answers import Excerpt
 from fileserver.model.attributes.metadata_table import after_edit
 from fileserver.model.commands import Cas, CasKeepingExpiry, Command, Proposal
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import VERSION_MAX
+from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.queries import ReadRange
 
 _ATTEMPT_SECONDS_MIN: Final = 0.001
@@ -63,7 +63,7 @@ class Updater:
     ) -> int | None:
         """Return the new version, or None after a conflict."""
         old = await self._read(name, missing_ok=create)
-        if old is not None and kind_of(name, old.file) is LOCK:
+        if old is not None and is_lock(old.file):
             raise lock_error(name)
         old_content = b"" if old is None else bytes_of(old.content)
         content = encode_content(call_function(function, old_content))

@@ -7,7 +7,7 @@ Being a lock is a field of one version, `Origin.is_lock`. The store sets it for 
 and a TTL, and only a renewal preserves it. The mark itself is part of the protocol: the store removes it from every new
 version, and replies add it to locks.
 
-Commands for many files don't use this module. They get their files from :mod:`fileserver.client.selection`.
+Commands for many files get their files from :mod:`fileserver.client.selection`, which leaves out locks.
 """
 
 from __future__ import annotations
@@ -35,6 +35,11 @@ def is_lock(file: File, recorded_ttl: int | None = None) -> bool:
     if _has_lock_field(file.origin):
         return True
     return LOCK_MARK in file.attributes and _is_marked_lock(file, recorded_ttl)
+
+
+def was_lock(file: File) -> bool:
+    """Return whether a past version was a lock, if its recorded TTL isn't known."""
+    return is_lock(file, UNRECORDED)
 
 
 def _has_lock_field(origin: PackedOrigin) -> bool:

@@ -207,10 +207,10 @@ async def _report_omissions(pair: Pair, once: Pass, changing: Sequence[Name]) ->
         warn("warning: the user has no permission to read the whole prefix, so only the readable part was copied")
     if not pair.deletes and sender.read_ahead_at is not None:
         warn("warning: files changed during the copy, which isn't of one instant: raise history_bytes, or copy again")
-    for name, kind in sender.skipped.items():
-        warn(f"skipped, because it is {kind.noun}: {path_in_backup(name)}")
-    for name, kind in sender.blocked.items():
-        warn(f"{path_in_backup(name)}: not copied, because the other cluster has {kind.noun} of this name; try later")
+    for name in sorted(sender.skipped):
+        warn(f"skipped, because it is a lock: {path_in_backup(name)}")
+    for name in sorted(sender.blocked):
+        warn(f"{path_in_backup(name)}: not copied, because the other cluster has a lock of this name; try later")
     fail_if_lost(once.originals.lost, "copied")
     if changing:
         what = f"{counted(len(changing), 'file')} such as {path_in_backup(changing[0])}"

@@ -244,8 +244,8 @@ def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Opti
 
 def _name_skipped(selection: Selection) -> bool:
     """Name each lock, since any writer can mark a file as one. Return whether there are any."""
-    for name, kind in selection.skipped.items():
-        warn(f"left alone, because it belongs to {kind.noun}: {_shown(name)}")
+    for name in selection.skipped:
+        warn(f"left alone, because it belongs to a lock: {_shown(name)}")
     return bool(selection.skipped)
 
 

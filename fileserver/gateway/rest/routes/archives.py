@@ -11,7 +11,6 @@ from tempfile import SpooledTemporaryFile
 from typing import Final
 from urllib.parse import quote
 
-from fileserver.client.selection.kinds import kind_of
 from fileserver.client.session import Download
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, parameters
@@ -22,6 +21,7 @@ from fileserver.model.answers import FilePage
 from fileserver.model.attributes.metadata import mode_in, parse_mtime
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, MTIME_ATTRIBUTE, File, Name
+from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.names import path_of
 from fileserver.model.queries import Dump
 
@@ -71,7 +71,7 @@ async def _archive(
             name, file = current
             path = path_of(name)[cut_bytes:]
             content = bytes_of(file.content)
-            if kind_of(name, file):  # Only here, because a folder with nothing but locks does exist.
+            if is_lock(file):  # Only here, because a folder with nothing but locks does exist.
                 pass
             elif len(content) < file.size:
                 yield bytes(collected)

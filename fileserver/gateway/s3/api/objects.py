@@ -10,7 +10,6 @@ from itertools import islice
 from typing import Final
 
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
-from fileserver.client.selection.kinds import LOCK, kind_of
 from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, protection_formats, tags, xml
@@ -33,6 +32,7 @@ from fileserver.model.files import (
     with_flags,
     with_tags,
 )
+from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.queries import MayWrite, ReadRange
 
 _DIRECTIVE: Final = "x-amz-metadata-directive"
@@ -135,7 +135,7 @@ async def copy_object(call: S3Call) -> Response:
 
 def metadata_edit(name: Name, file: File, attributes: Attributes, *, keeps_attributes: bool) -> tuple[Command, ...]:
     """Return the commands that copy a file onto itself, keeping the deadline it has at the commit. Raises S3Error."""
-    if kind_of(name, file) is LOCK:
+    if is_lock(file):
         why = "The object is a held lock, which its holder would lose if it were copied onto itself. Skip this object."
         raise S3Error("InvalidRequest", why)
     return Check(name, file.version), CopyVersion(name, file.version, name, attributes, keeps_attributes)

@@ -8,7 +8,6 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.client.errors import BadRequestError, DeniedError, NoSuchFileError
-from fileserver.client.selection.kinds import LOCK, kind_of
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import protection_formats, xml
 from fileserver.gateway.s3.api import versions
@@ -17,6 +16,7 @@ from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import ProtectNew, SetLegalHold, SetObjectLock, SetRetention, SetRule
 from fileserver.model.errors import Reason
 from fileserver.model.keeping.kept import NO_RULE_PROTECTION, Protection, RuleProtection, RuleState, Version
+from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.queries import MayWrite
 
 _CONFIGURATION: Final = "ObjectLockConfiguration"
@@ -107,7 +107,7 @@ async def _version_to_change(call: S3Call) -> Version:
         raise S3Error("InvalidRequest", "Changing a retention or a legal hold needs signature version 4.")
     await require_may_protect(call)
     version = await versions.require_readable_version(call)
-    if kind_of(version.name, version.file) is LOCK:
+    if is_lock(version.file):
         raise S3Error("InvalidRequest", "The object is a held lock, which has no versions to protect. Skip it.")
     return version
 
