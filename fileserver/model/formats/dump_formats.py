@@ -9,13 +9,22 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.model import versions
-from fileserver.model.versions import NAMED_FIELDS_SINCE, PROTECTION_SINCE
+from fileserver.model.versions import (
+    NAMED_FIELDS_SINCE,
+    PROTECTION_IN_CLUSTER_TIME_SINCE,
+    PROTECTION_SINCE,
+    RESTORES_RECORDED_SINCE,
+)
 
 WITHOUT_ORIGINS: Final = 0
 WITH_ORIGINS: Final = 1
 """The format of releases 0.5.0 to 0.8.0. Files have their identities and the dates of their renames."""
 WITH_PROTECTION: Final = PROTECTION_SINCE
 """The first format that has locked rules, retentions and legal holds."""
+WITH_RETENTION_CLOCKS: Final = PROTECTION_IN_CLUSTER_TIME_SINCE
+"""The first format that has the end of a default retention in cluster time, besides its date."""
+WITH_OMITTED_KEYS: Final = RESTORES_RECORDED_SINCE
+"""The first format that says whose S3 keys it omits."""
 NEWEST_FORMAT: Final[int] = max(version for name, version in vars(versions).items() if name.endswith("_SINCE"))
 """An open version without any changes doesn't count, or its release would send this build fields that it can't read."""
 NEWEST_REQUEST: Final = NEWEST_FORMAT + 1

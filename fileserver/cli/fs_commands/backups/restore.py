@@ -32,9 +32,10 @@ from fileserver.cli.terminal import is_terminal
 from fileserver.client import ClientError, DeniedError
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.access.users import ADMIN, ANYONE
+from fileserver.model.formats.dump_formats import WITH_OMITTED_KEYS
 from fileserver.model.health.problems import domain_problems
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.versions import RELEASED_VERSION, RESTORES_RECORDED_SINCE, SUPPORTED_VERSION, UNRELEASED_VARIABLE
+from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION, UNRELEASED_VARIABLE
 
 
 @click.command()
@@ -203,7 +204,7 @@ def _list_remaining_tasks(restored: Backup, *, uses_tls: bool) -> None:
     set_key = "set each again with bin/fs users key NAME --from FILE, or omit --from for a new one"
     if names := [user.name.decode(errors="replace") for user in users if user.awaits_key]:
         warn(f"to do: without --with-keys, the backup lacks the S3 keys of {', '.join(names)}: {set_key}")
-    elif users and restored.dump_format < RESTORES_RECORDED_SINCE and not any(user.key for user in users):
+    elif users and restored.dump_format < WITH_OMITTED_KEYS and not any(user.key for user in users):
         warn(f"to do: the backup has no S3 keys, which only --with-keys saves: if any user had one, {set_key}")
     if uses_tls:
         warn("to do: backups don't contain the CA: if this cluster has a new one, give its ca.pem to all clients")

@@ -26,7 +26,13 @@ from fileserver.model.content.contents import extents_of
 from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Invalid, NotApplied, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
-from fileserver.model.formats.dump_formats import WITH_PROTECTION, agreed_format, has_named_fields, readable_format
+from fileserver.model.formats.dump_formats import (
+    WITH_PROTECTION,
+    WITH_RETENTION_CLOCKS,
+    agreed_format,
+    has_named_fields,
+    readable_format,
+)
 from fileserver.model.formats.settings import settings_lines
 from fileserver.model.queries import (
     Dump,
@@ -41,7 +47,7 @@ from fileserver.model.queries import (
     UserQuery,
 )
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.versions import FIRST_RELEASES, PROTECTION_IN_CLUSTER_TIME_SINCE
+from fileserver.model.versions import FIRST_RELEASES
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller
@@ -450,7 +456,7 @@ def _joined(caller: Caller, lines: Iterator[bytes]) -> Generator[None, None, byt
 def _dumped_row(clock_us: int, date_us: int, dump_format: int, row: Row) -> tuple[Name, File]:
     """Return a row as a file. An older format has only the date of a default retention, so that must be correct."""
     protection = row.protection
-    if protection.until_clock_us and dump_format < PROTECTION_IN_CLUSTER_TIME_SINCE:
+    if protection.until_clock_us and dump_format < WITH_RETENTION_CLOCKS:
         until_us = retained_until_us(protection, clock_us, date_us)
         row = row._replace(protection=protection._replace(until_us=until_us))
     return dumped_row(row, clock_us, dump_format)
