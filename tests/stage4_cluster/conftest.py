@@ -39,6 +39,8 @@ RELEASE_0_8_WITH_FIXES = "1fe8183e"
 """A later commit with the cluster version of 0.8.0. Users run it, so it counts as released too."""
 MAIN_AFTER_0_9 = "3a823a0b"
 """The commit that opened cluster version 9, but is otherwise 0.9.0. Users run it, so it counts as released too."""
+MAIN_AFTER_0_10 = "a7f9ca36"
+"""The commit that opened cluster version 10, but is otherwise 0.10.0. It counts as released for the same reason."""
 
 
 def pytest_itemcollected(item: pytest.Function) -> None:
@@ -174,6 +176,12 @@ def main_after_0_9(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def release_0_10(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with release 0.10.0, which has cluster version 9."""
     return _checkout_of(RELEASES["0.10.0"], tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
+def main_after_0_10(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with `MAIN_AFTER_0_10`. Its open cluster version differs from ours, so don't opt in."""
+    return _checkout_of(MAIN_AFTER_0_10, tmp_path_factory)
 
 
 @pytest.fixture(scope="session")

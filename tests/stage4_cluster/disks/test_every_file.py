@@ -192,14 +192,14 @@ def test_verify_and_health_report_damage_until_it_is_repaired() -> None:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("released_only")
-async def test_release_0_9_reads_the_checksummed_files(make_cluster: MakeCluster, main_after_0_9: Path) -> None:
+async def test_the_previous_release_reads_these_files(make_cluster: MakeCluster, previous_release: Path) -> None:
     servers = make_cluster(3)
     servers.prefix = AT_PREVIOUS_VERSION
     await servers.start()
     await eventually("the cluster id is recorded", trio.Path(servers.place(1) / "birth-mark").exists)
     cluster_id = (await servers.status(1))["cluster_id"]
     servers.prefix = ()
-    for checkout in (main_after_0_9, servers.checkout):
+    for checkout in (previous_release, servers.checkout):
         await servers.stop(1)
         mark = (servers.place(1) / "birth-mark").read_bytes()
         servers.checkout = checkout
