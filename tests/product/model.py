@@ -52,7 +52,7 @@ class File(NamedTuple):
 
     @property
     def is_lock(self) -> bool:
-        """In cluster version 8, a copy of a lock has the mark too, but never expires."""
+        """A lock has both the mark and a TTL."""
         return self.has_lock_mark and self.expires
 
     def __repr__(self) -> str:

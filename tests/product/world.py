@@ -17,7 +17,6 @@ from typing import Any, NamedTuple
 from unittest.mock import patch
 
 from fileserver.client import Client, ClientError
-from fileserver.model.versions import LOCK_FIELD_SINCE
 from tests.product import audit, clusters
 from tests.product.clusters import PATIENCE_SECONDS, DeployedCluster, Login, eventually
 from tests.product.limits import PROGRAM, small_limits
@@ -226,11 +225,6 @@ class World(ExitStack):
         return self.here.model
 
     @property
-    def cluster_version(self) -> int:
-        """The present cluster's version. With ``QUINTET_UNRELEASED=0``, that is the last released one."""
-        return self.admin(self.here).status()["cluster_version"]
-
-    @property
     def visible(self) -> Tree:
         return self.model.seen_by(self.user)
 
@@ -426,33 +420,15 @@ class World(ExitStack):
 
     def derived(self, file: File) -> File:
         """Return what any change but a renewal inherits from a file: everything except being a lock."""
-        if file.has_lock_mark and self.cluster_version >= LOCK_FIELD_SINCE:
-            return file._replace(has_lock_mark=False)
-        return file
+        return file._replace(has_lock_mark=False)
 
     def touched(self, file: File, seconds: int) -> File:
         """Return a file after a touch, which renews a lock or turns it into data."""
         return file._replace(expires=True) if seconds else self.derived(file)._replace(expires=False)
 
-    def edited(self, name: str, old: File, content: bytes) -> File:
-        """Return a file after an edit. In cluster version 8, a lock stays one unless a rule keeps versions."""
-        if old.is_lock and self._rule_skipping_locks(name) is not None:
-            old = old._replace(has_lock_mark=False)
+    def edited(self, old: File, content: bytes) -> File:
+        """Return a file after an edit."""
         return self.derived(old)._replace(content=content)
-
-    def moved(self, name: str, file: File, target: str) -> File:
-        """Return a file after a rename. In cluster version 8, a lock stays one unless it comes under another rule."""
-        if file.is_lock and self._rule_skipping_locks(target) not in (None, self._rule_skipping_locks(name)):
-            return file._replace(has_lock_mark=False)
-        return self.derived(file)
-
-    def _rule_skipping_locks(self, name: str) -> bytes | None:
-        """Return the prefix of the rule that keeps a file's versions unless they are locks."""
-        admin = self.admin(self.here)
-        path = (self.top + name).encode()
-        rules = [rule for rule in admin.rules(self.top) if rule.state != "ended" and path.startswith(rule.prefix)]
-        longest = max(rules, key=lambda rule: len(rule.prefix), default=None)
-        return longest.prefix if longest and longest.state == "keeping" else None
 
     def expect(self, result: Result, intent: Intent) -> None:
         """Check what a command has done to the present cluster, and bring the model up to date."""

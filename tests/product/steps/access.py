@@ -6,7 +6,6 @@ import ssl
 from urllib.error import HTTPError
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
-from fileserver.model.versions import DOMAINS_SINCE
 from tests.product import audit
 from tests.product.clusters import PATIENCE_SECONDS, eventually
 from tests.product.model import FOLDERS, NAMES, Intent, require
@@ -168,7 +167,6 @@ def share(world, name):
 @step("domain", weight=0.5, action=("renew", "remove"))
 def change_domain(world, action):
     """The certificate stays afterwards, so that later restarts, joins, backups and checks of the digests meet it."""
-    assume(world.cluster_version >= DOMAINS_SINCE)
     ca = PublicCa(world.directory / "public-ca")
     world.lines.append(f"# public-ca has a certificate for {NAME}; see tests/support/public_clients.py")
     words = (NAME, *ca.files("public"))

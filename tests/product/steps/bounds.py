@@ -6,7 +6,6 @@ their own, which no other step or rule touches.
 
 from contextlib import contextmanager
 
-from fileserver.model.versions import REVERTS_CHARGED_ONCE_SINCE
 from tests.product.clusters import eventually
 from tests.product.model import require
 from tests.product.steps import step
@@ -76,7 +75,6 @@ def limit_versions(world, limit):
 def recover_within_quota(world, damage):
     """Content that a revert brings back counts once."""
     admin = world.admin(world.here)
-    assume(admin.status()["cluster_version"] >= REVERTS_CHARGED_ONCE_SINCE)
     with separate_folder(world) as folder:
         path = f"{folder}file"
 

@@ -8,7 +8,6 @@ import time
 from typing import NamedTuple
 from unittest.mock import patch
 
-from fileserver.model.versions import PROTECTION_IN_CLUSTER_TIME_SINCE
 from tests.product.clusters import await_servers, eventually
 from tests.product.limits import shift_clocks
 from tests.product.model import DAY_SECONDS, require
@@ -91,7 +90,7 @@ def restart_with_clock_ahead(world):
 def outlast_protection(world, how):
     """A locked rule and a default retention last their day of cluster time, and then end."""
     assume(world.here is world.other and not world.model.protection.is_used)
-    mistake = _MISTAKES[how if world.cluster_version >= PROTECTION_IN_CLUSTER_TIME_SINCE else "right"]
+    mistake = _MISTAKES[how]
     _restart_with_own_clocks(world)
     _set_wall_clock(world, mistake.before)
     if mistake.is_believed:

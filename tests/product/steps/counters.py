@@ -35,7 +35,7 @@ def increment(world, way, name, by, seconds):
         world.expect(result, Intent(obstacle=f"{name} is no counter, or would overflow"))
         return
     total = b"%d" % (int(old.content) + by)
-    world.expect(result, Intent({name: world.edited(name, old, total)}, needs_folder=False))
+    world.expect(result, Intent({name: world.edited(old, total)}, needs_folder=False))
     if result.status == 0 and way != "transaction":
         require(result.output.strip() == total, f"the result is {result.output}, not {total}")
 
@@ -56,7 +56,7 @@ def count_through_memcached(world, name, command):
         world.expect(result, Intent(obstacle=f"{name} doesn't exist"))
         return
     total = b"%d" % max(int(old.content) + by, 0)
-    world.expect(result, Intent({name: world.edited(name, old, total)}, needs_folder=False))
+    world.expect(result, Intent({name: world.edited(old, total)}, needs_folder=False))
     require(result.status or result.output == total, f"the result is {result.output}, not {total}")
 
 

@@ -40,7 +40,7 @@ def write(world, way, name, size):
 
     def new(old):
         if way == "mount":
-            return world.edited(name, old, data.content)
+            return world.edited(old, data.content)
         return File(data.content, is_private=old.is_private and way in {"http", "s3"})
 
     _change(world, way, "write", name, new=new, needs_file=False, data=data)
@@ -68,7 +68,7 @@ def _check_lives_for_a_day(world, name):
 @step(weight=0.3, way=ways_to("prepend"), name=NAMES)
 def prepend(world, way, name):
     data = world.data(9)
-    new = lambda old: world.edited(name, old, data.content + old.content)  # noqa: E731
+    new = lambda old: world.edited(old, data.content + old.content)  # noqa: E731
     _change(world, way, "prepend", name, new=new, data=data)
 
 
@@ -77,7 +77,7 @@ def append(world, way, name, size):
     present_bytes = len(world.model.tree.files.get(name, EMPTY).content)
     assume(way != "mount" or not present_bytes < MAX_FILE_BYTES < present_bytes + size)  # A part may fit.
     data = world.data(size)
-    new = lambda old: world.edited(name, old, old.content + data.content)  # noqa: E731
+    new = lambda old: world.edited(old, old.content + data.content)  # noqa: E731
     _change(world, way, "append", name, new=new, needs_file=way == "memcached", data=data)
 
 
@@ -85,7 +85,7 @@ def append(world, way, name, size):
 def append_twice_with_one_key(world, name, size):
     data = world.data(size)
     key = f"{world.top}{world.number()}"
-    new = lambda old: world.edited(name, old, old.content + data.content)  # noqa: E731
+    new = lambda old: world.edited(old, old.content + data.content)  # noqa: E731
     _change(world, "http", "append_with_key", name, key, new=new, needs_file=False, data=data)
     if not world.last.status:
         world.expect(world.via("http", "append_with_key", world.top + name, key, data=data), Intent({}))
@@ -98,14 +98,14 @@ def patch(world, way, name, offset, size):
 
     def new(old):
         content = old.content.ljust(offset, b"\0")
-        return world.edited(name, old, content[:offset] + data.content + content[offset + size :])
+        return world.edited(old, content[:offset] + data.content + content[offset + size :])
 
     _change(world, way, "patch", name, offset, new=new, data=data)
 
 
 @step(weight=0.5, way=ways_to("truncate"), name=NAMES, size=SIZES)
 def truncate(world, way, name, size):
-    new = lambda old: world.edited(name, old, old.content[:size].ljust(size, b"\0"))  # noqa: E731
+    new = lambda old: world.edited(old, old.content[:size].ljust(size, b"\0"))  # noqa: E731
     _change(world, way, "truncate", name, size, new=new)
 
 
@@ -156,7 +156,7 @@ def _transfer(world, way, method, name, target):
     if file is None:
         world.expect(result, Intent(obstacle=f"{name} doesn't exist or can't be read"))
     elif method == "rename":
-        world.expect(result, Intent({name: None, target: world.moved(name, file, target)}))
+        world.expect(result, Intent({name: None, target: world.derived(file)}))
     else:
         world.expect(result, Intent({target: world.derived(file)._replace(expires=False)}))
 

@@ -48,7 +48,7 @@ def move_or_copy(world, command, source, target):
     for name, file in sources.items():
         new_name = new_prefix + name.removeprefix(source)
         copy = world.derived(file)._replace(expires=False)
-        targets[new_name] = world.moved(name, file, new_name) if command == "mv" else copy
+        targets[new_name] = world.derived(file) if command == "mv" else copy
     result = world.fs(command, *["-r"] * (is_folder and command == "cp"), world.top + source, world.top + target)
     if (is_folder and new_prefix.startswith(source)) or sources.keys() & targets:
         world.expect(result, Intent(obstacle="the target overlaps the source"))

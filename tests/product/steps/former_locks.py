@@ -3,7 +3,6 @@
 The step relies on neither the model's nor the servers' idea of a lock. It only looks for the content afterwards.
 """
 
-from fileserver.model.versions import LOCK_FIELD_SINCE
 from tests.product.model import DAY_SECONDS, NAMES, require
 from tests.product.protection import stored_versions
 from tests.product.steps import step
@@ -92,7 +91,7 @@ def _check_kept(world, results, when):
 @step("keep", how=_CHANGES, rule=_RULES)
 def derive_data_from_locks(world, how, rule):
     model = world.model
-    assume(world.cluster_version >= LOCK_FIELD_SINCE and world.user == "admin" and not world.unchecked)
+    assume(world.user == "admin" and not world.unchecked)
     rules = world.admin(world.here).rules(world.top)
     assume(not model.may_refuse_content and all(each.state == "ended" for each in rules))
     earlier = _derive(world, how)

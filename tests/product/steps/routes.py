@@ -38,7 +38,7 @@ def rename_all(world, way, folder, target):
     changes = dict.fromkeys(files)
     for name, file in files.items():
         new_name = target + name.removeprefix(folder)
-        changes[new_name] = world.moved(name, file, new_name)
+        changes[new_name] = world.derived(file)
     world.expect(world.via(way, "rename_all", world.top + folder, world.top + target), Intent(changes))
 
 
