@@ -12,5 +12,5 @@ Read in this order:
   implements them
 * :mod:`statemachine.state`: what a server has in every role, such as its log
 
-:mod:`statemachine.invariants` checks a whole cluster after every step, in tests and simulation.
+The lab's ``InvariantChecker`` checks a whole cluster after every step, in tests and simulation.
 """

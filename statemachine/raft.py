@@ -13,9 +13,8 @@ The parts::
       Candidacy       pre-vote and vote
       Leadership      commits, reads, transfer; with Replication, which knows the progress of each follower
 
-These hold after every step, and :class:`statemachine.invariants.InvariantChecker` checks them in tests and
-simulation: terms and the commit index never decrease; a vote is never changed within a term; a committed entry is
-never overwritten.
+These hold after every step, and the lab's ``InvariantChecker`` checks them in tests and simulation: terms and the
+commit index never decrease; a vote is never changed within a term; a committed entry is never overwritten.
 """
 
 from __future__ import annotations

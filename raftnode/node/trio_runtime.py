@@ -77,7 +77,7 @@ async def run_node(
 ) -> None:
     """Run a node's transport and disk tasks until cancelled; started when the transport listens.
 
-    The turns are taken by an :class:`~raftnode.eventloop.loop.EventLoop` or :class:`~raftnode.node.turns.Turns`.
+    The turns are taken by an :class:`~raftnode.eventloop.loop.EventLoop`, or by the lab's ``Turns``.
 
     Raises:
         DiskFailed: the disk failed in a way that leaves no safe way on.

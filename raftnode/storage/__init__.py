@@ -12,7 +12,6 @@
 * ``read_back`` checks the files of a running server.
 * ``log_format``, ``snapshot_format`` and ``checksums`` define the files. They are pure: bytes in, values out.
 * ``filesystem`` makes every system call, so that tests can replace the disk. ``direct_io`` speeds up its appends.
-* ``simulated_disk`` is that replacement, for tests and the simulator. Servers never import it.
 * ``errors`` lists what can go wrong.
 
 Nothing here knows about Raft's rules, the network or the event loop; all calls block.

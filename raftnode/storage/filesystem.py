@@ -1,8 +1,8 @@
 """All system calls of storage, behind one protocol.
 
 Storage never calls ``os`` itself, but gets a :class:`FileSystem`. :class:`OsFileSystem` is the real one.
-:class:`raftnode.storage.simulated_disk.SimulatedDisk` keeps files in memory, fails on demand, and loses what wasn't
-flushed. So every test of storage can run on either, and a simulator can cut the power between any two calls.
+The lab's ``SimulatedDisk`` keeps files in memory, fails on demand, and loses what wasn't flushed. So every test of
+storage can run on either, and a simulator can cut the power between any two calls.
 
 All calls block, and may be made from worker threads. Errors are plain :class:`OSError`; :mod:`raftnode.storage.errors`
 says what they mean for the data.

@@ -132,7 +132,7 @@ FOLDERS = {
         "sockets",
         "transport",
     ),
-    "statemachine": ("interface", "state", "roles", "raft", "invariants"),
+    "statemachine": ("interface", "state", "roles", "raft"),
     "statemachine.roles": ("role", "following", "candidacy", "leader"),
 }
 """Folders and modules of a package, lowest first. Each may import those before it."""

@@ -2,7 +2,7 @@
 
 The network delays, loses, repeats and reorders messages as :class:`Weather` says. Links can be cut in either
 direction. Servers crash and lose what wasn't saved. After every step
-:class:`~statemachine.invariants.InvariantChecker` checks Raft, and the harness checks what the application sees: all
+``InvariantChecker`` checks Raft, and the harness checks what the application sees: all
 servers apply the same entries in the same order, and a confirmed read includes everything that was committed anywhere
 when it began.
 """
@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable
 
 import attrs
 
+from fileserver.lab.simulation.checks.raft_invariants import InvariantChecker
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.events import (
     ChangeMembers,
@@ -32,7 +33,6 @@ from statemachine.interface.events import (
 from statemachine.interface.messages import Message, ServerId
 from statemachine.interface.options import Options
 from statemachine.interface.ready import Outgoing, Ready
-from statemachine.invariants import InvariantChecker
 from tests.stage2_statemachine.simulated import Disk, Server
 
 MS = 1_000

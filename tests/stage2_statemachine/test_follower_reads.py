@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import pytest
 
+from fileserver.lab.simulation.checks.raft_invariants import InvariantChecker
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.events import HardState, ReadBarrier, Receive, Stretch
 from statemachine.interface.messages import ReadIndex, ReadIndexResult, TimeoutNow
 from statemachine.interface.ready import Ready
-from statemachine.invariants import InvariantChecker
 from statemachine.raft import Raft
 from statemachine.roles.following import Following
 from statemachine.roles.leader import leadership

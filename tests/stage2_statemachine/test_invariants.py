@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 import pytest
 
+from fileserver.lab.simulation.checks.raft_invariants import InvariantChecker, InvariantViolation
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.events import SnapshotInstalled, SnapshotTaken, Timeout
 from statemachine.interface.messages import AppendEntries, InstallSnapshot, Message, RequestVoteResult
-from statemachine.invariants import InvariantChecker, InvariantViolation
 from statemachine.raft import Raft
 from statemachine.state.disk import SnapshotMeta
 from tests.stage2_statemachine import states

@@ -23,6 +23,7 @@ from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.network import LinkQuality
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
 from fileserver.lab.simulation.cluster.server import SimulatedServer
+from fileserver.lab.simulation.cluster.simulated_disk import Survival
 from fileserver.lab.simulation.cluster.tcp import Channel
 from fileserver.lab.simulation.options import Load, RunOptions
 from fileserver.lab.simulation.simulation import Simulation
@@ -32,7 +33,6 @@ from raftnode.eventloop import loop as event_loop
 from raftnode.eventloop.polling import make_poller
 from raftnode.network.codec import decode
 from raftnode.network.proposals import Proposals
-from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.options import Options
 
 SERVERS = 5

@@ -22,13 +22,13 @@ from fileserver.lab.replies import Reply, ReplyBuffer
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.network import LinkQuality
 from fileserver.lab.simulation.cluster.server import AS_OPERATOR, SimulatedServer
+from fileserver.lab.simulation.cluster.simulated_disk import Survival
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.options import Load, RunOptions
 from fileserver.model.access.users import OPERATOR
 from fileserver.model.errors import Reason
 from fileserver.model.health.problems import problems_of
 from fileserver.model.health.status import ServerStatus
-from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.options import Options
 
 SECOND_US: Final = 1_000_000

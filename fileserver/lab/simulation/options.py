@@ -15,11 +15,11 @@ import attrs
 
 from fileserver.lab.simulation.checks.names import APART, SHARED, Names
 from fileserver.lab.simulation.cluster.network import LinkQuality
+from fileserver.lab.simulation.cluster.simulated_disk import Survival
 from fileserver.model.content.blobs import BLOB_BYTES_MAX, BLOCK_BYTES
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.store.tables.history.history import CHANGES_MIN, HISTORY_BYTES_DEFAULT
-from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.options import Options
 
 CHUNK_BYTES_MIN_FOR_LARGE_SNAPSHOTS = 10_000

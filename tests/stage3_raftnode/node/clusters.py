@@ -17,6 +17,8 @@ import attrs
 import trio
 from trio._core import _run
 
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk
+from fileserver.lab.simulation.cluster.turns import Turns
 from raftnode.disk_tasks.snapshot_keeper import load_limit
 from raftnode.network.handshake import Hello
 from raftnode.network.inbox import Inbox
@@ -25,11 +27,9 @@ from raftnode.network.transport import Transport
 from raftnode.node.node import Node
 from raftnode.node.options import NodeOptions
 from raftnode.node.trio_runtime import TrioRuntime, monotonic_us, run_node
-from raftnode.node.turns import Turns
 from raftnode.sessions.submissions import Lane, Submission
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.log_format import StorageIdentity
-from raftnode.storage.simulated_disk import SimulatedCrash, SimulatedDisk
 from raftnode.storage.storage import Storage
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.options import Options

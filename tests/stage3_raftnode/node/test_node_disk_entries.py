@@ -7,10 +7,10 @@ import errno
 import pytest
 from trio.testing import MockClock
 
+from fileserver.lab.simulation.cluster.simulated_disk import Call
 from raftnode.disk_tasks.snapshot_keeper import MEMORY_FRACTION
 from raftnode.storage import log_index
 from raftnode.storage.errors import DiskFailed, LogCorrupt
-from raftnode.storage.simulated_disk import Call
 from statemachine.interface.options import Options
 from tests.stage3_raftnode.node.clusters import NodeCluster, Server, numbered, open_cluster
 from tests.stage3_raftnode.node.harms import HARMS, damage

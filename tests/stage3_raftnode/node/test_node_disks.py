@@ -10,11 +10,11 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
 from raftnode.buffers import Chunk
 from raftnode.node.trio_runtime import monotonic_us
 from raftnode.runtime import Stopwatch
 from raftnode.storage.errors import DiskFailed
-from raftnode.storage.simulated_disk import Call, SimulatedDisk
 from tests.stage3_raftnode.node.clusters import NodeCluster, Server, T, numbered, open_cluster
 from tests.stage3_raftnode.storage.storage_tools import small_segments
 from tests.support.effort import first

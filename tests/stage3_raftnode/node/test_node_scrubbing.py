@@ -12,10 +12,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from fileserver.lab.simulation.cluster.simulated_disk import Call
 from raftnode.disk_tasks import scrubber
 from raftnode.storage import read_back
 from raftnode.storage.errors import Corrupt
-from raftnode.storage.simulated_disk import Call
 from tests.stage3_raftnode.node.clusters import NodeCluster, Server, numbered, open_cluster
 from tests.stage3_raftnode.node.harms import HARMS, damage
 from tests.stage3_raftnode.storage.storage_tools import small_segments

@@ -10,10 +10,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from fileserver.lab.simulation.cluster.simulated_disk import Call
 from raftnode.disk_tasks import snapshot_keeper
 from raftnode.disk_tasks.snapshot_keeper import LOG_GROWTH_MAX, NO_ROOM_PAUSE_US
 from raftnode.sessions.replica import Replica
-from raftnode.storage.simulated_disk import Call
 from statemachine.interface.options import Options
 from tests.stage3_raftnode.node.clusters import NodeCluster, Server, T, numbered, open_cluster
 from tests.stage3_raftnode.node.machines import ListMachine

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
 from raftnode.disk_tasks.reserve_sizer import ReserveSizer, StateTotals
 from raftnode.storage.shortage import Shortage
-from raftnode.storage.simulated_disk import SimulatedDisk
 from tests.stage3_raftnode.storage.storage_tools import opened
 
 KIB = 1 << 10

@@ -11,12 +11,12 @@ from typing import TypeAlias
 import attrs
 import pytest
 
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
 from raftnode.storage import reserve, segments
 from raftnode.storage.errors import DiskFull
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.recovery import Recovered
-from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.snapshots import SnapshotMeta
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState, Stretch

@@ -7,11 +7,11 @@ from random import Random
 
 import pytest
 
+from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk, Survival
 from raftnode.storage.bad_blocks import PAGE_BYTES
 from raftnode.storage.errors import LogCorrupt
 from raftnode.storage.findings import examine
 from raftnode.storage.log_end import LOG_END_NAME
-from raftnode.storage.simulated_disk import Call, SimulatedDisk, Survival
 from statemachine.interface.events import EntryId
 from tests.stage3_raftnode.storage.storage_tools import (
     DIRECTORY,

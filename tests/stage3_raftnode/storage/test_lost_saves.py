@@ -8,11 +8,11 @@ from random import Random
 
 import pytest
 
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk
 from raftnode.storage.errors import Corrupt, LogCorrupt
 from raftnode.storage.findings import examine
 from raftnode.storage.log_end import LOG_END_NAME
 from raftnode.storage.log_format import HEADER_BYTES
-from raftnode.storage.simulated_disk import SimulatedCrash, SimulatedDisk
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import (
     DIRECTORY,

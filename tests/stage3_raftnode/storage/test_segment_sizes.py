@@ -2,8 +2,8 @@
 
 import pytest
 
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
 from raftnode.storage.segments import SIZE_BYTES_MIN
-from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import (

@@ -8,8 +8,8 @@ from random import Random
 
 import pytest
 
+from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedCrash, SimulatedDisk, Survival
 from raftnode.storage.filesystem import BUFFERS_MAX, OpenMode
-from raftnode.storage.simulated_disk import Call, SimulatedCrash, SimulatedDisk, Survival
 
 DIRECTORY = Path("/d")
 FILE = DIRECTORY / "file"

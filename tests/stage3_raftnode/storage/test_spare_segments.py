@@ -7,11 +7,11 @@ from random import Random
 
 import pytest
 
+from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk, Survival
 from raftnode.storage.errors import DiskFailed, LogCorrupt
 from raftnode.storage.log_end import LOG_END_NAME
 from raftnode.storage.log_format import FRAME_HEAD_BYTES, HEADER_BYTES, decode_header
 from raftnode.storage.segments import SPARES_MAX, SpareSegments
-from raftnode.storage.simulated_disk import Call, SimulatedDisk, Survival
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import (

@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedCrash, SimulatedDisk, Survival
 from raftnode.storage.errors import DirectoryInUse, WrongDirectory
 from raftnode.storage.filesystem import OpenMode, OsFileSystem
 from raftnode.storage.log_format import StorageIdentity
-from raftnode.storage.simulated_disk import Call, SimulatedCrash, SimulatedDisk, Survival
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState, Stretch
 from tests.stage3_raftnode.storage.storage_tools import (

@@ -13,6 +13,7 @@ from pathlib import Path
 import attrs
 import pytest
 
+from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
 from raftnode.storage.errors import DiskFailed, LogCorrupt, SnapshotCorrupt, WrongDirectory
 from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.log_end import LOG_END_NAME
@@ -28,7 +29,6 @@ from raftnode.storage.log_format import (
 )
 from raftnode.storage.log_recovery import find_log
 from raftnode.storage.recovery import Recovered
-from raftnode.storage.simulated_disk import Call, SimulatedDisk
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import (
     DIRECTORY,

@@ -9,12 +9,12 @@ from random import Random
 
 import pytest
 
+from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk, Survival
 from raftnode.storage import reserve
 from raftnode.storage.errors import DiskFailed, DiskFull, DiskHealth
 from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.shortage import Shortage
-from raftnode.storage.simulated_disk import Call, SimulatedDisk, Survival
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import (

@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
 from raftnode.storage import log_index, log_recovery
 from raftnode.storage.errors import DiskFailed, EntriesGone, LogCorrupt
 from raftnode.storage.filesystem import OpenMode, OsFileSystem
-from raftnode.storage.simulated_disk import Call, SimulatedDisk
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState, Stretch
 from tests.stage3_raftnode.storage.storage_tools import (

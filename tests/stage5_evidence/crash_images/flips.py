@@ -26,10 +26,10 @@ from random import Random
 
 import attrs
 
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
 from raftnode.storage.errors import LogCorrupt, SnapshotCorrupt
 from raftnode.storage.log_end import LOG_END_NAME
 from raftnode.storage.log_recovery import find_log
-from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.snapshots import snapshot_path
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState

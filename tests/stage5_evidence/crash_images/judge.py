@@ -17,9 +17,9 @@ from random import Random
 
 import attrs
 
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk, Survival
 from raftnode.storage.errors import StorageError
 from raftnode.storage.recovery import Recovered
-from raftnode.storage.simulated_disk import SimulatedDisk, Survival
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import DIRECTORY, State, open_storage, state_of, stretch

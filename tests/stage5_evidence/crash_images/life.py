@@ -9,9 +9,9 @@ from random import Random
 
 import pytest
 
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from raftnode.storage import segments, snapshots
 from raftnode.storage.errors import DiskFull
-from raftnode.storage.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from tests.stage3_raftnode.storage.storage_tools import Change, Workload, small_segments
 from tests.stage5_evidence.crash_images.recorder import Promise, Recorder
 

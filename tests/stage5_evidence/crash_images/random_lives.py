@@ -6,8 +6,8 @@ import contextlib
 from collections.abc import Callable
 from random import Random
 
+from fileserver.lab.simulation.cluster.simulated_disk import Survival
 from raftnode.storage.errors import DiskFull
-from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import stretch
 from tests.stage5_evidence.crash_images.life import SEGMENT_BYTES, Life

@@ -1,7 +1,7 @@
 """Records every change that storage makes to its disk, and what it had promised at that moment.
 
 :class:`Recorder` is a file system that passes every call on to a
-:class:`~raftnode.storage.simulated_disk.SimulatedDisk`. It records those that change something, in order, each as an
+``SimulatedDisk``. It records those that change something, in order, each as an
 :class:`Operation` with the :class:`Promise` that applied during it. :meth:`Recorder.returned` records that a step of
 storage has returned, because a crash must not undo it from then on. A power cut or a kill is an operation like any
 other.
@@ -23,9 +23,9 @@ from typing import TypeAlias
 
 import attrs
 
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from raftnode.buffers import Chunk
 from raftnode.storage.filesystem import OpenMode, write_all
-from raftnode.storage.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from tests.stage3_raftnode.storage.storage_tools import DIRECTORY, State
 
 Image: TypeAlias = dict[str, bytes]

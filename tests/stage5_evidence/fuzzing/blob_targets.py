@@ -10,6 +10,7 @@ from crc32c import crc32c
 
 from fileserver.host import blob_format
 from fileserver.host.blob_format import BlobDamaged, encode_footer
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
 from fileserver.model.content.blobs import BlobId
 from fileserver.server.blobs import directory, messages
 from fileserver.server.blobs.directory import BlobDirectory
@@ -17,7 +18,6 @@ from fileserver.server.blobs.messages import BlobAhead, BlobList, BlobMessage, K
 from raftnode.attachments import ApplicationMessage
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.filesystem import OpenMode, write_all
-from raftnode.storage.simulated_disk import SimulatedDisk
 from tests.stage5_evidence.fuzzing.target import Target
 
 CONTENT: Final = b"the bytes of a blob"

@@ -10,6 +10,7 @@ from struct import Struct
 from typing import Final
 from zlib import crc32
 
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
 from fileserver.model.access.users import Author
 from fileserver.model.commands import SealStaging, SetRule, SetUser, StageBlob, Write
 from fileserver.server.backend.machine import PREVIOUS, SUPPORTED, StoreMachine
@@ -62,7 +63,6 @@ from raftnode.storage.log_format import (
     is_valid,
 )
 from raftnode.storage.recovery import Recovered
-from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.snapshot_format import CHUNK_HEAD, FOOTER_BYTES, FOOTER_MARK, Footer
 from raftnode.storage.snapshots import FoundSnapshots, SnapshotStore
 from raftnode.storage.storage import Storage

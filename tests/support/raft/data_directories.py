@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from random import Random
 
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk, Survival
 from raftnode.storage.errors import SnapshotCorrupt
 from raftnode.storage.filesystem import OpenMode, write_all
 from raftnode.storage.recovery import Recovered
-from raftnode.storage.simulated_disk import SimulatedDisk, Survival
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import EntryId, HardState
 from tests.stage3_raftnode.storage.storage_tools import DIRECTORY, IDENTITY, flat, open_storage, stretch, take_snapshot

@@ -1,6 +1,6 @@
 """Checks that servers act only on votes that were given and on entries that were saved.
 
-:mod:`statemachine.invariants` compares what servers believe. This module compares it with what they sent and saved:
+``raft_invariants`` compares what servers believe. This module compares it with what they sent and saved:
 
 * A majority voted for every leader in its term. Votes are counted as they are sent.
 * A leader commits only up to an entry of its own term (thesis 3.6.2), and only what a majority has saved.
@@ -13,9 +13,9 @@ from __future__ import annotations
 
 from collections import defaultdict
 
+from fileserver.lab.simulation.checks.raft_invariants import InvariantViolation
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.messages import Message, RequestVote, RequestVoteResult
-from statemachine.invariants import InvariantViolation
 from statemachine.raft import Raft
 
 

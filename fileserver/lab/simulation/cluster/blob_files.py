@@ -13,6 +13,7 @@ from fileserver.host.blob_format import encode_footer, file_name, footer_bytes, 
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
+from fileserver.lab.simulation.cluster.simulated_disk import Call
 from fileserver.lab.simulation.environment import Cluster, Environment
 from fileserver.lab.simulation.options import RunOptions
 from fileserver.model.content.blob_checksums import checksum_of
@@ -28,7 +29,6 @@ from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.sessions.entries import HEADER_BYTES, needs_attachments
 from raftnode.storage.errors import DiskHealth
-from raftnode.storage.simulated_disk import Call
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import Stretch
 

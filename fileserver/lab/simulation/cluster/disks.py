@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
 from raftnode.buffers import Chunk
-from raftnode.storage.simulated_disk import SimulatedDisk
 
 
 class TimedDisk(SimulatedDisk):

@@ -17,12 +17,12 @@ from fileserver.lab.simulation.cluster.file_damage import damage_any_file
 from fileserver.lab.simulation.cluster.lost_majority import DIAL_US, keep_dialling, recover, servers_left, sound_servers
 from fileserver.lab.simulation.cluster.moves import Moves
 from fileserver.lab.simulation.cluster.server import SimulatedServer
+from fileserver.lab.simulation.cluster.simulated_disk import Call
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.options import FaultKind, RunOptions
 from fileserver.lab.torture.network.shapes import Links, Shape, stages
 from fileserver.model.content.blobs import BlobId
 from fileserver.server.backend.members import configuration_of
-from raftnode.storage.simulated_disk import Call
 
 SECOND_US = 1_000_000
 LONGEST_OUTAGE_US = 8 * SECOND_US

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from random import Random
 
-from raftnode.storage.simulated_disk import SimulatedDisk
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
 
 NEWEST_SEGMENT_SHARE = 0.4
 """How often the newest segment is chosen on purpose: nothing in the log shows that its end is lost."""

@@ -17,9 +17,9 @@ from fileserver.lab.simulation.checks.locks import LockChecker
 from fileserver.lab.simulation.checks.lost_majority import continue_from
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.server import SimulatedServer
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash
 from fileserver.lab.simulation.environment import Abandoned, Cluster, Environment
 from fileserver.server.directory.new_cluster import NewCluster
-from raftnode.storage.simulated_disk import SimulatedCrash
 
 CALLS = 60
 """About how many calls to the disk a recovery makes."""

@@ -11,10 +11,10 @@ import contextlib
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from typing import Any, Protocol, TypeVar
 
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash
 from fileserver.lab.simulation.cluster.simulated_time import Action, SkewedClock
 from raftnode.runtime import RunBlocking, Signal, Stopwatch
 from raftnode.storage.errors import StorageError
-from raftnode.storage.simulated_disk import SimulatedCrash
 
 T = TypeVar("T")
 

@@ -25,8 +25,10 @@ from fileserver.lab.simulation.cluster.blob_files import BlobFiles, WatchedBlobs
 from fileserver.lab.simulation.cluster.damaged_view import DamagedView
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash
 from fileserver.lab.simulation.cluster.simulated_time import Action
 from fileserver.lab.simulation.cluster.tcp import Channel
+from fileserver.lab.simulation.cluster.turns import Turns
 from fileserver.lab.simulation.cluster.wall_clocks import WallClocks
 from fileserver.lab.simulation.environment import Cluster, Environment, config_of
 from fileserver.lab.simulation.options import FaultKind, RunOptions
@@ -64,14 +66,12 @@ from raftnode.network import codec, handshake
 from raftnode.network.inbox import Inbox
 from raftnode.node.node import APPLY_SLICE_US, Node
 from raftnode.node.options import NodeOptions
-from raftnode.node.turns import Turns
 from raftnode.sessions.replica import Machine
 from raftnode.sessions.submissions import Lane, Submission
 from raftnode.storage.errors import Corrupt, DiskFailed, DiskFull, LogCorrupt, SnapshotCorrupt, StorageError
 from raftnode.storage.findings import Repair
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.recovery import Recovered
-from raftnode.storage.simulated_disk import SimulatedCrash
 from raftnode.storage.storage import Storage
 from raftnode.versions import FIRST_VERSION, ClusterVersion
 from statemachine.interface.events import Stretch

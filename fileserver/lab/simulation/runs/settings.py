@@ -20,10 +20,10 @@ from typing import Any, Final, Protocol, TypeAlias
 
 import attrs
 
+from fileserver.lab.simulation.cluster.simulated_disk import Survival
 from fileserver.lab.simulation.options import MOUNT_WEIGHTS, WEIGHTS, BadLink, FaultKind, Load, RunOptions
 from fileserver.lab.sites import Sites
 from fileserver.model.content.blobs import BLOB_BYTES_MAX
-from raftnode.storage.simulated_disk import Survival
 
 Value: TypeAlias = int | float | bool | tuple[int, ...] | tuple[enum.Enum, ...] | None
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from fileserver.lab.simulation.checks.durability import DurabilityChecker
+from fileserver.lab.simulation.checks.raft_invariants import InvariantViolation
 from statemachine.interface.messages import RequestVoteResult
-from statemachine.invariants import InvariantViolation
 from statemachine.raft import Raft
 from statemachine.state.disk import SnapshotMeta
 from tests.stage2_statemachine import states

@@ -9,6 +9,7 @@ from pathlib import Path
 import attrs
 import pytest
 
+from fileserver.lab.simulation.checks.raft_invariants import InvariantViolation
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.runs import settings
@@ -16,7 +17,6 @@ from fileserver.lab.simulation.runs.campaign import Totals, campaign, compared, 
 from fileserver.lab.simulation.runs.run import Failure, Outcome, TooLong, Trial, run
 from fileserver.lab.simulation.runs.settings import BadSetting
 from fileserver.lab.simulation.trace import Trace
-from statemachine.invariants import InvariantViolation
 
 SECOND_US = 1_000_000
 ROOT = Path(__file__).resolve().parents[4]

@@ -6,8 +6,8 @@ import attrs
 import pytest
 
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash
 from fileserver.lab.simulation.cluster.simulated_time import Action, Loop, SkewedClock
-from raftnode.storage.simulated_disk import SimulatedCrash
 
 
 @attrs.define

@@ -12,6 +12,7 @@ import trio
 import trio.lowlevel
 from crc32c import crc32c
 
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedDisk
 from fileserver.model.content.blobs import BlobId
 from fileserver.model.versions import BLOBS_SINCE
 from fileserver.server.blobs.blob_store import BlobStore
@@ -27,7 +28,6 @@ from raftnode.network.inbox import Inbox
 from raftnode.node.trio_runtime import TrioRuntime
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.shortage import Shortage
-from raftnode.storage.simulated_disk import SimulatedDisk
 
 pytestmark = pytest.mark.full
 

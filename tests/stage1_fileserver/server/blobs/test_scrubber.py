@@ -10,6 +10,7 @@ import pytest
 import trio
 from crc32c import crc32c
 
+from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk
 from fileserver.model.content.blobs import BlobId
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.directory import BlobDirectory
@@ -24,7 +25,6 @@ from fileserver.store.store import Store
 from raftnode.node.trio_runtime import TrioRuntime
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.filesystem import OpenMode, opened
-from raftnode.storage.simulated_disk import Call, SimulatedDisk
 
 pytestmark = pytest.mark.full
 

@@ -9,6 +9,7 @@ import pytest
 
 from fileserver.config import Address
 from fileserver.config.servers import server_at
+from fileserver.lab.simulation.cluster.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from fileserver.model.commands import Proposal, Write
 from fileserver.server.directory.new_cluster import make_new_cluster
 from fileserver.server.directory.replay import replay
@@ -17,7 +18,6 @@ from fileserver.store.tables.imports import SKIPPED_VERSIONS
 from raftnode.sessions.entries import encode_batch as encode_entry
 from raftnode.sessions.entries import encode_open_session
 from raftnode.storage.log_format import StorageIdentity
-from raftnode.storage.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from raftnode.storage.storage import Storage
 from statemachine.interface.events import HardState, Stretch
 from tests.stage3_raftnode.storage.storage_tools import small_segments

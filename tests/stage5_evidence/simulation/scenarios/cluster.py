@@ -25,6 +25,7 @@ from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.cluster.faults import FaultInjector
 from fileserver.lab.simulation.cluster.network import LinkQuality, SimulatedNetwork
 from fileserver.lab.simulation.cluster.server import SimulatedServer
+from fileserver.lab.simulation.cluster.simulated_disk import Survival
 from fileserver.lab.simulation.cluster.tcp import Channel
 from fileserver.lab.simulation.options import Load, RunOptions
 from fileserver.lab.simulation.simulation import Simulation
@@ -37,7 +38,6 @@ from fileserver.store.tables.history.history import HISTORY_BYTES_DEFAULT
 from raftnode.network import codec
 from raftnode.sessions.replica import Results
 from raftnode.sessions.submissions import Submission
-from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.messages import RequestVote
 from statemachine.interface.options import Options
 from statemachine.raft import Raft

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import errno
 
+from fileserver.lab.simulation.cluster.simulated_disk import Call
 from raftnode.attachments import ApplicationMessage
-from raftnode.storage.simulated_disk import Call
 from tests.stage5_evidence.simulation.scenarios.cluster import SECOND_US, Settings, SimulatedCluster
 from tests.stage5_evidence.simulation.scenarios.requests import delete, read, write
 from tests.stage5_evidence.simulation.scenarios.seeds import scenario
