@@ -23,12 +23,12 @@ from fileserver.lab.simulation.checks.history import HistoryLimits
 from fileserver.lab.simulation.checks.locks import LockChecker
 from fileserver.lab.simulation.checks.lost_majority import Log
 from fileserver.lab.simulation.checks.mounts import MountChecker
-from fileserver.lab.simulation.checks.raft_invariants import InvariantChecker
 from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.cluster.network import Deliver, SimulatedNetwork
 from fileserver.lab.simulation.cluster.simulated_time import Clocks, Loop
 from fileserver.lab.simulation.cluster.wall_clocks import WallClocks
 from fileserver.lab.simulation.options import FaultKind, Load, RunOptions
+from fileserver.lab.simulation.raft_invariants import InvariantChecker
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.model.content.blobs import BlobId
 from fileserver.server.service import reply_budget

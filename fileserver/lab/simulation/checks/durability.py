@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from fileserver.lab.simulation.checks.raft_invariants import InvariantViolation
+from fileserver.lab.simulation.raft_invariants import InvariantViolation
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.messages import Message, RequestVote, RequestVoteResult
 from statemachine.raft import Raft

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.lab.simulation.checks.durability import DurabilityChecker
-from fileserver.lab.simulation.checks.raft_invariants import InvariantViolation
+from fileserver.lab.simulation.raft_invariants import InvariantViolation
 from statemachine.interface.messages import RequestVoteResult
 from statemachine.raft import Raft
 from statemachine.state.disk import SnapshotMeta

@@ -9,9 +9,9 @@ from pathlib import Path
 import attrs
 import pytest
 
-from fileserver.lab.simulation.checks.raft_invariants import InvariantViolation
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.server import SimulatedServer
+from fileserver.lab.simulation.raft_invariants import InvariantViolation
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.campaign import Totals, campaign, compared, is_repeated, run_bounded
 from fileserver.lab.simulation.runs.run import Failure, Outcome, TooLong, Trial, run
