@@ -61,7 +61,7 @@ def test_nothing_is_found_where_no_bug_is_planted(name: str) -> None:
 
 
 def test_data_that_is_not_kept_is_found_even_if_the_model_makes_the_same_mistake() -> None:
-    finding = find(BUGS["lock-inferred-from-mark"])
+    finding = find(BUGS["appends-inherit-lock"])
     assert finding is not None
     assert "which was no lock" in str(finding.failure)
 

@@ -19,7 +19,7 @@ def run_locking(model: ModelState, command: LockingCommand) -> int | Error:
     """Execute a command for a lease or its locks."""
     user = model.draft.client if model.users.credentials else b""
     if isinstance(command, c.CheckUnlocked):
-        is_held = model.is_held(model.past.get(command.name, [NEVER_WAS])[-1])
+        is_held = model.past.get(command.name, [NEVER_WAS])[-1].is_lock
         if is_held:
             return in_use(command.name, "the holder of that lock")
         return refusal_if_locked(model, command.name) or 0

@@ -14,24 +14,14 @@ from fileserver.model.commands import Command
 from fileserver.model.locks.lock_marks import LOCK_MARK
 
 
-class Marks:
-    """Tracks which versions in the model are locks."""
+def new_version(command: Command | None, file: FileState) -> FileState:
+    """Return a version as it is stored, given the command that creates it."""
+    if isinstance(command, c.Write | c.Cas) and command.exptime > 0 and LOCK_MARK in command.attributes:
+        return attrs.evolve(file, is_recorded_lock=True)
+    return file.unmarked()
 
-    def is_held(self, file: FileState) -> bool:
-        """Return whether a current file counts as a lock."""
-        return file.is_lock
 
-    def ends_with_tags(self, file: FileState) -> bool:
-        """Return whether other tags turn a file from a lock into a new version."""
-        return file.is_lock
-
-    def new_version(self, command: Command | None, _name: bytes, file: FileState) -> FileState:
-        """Return a version as it is stored, given the command that creates it."""
-        if isinstance(command, c.Write | c.Cas) and command.exptime > 0 and LOCK_MARK in command.attributes:
-            return attrs.evolve(file, is_recorded_lock=True)
-        return file.unmarked()
-
-    def same_version(self, old: FileState, new: FileState) -> FileState:
-        """Return a version as it is stored after a touch or a change of its tags."""
-        is_renewal = old.is_lock and new.deadline_us
-        return new if is_renewal else new.unmarked()
+def same_version(old: FileState, new: FileState) -> FileState:
+    """Return a version as it is stored after a touch or a change of its tags."""
+    is_renewal = old.is_lock and new.deadline_us
+    return new if is_renewal else new.unmarked()

@@ -60,7 +60,7 @@ def ends_lifecycle(model: ModelState, name: bytes) -> bool:
     written_us = file.modified_us or model.first_date_us
     if any(it.days and it.expiry_us(written_us) <= model.date_us for it in rules):
         raise Violation(f"a wrong clock has made {name!r} old enough for a lifecycle rule")
-    return not model.is_held(file) and any(0 < it.date_us <= model.date_us for it in rules)
+    return not file.is_lock and any(0 < it.date_us <= model.date_us for it in rules)
 
 
 def erase_one(model: ModelState, name: bytes, entry: Entry | None, version: int) -> None:

@@ -8,6 +8,7 @@ from typing import TypeAlias
 import attrs
 
 from fileserver.lab.simulation.checks.file_state import COUNTER_RANGE, NEVER_WAS, FileState
+from fileserver.lab.simulation.checks.marks import same_version
 from fileserver.lab.simulation.checks.model_state import ModelState
 from fileserver.lab.simulation.checks.requests import attributes_in, bytes_in
 from fileserver.model import commands as c
@@ -136,14 +137,14 @@ def set_tags(model: ModelState, command: c.SetTags) -> int | Error:
     entry = model.kept.find(name, file.version)
     is_locked = model.kept.protections.locked_rules(name)
     is_protected = is_locked and not model.kept.is_unkept_lock(name, file)
-    ends_lock = tagged.attributes != file.attributes and model.marks.ends_with_tags(file)
+    ends_lock = tagged.attributes != file.attributes and file.is_lock
     if file is current and (is_protected or ends_lock):
         return use_identity(model, c.SetAttributes(name, ((TAGS, tags),)))
     if is_locked and file is not current and entry and (error := model.protecting.refusal([(name, entry)])):
         return error
     model.has_new_tags = True
     if file is current:
-        _change_in_place(model, name, model.marks.same_version(file, tagged))
+        _change_in_place(model, name, same_version(file, tagged))
     else:
         model.kept.entries[name] = tuple(
             other._replace(file=tagged) if other is entry else other for other in model.kept.of(name)
@@ -179,7 +180,7 @@ def _touch(model: ModelState, name: bytes, new: FileState) -> int:
             new = attrs.evolve(new, persisted=(model.draft.first_version, model.date_us))
     elif not old.deadline_us:
         new = attrs.evolve(new, touched=(model.draft.first_version, model.date_us) if has_rule else (0, 0))
-    return _change_in_place(model, name, model.marks.same_version(old, new))
+    return _change_in_place(model, name, same_version(old, new))
 
 
 def _change_in_place(model: ModelState, name: bytes, new: FileState) -> int:
