@@ -186,6 +186,7 @@ class Store(State):
             self.dated_clock_us = self.clock_us
         if not self.first_date_us:
             self.first_date_us = batch.date_us
+        self.history.add_date(self.date_us)
         results = yield from execute_batch(self, session, batch, may_postpone=may_postpone)
         while not trimming.trim(self.history, self.clock_us, slots_max=TRIMMED_AT_ONCE):
             yield
@@ -259,6 +260,7 @@ class Store(State):
             self._keep_expiring(files)
         last_deadline_us, _, _ = self.table.deadlines.first(files)[-1]
         self.date_us = self.dates.date_batch(last_deadline_us, 0, self.date_us)
+        self.history.add_date(self.date_us)
         self.history.add_expiries(self.table.expire(files))
         self.version += files
         trimming.trim(self.history, self.clock_us)

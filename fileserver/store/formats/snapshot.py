@@ -394,6 +394,7 @@ class StoreRestore:
     def _read_date(self, fields: list[Any]) -> None:
         self._state.first_date_us, self._state.date_us, *table = fields
         self._state.dates = DateTable.from_numbers(table)
+        self._state.history.dates.of_snapshot = DateTable.from_numbers(table)
 
     def _read_blobs(self, fields: list[Any]) -> None:
         if self._state.sealer.next_number:

@@ -14,7 +14,7 @@ from itertools import filterfalse, groupby
 from fileserver.model.content.contents import size_of
 from fileserver.model.events import EventKind
 from fileserver.store.tables.history.history import History
-from fileserver.store.tables.history.replaced import Replaced
+from fileserver.store.tables.history.replaced import LOST_VERSION, Replaced
 from fileserver.store.tables.history.slots import OneChange, as_slot
 
 # Purges. ``now`` is the store's version after the purge.
@@ -68,7 +68,7 @@ def _drop_written(history: History, change: int, now: int) -> None:
 def drop_replaced(history: History, change: int, now: int) -> None:
     """Drop what a change has replaced for a purge at the version ``now``."""
     old = history.replaced[change]
-    history.replaced[change] = Replaced(content=None if old.content is None else b"")
+    history.replaced[change] = Replaced(LOST_VERSION if old.version else 0, None if old.content is None else b"")
     lineage, _ = history.replaced.in_lineages.get(change, (0, 0))
     _drop_lineage(history, lineage, old.version, now)
 

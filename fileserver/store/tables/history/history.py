@@ -27,10 +27,11 @@ from fileserver.model.content.contents import PIECE_BYTES, Content, is_small, pi
 from fileserver.model.events import EventKind
 from fileserver.model.files import VERSION_MAX, Attributes, File, Name, StoredFile
 from fileserver.model.locks.lock_marks import shown_attributes
+from fileserver.store.tables.history.change_dates import ChangeDates
 from fileserver.store.tables.history.change_log import ChangeLog
 from fileserver.store.tables.history.lineages import PIECE_BYTES_MIN, Lineage, LineageTable
 from fileserver.store.tables.history.name_index import NameIndex
-from fileserver.store.tables.history.replaced import WRITES_MAX, ReplacedTable
+from fileserver.store.tables.history.replaced import LOST_VERSION, WRITES_MAX, ReplacedTable
 from fileserver.store.tables.history.slots import CHANGE_BYTES, OneChange, Slot, StoredSlot, removal_slots
 from fileserver.store.tables.history.transaction_bounds import TransactionBounds
 
@@ -45,7 +46,7 @@ _WRITE: Final = int(EventKind.WRITE)
 _APPEND: Final = int(EventKind.APPEND)
 _Held: TypeAlias = tuple[int, Content | None, int, int, Attributes]
 """The version, content, size, date and attributes of a replaced file."""
-_NOTHING_HELD: Final[_Held] = 0, None, 0, 0, ()
+_NOTHING_HELD: Final[_Held] = LOST_VERSION, None, 0, 0, ()
 _deadline_in: Final = itemgetter(File._fields.index("deadline_us"))
 
 
@@ -60,6 +61,7 @@ class History(ChangeLog):
     index: NameIndex = attrs.field(factory=NameIndex, init=False)
     replaced: ReplacedTable = attrs.field(factory=ReplacedTable, init=False)
     transactions: TransactionBounds = attrs.field(factory=TransactionBounds, init=False)
+    dates: ChangeDates = attrs.field(factory=ChangeDates, init=False)
     purged: dict[int, int] = attrs.field(factory=dict, init=False)
     """Purged versions, which readers must not see. Each maps to the `next_version` at the time of its purge."""
     charges_copied_tails: bool = attrs.field(default=False, init=False)
@@ -87,6 +89,11 @@ class History(ChangeLog):
         self.transactions.drop_before(version)
 
     # Recording. Each change gets the next version.
+
+    def add_date(self, date_us: int) -> None:
+        """Note the date of the next changes."""
+        if self.limit_bytes:
+            self.dates.add(self.next_version, date_us)
 
     def add_replaced(self, name: Name, old: File, lineage: int = 0) -> None:
         """Note that the next change replaces or removes a file. ``lineage`` is from `detach`, for a move."""
@@ -324,6 +331,7 @@ class History(ChangeLog):
         """Prepare for the slots of a snapshot."""
         self.restart(first_version)
         self.first_with_content = first_with_content
+        self.dates = ChangeDates(of_snapshot=self.dates.of_snapshot)
 
     def load(self, slot: Slot) -> None:
         """Add the next slot of a snapshot."""

@@ -20,8 +20,10 @@ import attrs
 import cbor2
 
 from fileserver.model.content.contents import Content, size_of
-from fileserver.model.files import Attributes, File
+from fileserver.model.files import VERSION_MAX, Attributes, File
 
+LOST_VERSION: Final = VERSION_MAX
+"""Stands for a replaced version that was too large or was purged. 0 would tell an undo that the file was new."""
 WRITES_MAX: Final = 256
 """The most changes that are added at once, and so share a slot."""
 _VERSIONS: Final = tuple(Struct(f">{count}Q") for count in range(WRITES_MAX + 1))
@@ -121,8 +123,8 @@ class ReplacedTable:
             at = change - self.first_change
             offset = _VERSION.size * at
             (version,) = _VERSION.unpack_from(packed, offset)
-            if version in versions:
-                _VERSION.pack_into(packed, offset, 0)
+            if version and version in versions:
+                _VERSION.pack_into(packed, offset, LOST_VERSION)
                 self.size_bytes -= size_of(contents[at] or b"") + len(self._attributes.pop(change, b""))
                 contents[at] = None if contents[at] is None else b""
                 self._dates[at] = 0

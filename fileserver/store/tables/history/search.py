@@ -6,9 +6,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from fileserver.model.content.contents import size_of
+from fileserver.model.events import EventKind
 from fileserver.model.files import File, Name
 from fileserver.store.tables.history.history import ALL_VERSIONS, History
 from fileserver.store.tables.history.name_index import NameRange, chunk_of, name_range
+from fileserver.store.tables.history.slots import OneChange
 
 _SCANNED_SHARE: Final = 16
 """A search that covers at most this fraction of a chunk scans it instead of sorting it."""
@@ -71,6 +73,10 @@ def replaced_file(history: History, name: Name, version: int, among: range = ALL
         else:
             content = history.replaced[change].content
             size = size_of(content or b"")
+        slot, _ = history.slot_of(change)
+        if isinstance(slot, OneChange) and slot.kind == EventKind.APPEND:  # The file still begins with that version.
+            content = history.lineages.slice(slot.lineage, 0, slot.start)
+            size = slot.start
         if content is not None:
             return File(version, 0, size, content)
     return None

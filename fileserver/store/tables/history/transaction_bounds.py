@@ -23,6 +23,11 @@ class TransactionBounds:
         if first < last:
             self.bounds.extend((first, last))
 
+    def start_of(self, version: int) -> int:
+        """Return the first version of the transaction that a version belongs to."""
+        place = bisect_left(self.bounds, version)
+        return self.bounds[place - 1] if place % 2 else version
+
     def end_of(self, version: int) -> int:
         """Return the last version of the transaction that a version belongs to."""
         bounds = self.bounds

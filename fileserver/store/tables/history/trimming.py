@@ -172,6 +172,7 @@ def _forget_emptied_slots(history: History) -> None:
     history.index.drop_before(history.first_version)
     history.replaced.drop_before(history.first_version)
     history.transactions.drop_before(history.first_version)
+    history.dates.drop_before(history.first_version)
     # Only changes from before a purge can reveal the purged version.
     purged = history.purged
     obsolete = list(takewhile(lambda version: purged[version] < history.first_version, purged))
