@@ -26,6 +26,7 @@ from fileserver.model.values import value
 if TYPE_CHECKING:  # Few programs need these, and loading them slows down every start.
     from fileserver.model.copies.copy_records import CopyRecord
     from fileserver.model.keeping.rule_set import RuleSet
+    from fileserver.model.keeping.undo import Reversal, UndoScope
 
 
 @value
@@ -305,6 +306,15 @@ class Removals:
     size_bytes: int
 
 
+@value
+class UndoPage:
+    """The next files that an undo affects. It may be empty, since a search takes time without finding anything."""
+
+    reversals: Sequence[Reversal]
+    scope: UndoScope | None = None
+    """Only on the last page."""
+
+
 StreamItem: TypeAlias = (
     FilePage
     | DumpHead
@@ -315,6 +325,7 @@ StreamItem: TypeAlias = (
     | RulePage
     | FoundInstant
     | Removals
+    | UndoPage
     | Users
     | Status
 )

@@ -299,6 +299,27 @@ class PreviewRule:
 
 
 @value
+class PreviewUndo:
+    """Ask for `UndoPage` items that say how to take back the changes in a period, which includes both of its ends."""
+
+    since: int
+    since_is_date: bool = False
+    """Whether `since` is in microseconds since 1970, instead of a version."""
+    until: int = VERSION_MAX
+    until_is_date: bool = False
+    only_deletes: bool = False
+    by: bytes | None = None
+    """The author of the changes; empty for those without one, and None for all changes."""
+    name: Name = b""
+    """A file, or a folder with its slash. The top folder's name is empty."""
+
+    @property
+    def is_prefix(self) -> bool:
+        """Whether the name is that of a folder."""
+        return not self.name or self.name.endswith(b"/")
+
+
+@value
 class Dump:
     """Ask for a `DumpHead`, followed by `FilePage` items that include the content."""
 
@@ -359,7 +380,16 @@ class GetProgress:
 
 UserQuery: TypeAlias = ListUsers | ListSecrets
 StreamQuery: TypeAlias = (
-    ListFiles | Dump | Log | ListVersions | ListAllVersions | FindInstant | ListRules | PreviewRule | UserQuery
+    ListFiles
+    | Dump
+    | Log
+    | ListVersions
+    | ListAllVersions
+    | FindInstant
+    | ListRules
+    | PreviewRule
+    | PreviewUndo
+    | UserQuery
 )
 SimpleQuery: TypeAlias = (
     Read

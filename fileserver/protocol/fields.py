@@ -81,6 +81,12 @@ def _client_name(word: bytes) -> bytes:
     return _file_name(word)
 
 
+def _author(word: bytes) -> bytes:
+    if not word.startswith(b"="):
+        raise LineError("the author must be * for everybody, or a name after =")
+    return word[1:]
+
+
 def _new_user(word: bytes) -> bytes:
     if word == _ANY:
         raise LineError("* stands for all users, so such a user couldn't be removed; choose another name")
@@ -184,6 +190,8 @@ CLIENT: Final = Field(_client_name, _same)
 """The name of a client or user."""
 NEW_USER: Final = Field(_new_user, _same)
 USER_OR_ALL: Final = _or_star(CLIENT, b"")
+AUTHOR_OR_ALL: Final = _or_star(Field(_author, lambda author: b"=" + author), None)
+"""The name after an equals sign can be empty, or a star."""
 VERSION: Final = _number("the version")
 VERSION_OR_ANY: Final = _or_star(VERSION, ANY_VERSION)
 VERSION_OR_NOW: Final = _or_star(VERSION, None)

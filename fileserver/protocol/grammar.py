@@ -31,6 +31,7 @@ from fileserver.protocol import requests
 from fileserver.protocol.details import JSON_BYTES_MAX
 from fileserver.protocol.fields import (
     AMOUNT,
+    AUTHOR_OR_ALL,
     BOOLEAN,
     CLIENT,
     COUNT,
@@ -366,6 +367,9 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
     Syntax("rules-and-locks [<prefix>]", queries.ListRules, prefix=WORD, fixed={"with_protection": True}),
     Syntax("preview-keep <state> <microseconds> <versions> [<prefix>]", queries.PreviewRule,
         state=RULE_STATE, age_us=LIMIT_OR_SAME, versions=LIMIT_OR_SAME, name=NAME, defaults={"name": b""}),
+    Syntax("preview-undo <since> <since-is-date> <until> <until-is-date> <only-deletes> <author> [<name>]",
+        queries.PreviewUndo, since=VERSION, since_is_date=BOOLEAN, until=VERSION, until_is_date=BOOLEAN,
+        only_deletes=BOOLEAN, by=AUTHOR_OR_ALL, name=WORD),
     Syntax("instant <when> <is-date> [<is-prefix> [<name>]]", queries.FindInstant,
         when=WHEN, is_date=BOOLEAN, is_prefix=BOOLEAN, name=WORD),
     Syntax("past <at> <count> <folders> [<from> [<prefix>]]", queries.ListFiles,

@@ -60,6 +60,7 @@ _WORDS: Final[dict[type, bytes]] = {
     ListVersions: b"VERSIONS",
     ListAllVersions: b"VERSIONS",
     ListRules: b"RULES",
+    queries.PreviewUndo: b"UNDO",
     queries.ListUsers: b"USERS",
     queries.ListSecrets: b"STATUS",
 }
@@ -67,7 +68,13 @@ _WATCH_RETRY_SECONDS: Final = 1
 _COMMIT: Final = b"COMMIT %d\r\n"
 
 _Page: TypeAlias = (
-    answers.FilePage | answers.EventPage | answers.VersionPage | answers.RulePage | answers.Users | answers.Status
+    answers.FilePage
+    | answers.EventPage
+    | answers.VersionPage
+    | answers.RulePage
+    | answers.UndoPage
+    | answers.Users
+    | answers.Status
 )
 
 
@@ -321,6 +328,11 @@ def _lines_of(page: _Page, *, with_details: bool) -> bytes:
             return b"".join([_log_line(event, clock_us) for event in events])
         case answers.VersionPage(versions, clock_us):
             return b"".join([encode_version(version, clock_us) + b"\n" for version in versions])
+        case answers.UndoPage(reversals, scope):
+            lines = [b"file %b\n" % to_json(each) for each in reversals]
+            if scope is not None:
+                lines.append(b"scope %b\n" % to_json(scope))
+            return b"".join(lines)
         case answers.Users(users, salts):
             return b"".join([*map(_user_lines, users), *(b"%b salt %b\n" % each for each in salts.items())])
         case answers.Status(values):

@@ -8,7 +8,7 @@ reply                                 items
 ``OK``, ``OK <version>``, ``QUEUED``  `Done`, the version, `Queued`
 an error                              an `Error`; `AbortedAt` if it names the file at which a transaction was refused
 ``LIST``, ``DIR``, ``LOG``            a `FilePage` or `EventPage` for the lines that have arrived, and so on; then `End`
-``VERSIONS``, ``RULES``               a `VersionPage` or `RulePage` in the same way
+``VERSIONS``, ``RULES``, ``UNDO``     a `VersionPage`, `RulePage` or `UndoPage` in the same way
 ``DUMP``                              `DumpHead`; `Fingerprints`, `FilePage` and `LostFile` items; `End` or an error
 ``EVENT``, ``CHANGE``                 an `EventPage` with one event
 ``COMMIT``, ``AMENDED``               an `EventPage` with one commit or amendment, and no event
@@ -393,6 +393,20 @@ def _rule_page(lines: bytes) -> answers.RulePage:
     return answers.RulePage(parse_listed_lines(lines))
 
 
+def _undo_page(lines: bytes) -> answers.UndoPage:
+    from fileserver.model.keeping.undo import Reversal, UndoScope  # noqa: PLC0415 - few programs need it
+
+    reversals = []
+    scope = None
+    for line in lines.split(b"\n"):
+        word, _, record = line.partition(b" ")
+        if word == b"scope":
+            scope = from_json(UndoScope, record)
+        else:
+            reversals.append(from_json(Reversal, record))
+    return answers.UndoPage(reversals, scope)
+
+
 def _file_page(lines: bytes) -> FilePage:
     files = [
         (name, as_file((int(version), int(exptime) * MICROSECONDS, int(size), b"", (), 0, ())))
@@ -553,6 +567,7 @@ _LISTINGS: Final[dict[bytes, Callable[[bytes], answers.StreamItem]]] = {
     b"LOG": _event_page,
     b"VERSIONS": lambda lines: answers.VersionPage([*map(parse_version, lines.split(b"\n"))], 0),
     b"RULES": _rule_page,
+    b"UNDO": _undo_page,
 }
 _SIZED: Final = _Form(rb"\w+ <size>")
 _LISTING_HEAD: Final = _Form(rb"\w+ <size>[ <n>]")

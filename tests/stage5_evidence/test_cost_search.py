@@ -152,7 +152,16 @@ def test_a_task_that_never_wakes_up_does_not_hang_the_search(monkeypatch: pytest
     gc.collect()  # asyncio logs the abandoned task when it is collected, which mustn't happen during another test.
 
 
-PROPORTIONAL: Final = {"versions", "all-versions", "instant", "past", "revert-all", "preview-keep", "object-lock"}
+PROPORTIONAL: Final = {
+    "versions",
+    "all-versions",
+    "instant",
+    "past",
+    "revert-all",
+    "preview-keep",
+    "preview-undo",
+    "object-lock",
+}
 """Requests that scan the history, the files or the rules without an index, as docs/development/evidence.md explains."""
 
 

@@ -32,7 +32,7 @@ from fileserver.client.errors import (
 )
 from fileserver.client.forks import OriginalProcess
 from fileserver.config import Address
-from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, VersionPage
+from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, UndoPage, VersionPage
 from fileserver.model.commands import DECLARATIONS, Proposal
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.model.health.status import ServerStatus
@@ -56,7 +56,7 @@ _ELECTION_SECONDS: Final = 3.0
 """A server that knows no leader for longer is cut off from the others."""
 _SECONDS_PER_LISTED_FILE: Final = 0.0002
 """About ten times what an idle server needs."""
-_LISTING_ITEMS: Final = frozenset((DumpHead, FilePage, EventPage, VersionPage, RulePage, End))
+_LISTING_ITEMS: Final = frozenset((DumpHead, FilePage, EventPage, VersionPage, RulePage, UndoPage, End))
 _CLOSING: Final = (BadRequestError, DamagedContentError)
 """The refusals that explain why a server closes the connection in the middle of a batch."""
 _KEEPING_CONNECTION: Final = (NoSuchFileError, VersionError, GoneError)

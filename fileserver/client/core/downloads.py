@@ -19,6 +19,7 @@ from fileserver.model.answers import (
     FilePage,
     Locations,
     RulePage,
+    UndoPage,
     VersionPage,
     Watching,
 )
@@ -30,7 +31,7 @@ from fileserver.protocol.requests import Request
 T = TypeVar("T")
 Release: TypeAlias = Callable[[Connection, AttemptError | None], None]
 """Returns a connection to its session, with the failure that has ended its transfer, if any."""
-_BEGINNINGS: Final = (DumpHead, FilePage, EventPage, VersionPage, RulePage, Watching, Locations)
+_BEGINNINGS: Final = (DumpHead, FilePage, EventPage, VersionPage, RulePage, UndoPage, Watching, Locations)
 """The first items of replies that have several."""
 
 

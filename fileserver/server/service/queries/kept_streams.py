@@ -10,20 +10,29 @@ from typing import Final, TypeAlias
 import attrs
 
 from fileserver.model.access.users import Rights
-from fileserver.model.answers import FilePage, FoundInstant, Removals, RulePage, StreamItem, VersionPage
+from fileserver.model.answers import FilePage, FoundInstant, Removals, RulePage, StreamItem, UndoPage, VersionPage
 from fileserver.model.commands import SetRule
 from fileserver.model.errors import NOT_FOUND, Error, Gone
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import BEGINNING, NO_RULE_PROTECTION, Instant, KeepRule, Partly, Version, VersionKind
 from fileserver.model.keeping.rule_set import RuleSet
 from fileserver.model.names import path_of
-from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListRules, ListVersions, PreviewRule
+from fileserver.model.queries import (
+    FindInstant,
+    ListAllVersions,
+    ListFiles,
+    ListRules,
+    ListVersions,
+    PreviewRule,
+    PreviewUndo,
+)
 from fileserver.server.service.scheduler import ITEM_COST, Account, Scheduler
 from fileserver.store.queries.fates import Fates, has_fates
 from fileserver.store.queries.listings import all_versions, readable_versions
 from fileserver.store.queries.past import Past
 from fileserver.store.queries.protected import with_retention_date
 from fileserver.store.queries.rule_changes import removed_by, rule_after
+from fileserver.store.queries.undo.planner import Planner
 from fileserver.store.refused import Refused
 from fileserver.store.store import Store
 
@@ -186,6 +195,20 @@ class KeptStreams:
             self._charge(len(some))
             yield _NO_VERSIONS
         return Removals(versions, size_bytes)
+
+    def preview_undo(self, query: PreviewUndo, rights: Rights) -> Pages:
+        """Say how to take back the changes in a period."""
+        past = Past(self._store)
+        begins_next = query.since == self._store.version + 1
+        if not query.since_is_date and not begins_next and (error := past.nonexistent(query.since)):
+            return error
+        planner = Planner(self._store, query, self._prefixes, rights.read)
+        steps = planner.plan()
+        while some := self._scheduler.take(steps, _STEPS):
+            self._charge(len(some))
+            yield UndoPage([each for each in some if each is not None])
+        yield UndoPage((), planner.scope)
+        return None
 
     def rules(self, query: ListRules, rights: Rights) -> Pages:
         """List the rules. What is kept under a prefix is only revealed to those who may read all of it."""

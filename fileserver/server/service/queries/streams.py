@@ -43,6 +43,7 @@ from fileserver.model.queries import (
     ListVersions,
     Log,
     PreviewRule,
+    PreviewUndo,
     StreamQuery,
     UserQuery,
 )
@@ -95,11 +96,14 @@ _TITLES: Final = {
     FindInstant: "instant",
     ListRules: "rules",
     PreviewRule: "keep",
+    PreviewUndo: "undo",
 }
 
 _T = TypeVar("_T")
 Stream: TypeAlias = Generator[StreamItem | Error | None, None, None]
-_Collected: TypeAlias = ListFiles | Log | ListVersions | ListAllVersions | FindInstant | ListRules | PreviewRule
+_Collected: TypeAlias = (
+    ListFiles | Log | ListVersions | ListAllVersions | FindInstant | ListRules | PreviewRule | PreviewUndo
+)
 
 
 def _dumped_prefixes(rights: Rights, query: Dump) -> tuple[Name, ...]:
@@ -160,13 +164,17 @@ class Streams:
             yield from self._reader.list_users(caller, query) if self._store.unfinished_import is None else [IMPORTING]
             return
         rights = self._access.rights(caller)
-        subject = query.name if isinstance(query, ListVersions | FindInstant | PreviewRule) else query.prefix
+        subject = (
+            query.name if isinstance(query, ListVersions | FindInstant | PreviewRule | PreviewUndo) else query.prefix
+        )
         prefixes = _dumped_prefixes(rights, query) if isinstance(query, Dump) else rights.readable(subject)
         if isinstance(query, ListFiles) and query.at is None and self._access.may_use_public(caller, LIST, subject):
             prefixes = (subject,)
         if isinstance(query, PreviewRule) and not subject.startswith(rights.admin):
             prefixes = ()
-        is_file = isinstance(query, ListVersions) or (isinstance(query, FindInstant) and not query.is_prefix)
+        is_file = isinstance(query, ListVersions) or (
+            isinstance(query, FindInstant | PreviewUndo) and not query.is_prefix
+        )
         is_file |= isinstance(query, Dump) and query.version > 0
         if self._store.unfinished_import is not None:
             yield IMPORTING
@@ -198,6 +206,8 @@ class Streams:
                 return kept.rules(query, self._access.rights(caller))
             case PreviewRule():
                 return kept.preview(query)
+            case PreviewUndo():
+                return kept.preview_undo(query, self._access.rights(caller))
             case _:
                 assert_never(query)
 

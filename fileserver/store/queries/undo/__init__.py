@@ -1,0 +1,1 @@
+"""Finds out what an undo has to do, without changing anything. Start with `planner`."""

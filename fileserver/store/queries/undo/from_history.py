@@ -1,0 +1,125 @@
+"""Reads the changes of files from the history, for the files and periods that no retention rule covers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import attrs
+
+from fileserver.model.events import Event, EventKind
+from fileserver.model.files import Name
+from fileserver.model.keeping.kept import Instant
+from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock
+from fileserver.store.queries.undo.period import Period, Step
+from fileserver.store.state import State
+from fileserver.store.tables.history import search
+from fileserver.store.tables.history.history import History
+from fileserver.store.tables.history.name_index import NameRange
+from fileserver.store.tables.history.replaced import LOST_VERSION, unpack_attributes
+from fileserver.store.tables.history.slots import OneChange
+
+
+class _Written(NamedTuple):
+    """What is known of a version from the change that has replaced it, or from the current file."""
+
+    version: int = 0
+    is_lock: bool = False
+    modified_us: int = 0
+
+
+def instant_of(history: History, event: Event, modified_us: int = 0) -> Instant:
+    """Return when a change's transaction began. ``modified_us`` is the date of the content that it left, if known."""
+    date_us = history.dates.recorded_us(event.version)
+    if not date_us:
+        is_own_date = modified_us and not _lineage_of(history, event.version)  # A rename keeps an older date.
+        date_us = modified_us if is_own_date else max(history.dates.estimated_us(event.clock_us), modified_us)
+    return Instant(history.transactions.start_of(event.version), date_us)
+
+
+def _lineage_of(history: History, version: int) -> int:
+    slot, _ = history.slot_of(version)
+    return slot.lineage if isinstance(slot, OneChange) else 0
+
+
+@attrs.define
+class HistorySteps:
+    """The changes of some files since a period began, newest first. None lets the caller pause."""
+
+    _state: State
+    _names: NameRange
+    _period: Period
+    is_complete: bool = False
+    """After the iteration: whether the history has reached back to the beginning of the period."""
+    _written: dict[Name, _Written] = attrs.Factory(dict)
+    _renames_in: int = 0
+    _renames: dict[int, int] = attrs.Factory(dict)
+    """For the transaction that begins with `_renames_in`: the change that took each lineage from its file."""
+
+    def __iter__(self) -> Iterator[tuple[Name, Step] | None]:
+        history = self._state.history
+        period = self._period
+        versions = range(period.first_version, period.now + 1)
+        for start, found in search.find(history, self._names, versions, reverse=True):
+            for version, name in reversed(found.items()):
+                if version < history.first_version:  # The history has been trimmed during a pause.
+                    return
+                step = self._step(history.change(version))
+                if period.begins_after(step.began):
+                    self.is_complete = True
+                    return
+                yield name, step
+            if self._is_before_period(start):
+                self.is_complete = True
+                return
+            yield None
+        self.is_complete = self._reaches_back()
+
+    def _is_before_period(self, version: int) -> bool:
+        history = self._state.history
+        if not history.first_version <= version < history.next_version:
+            return False
+        return self._period.begins_after(instant_of(history, history.change(version)))
+
+    def _reaches_back(self) -> bool:
+        history = self._state.history
+        if not history.limit_bytes:
+            return self._period.first_version > self._period.now
+        is_known = history.first_version <= max(self._period.first_version, 1)
+        return is_known or self._is_before_period(history.first_version)
+
+    def _step(self, event: Event) -> Step:
+        history = self._state.history
+        written = self._written.get(event.name) or self._current(event.name)
+        if written.version != event.version:
+            written = _Written()
+        replaced = history.replaced[event.version]
+        was_lock = LOCK_MARK in unpack_attributes(replaced.packed_attributes)
+        self._written[event.name] = _Written(replaced.version, was_lock, replaced.modified_us)
+        before = 0 if was_lock else replaced.version
+        if event.version < history.first_with_content:
+            before = LOST_VERSION
+        began = instant_of(history, event, written.modified_us)
+        if event.kind in (EventKind.DELETE, EventKind.EXPIRE) or written.is_lock:
+            return Step(began, event.client, before, 0, is_expiry=event.kind is EventKind.EXPIRE, change=event.version)
+        source = self._source_of(event, began.version)
+        return Step(began, event.client, before, event.version, source=source, change=event.version)
+
+    def _current(self, name: Name) -> _Written:
+        file = self._state.table.get(name)
+        return _Written() if file is None else _Written(file.version, is_lock(file), file.modified_us)
+
+    def _source_of(self, event: Event, first_version: int) -> Name | None:
+        """Return the name from which a change has moved its file. Both halves of a rename refer to one lineage."""
+        history = self._state.history
+        lineage = _lineage_of(history, event.version)
+        if not lineage:
+            return None
+        if self._renames_in != first_version:
+            transaction = range(first_version, history.transactions.end_of(first_version) + 1)
+            in_lineages = history.replaced.in_lineages
+            self._renames = {in_lineages[each][0]: each for each in transaction if each in in_lineages}
+            self._renames_in = first_version
+        change = self._renames.get(lineage, 0)
+        source = history.change(change).name if change >= history.first_version else event.name
+        return None if source == event.name else source

@@ -1,0 +1,104 @@
+"""Reads the changes of files from the rows that retention rules keep."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import compress
+
+import attrs
+
+from fileserver.model.files import Name
+from fileserver.model.keeping.kept import Instant
+from fileserver.model.keeping.tombstones import EXPIRED_MARK
+from fileserver.model.keeping.undo import UNKNOWN_SOURCE
+from fileserver.store.queries.undo.period import Period, Step
+from fileserver.store.state import State
+from fileserver.store.tables.kept.leaf import Leaf
+from fileserver.store.tables.kept.row import KEPT, RENAMED_AWAY, RENAMED_OVER, TOMBSTONE, Row
+from fileserver.store.tables.kept.row_index import RowIndex
+
+
+def start_of_transaction(leaf: Leaf, version: int) -> int:
+    """Return the first version of the transaction that contains a version, as far as the rows of a leaf show it."""
+    ids = leaf.column("id")
+    if max(ids) < version:
+        return version
+    return min(version, *compress(leaf.column("since"), map(version.__le__, ids)))
+
+
+def changed_names(leaf: Leaf, period: Period) -> Iterator[Name]:
+    """Return the names of the rows that have begun or ended since a period began, perhaps repeatedly."""
+    if not period.query.since_is_date:
+        return leaf.names_changed_after(period.first_version - 1)
+    since_us = period.query.since
+    began = leaf.column("since_us")
+    ended = leaf.column("until_us")
+    if max(began) < since_us and max(ended) < since_us:
+        return iter(())
+    return compress(leaf.names, map(since_us.__le__, map(max, began, ended)))
+
+
+@attrs.define
+class RowSteps:
+    """The changes of one file since a period began, newest first."""
+
+    _state: State
+    _index: RowIndex
+    _name: Name
+    _period: Period
+    is_unbroken: bool = True
+    """After the iteration: whether the rows lead back to before the period without any gap."""
+
+    def __iter__(self) -> Iterator[Step]:
+        later = None
+        for row in self._index.rows_of(self._name, reverse=True):
+            if later is not None and row.until == later.since:
+                yield self._step(row, later)
+            else:
+                if later is not None:
+                    self.is_unbroken = False
+                    yield self._step(None, later)
+                if row.until:  # A lock has replaced the row, or the next row has been removed.
+                    self.is_unbroken = False
+                    yield Step(Instant(row.until, row.until_us), b"", _version_in(row), 0)
+            if row.version != row.id:  # The row may have become current again, after others were removed.
+                self.is_unbroken = False
+            if self._period.begins_after(row.began):
+                return
+            later = row
+        self.is_unbroken = False
+        if later is not None:
+            yield self._step(None, later)
+
+    def _step(self, replaced: Row | None, row: Row) -> Step:
+        before = _version_in(replaced)
+        if not row.flags & TOMBSTONE:
+            return Step(row.began, row.client, before, row.version, source=self._source_of(replaced, row))
+        # The tombstone of a rename gets the mark too, once the file has expired under its new name.
+        is_rename = replaced is not None and replaced.rename in (RENAMED_AWAY, RENAMED_OVER)
+        return Step(row.began, row.client, before, 0, is_expiry=EXPIRED_MARK in row.attributes and not is_rename)
+
+    def _source_of(self, replaced: Row | None, row: Row) -> Name | None:
+        """Return the name from which a row's file has moved, if it has."""
+        state = self._state
+        if row.flags & KEPT:
+            file = row.file()
+        else:
+            current = state.table.get(row.name)
+            if current is None:  # The file has been deleted during the search.
+                return None
+            file = current
+        is_edit = replaced is not None and replaced.flags & KEPT and replaced.identity == file.identity
+        if is_edit or file.identity >= row.since:
+            return None
+        found = state.kept.former_names.renamed.before(file)
+        if found is not None:
+            row_id, name = found
+            former = state.kept.find(name, row_id)
+            if former is not None and former.until == row.since:
+                return name
+        return UNKNOWN_SOURCE
+
+
+def _version_in(row: Row | None) -> int:
+    return 0 if row is None or row.flags & TOMBSTONE else row.version

@@ -1,0 +1,156 @@
+"""Finds the files that an undo affects, in steps between which the store keeps changing.
+
+Theory of operation
+    The changes of a file come from its rows if a retention rule has kept all that matter, and otherwise from the
+    history. Either way they are summed up in a `timeline`, and `verdicts` compares that with the present file. A file
+    that neither source covers is unknown.
+
+    The search ignores changes that arrive while it runs. They are still noticed, because the file no longer has the
+    version that its timeline ends with. The client then makes each change conditional on the version that was judged.
+
+    The memory follows the number of changed files. Of all other rows, only a summary of each leaf is read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from typing import Final
+
+from fileserver.model.access.users import is_within
+from fileserver.model.files import Name
+from fileserver.model.keeping.kept import Gap
+from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, Verdict
+from fileserver.model.queries import PreviewUndo
+from fileserver.store.queries.past import Past
+from fileserver.store.queries.undo import from_rows
+from fileserver.store.queries.undo.from_history import HistorySteps
+from fileserver.store.queries.undo.period import Period, Step
+from fileserver.store.queries.undo.timeline import Timeline, with_author
+from fileserver.store.queries.undo.verdicts import judge
+from fileserver.store.state import State
+from fileserver.store.tables.history.name_index import name_range
+from fileserver.store.tables.kept.leaf import Leaf
+
+_LEAVES_AT_ONCE: Final = 50
+_STEPS_AT_ONCE: Final = 50
+
+
+class Planner:
+    """Answers one query."""
+
+    def __init__(
+        self, state: State, query: PreviewUndo, prefixes: tuple[Name, ...], readable: tuple[Name, ...]
+    ) -> None:
+        """``prefixes`` are the part of the query's files that the client may read, and ``readable`` all such names."""
+        self._state: Final = state
+        self._query: Final = query
+        self._prefixes: Final = prefixes
+        self._readable: Final = readable
+        self._index: Final = state.kept.index.copy()
+        self._period = Period(query, 0, state.version)
+        self._authors: tuple[bytes, ...] = ()
+        self.scope = UndoScope()
+        """What holds for all files, once `plan` has finished."""
+
+    def plan(self) -> Iterator[Reversal | None]:
+        """Yield the reversal of each affected file, and None after each step that finds none."""
+        if not self._query.since_is_date:
+            self._period = Period(self._query, (yield from self._first_version()), self._period.now)
+        if not self._query.until:  # The client only asks where a transaction begins.
+            self.scope = UndoScope(self._period.first_version)
+            return
+        names: dict[Name, None] = {}
+        for count, leaf in enumerate(self._leaves(), 1):
+            names |= dict.fromkeys(from_rows.changed_names(leaf, self._period))
+            if not count % _LEAVES_AT_ONCE:
+                yield None
+        named_gaps, nameless_gaps = self._gaps()
+        recent: dict[Name, Timeline] | None = None
+        if named_gaps or nameless_gaps:
+            recent = yield from self._recent_timelines()
+            names |= dict.fromkeys(recent if recent is not None else (name for name, _ in named_gaps))
+        for name in names:
+            yield (yield from self._reversal_of(name, recent))
+        if recent is None:  # Versions may have been removed during the search.
+            named_gaps, nameless_gaps = self._gaps()
+            for name in dict.fromkeys(name for name, _ in named_gaps if name not in names):
+                yield Reversal(name, Verdict.UNKNOWN)
+        unknown_prefixes = dict.fromkeys(prefix for prefix, _ in nameless_gaps) if recent is None else ()
+        known_since = self._known_since([gap for _, gap in (*named_gaps, *nameless_gaps)])
+        self.scope = UndoScope(self._period.first_version, known_since, tuple(unknown_prefixes), self._authors)
+
+    def _leaves(self) -> Iterator[Leaf]:
+        for prefix in self._prefixes:
+            yield from self._index.leaves_with(prefix) if self._query.is_prefix else self._index.leaves_of(prefix)
+
+    def _first_version(self) -> Generator[None, None, int]:
+        """Return the first version of the transaction with which the period begins."""
+        history = self._state.history
+        version = self._query.since
+        if history.limit_bytes and version >= history.first_version:
+            return history.transactions.start_of(version)
+        first = version
+        for count, leaf in enumerate(self._leaves(), 1):
+            first = min(first, from_rows.start_of_transaction(leaf, version))
+            if not count % _LEAVES_AT_ONCE:
+                yield None
+        return first
+
+    def _gaps(self) -> tuple[list[tuple[Name, Gap]], list[tuple[Name, Gap]]]:
+        """Return what the rows lack for the period: the gaps of single files, and those of whole prefixes."""
+        named, nameless = Past(self._state).all_gaps(self._prefixes)
+        if not self._query.is_prefix:
+            name = self._query.name
+            named = [(each, gap) for each, gap in (*named, *nameless) if each == name]
+            nameless = []
+        is_relevant = self._period.is_obscured_by
+        return [each for each in named if is_relevant(each[1])], [each for each in nameless if is_relevant(each[1])]
+
+    def _recent_timelines(self) -> Generator[None, None, dict[Name, Timeline] | None]:
+        """Return the changes that the history has; None if it doesn't cover the period."""
+        timelines: dict[Name, Timeline] = {}
+        for prefix in self._prefixes:
+            steps = HistorySteps(self._state, name_range(prefix, is_prefix=self._query.is_prefix), self._period)
+            for count, found in enumerate(steps, 1):
+                if found is not None:
+                    name, step = found
+                    if name not in timelines:
+                        timelines[name] = Timeline()
+                    self._add(step, timelines[name])
+                if found is None or not count % _STEPS_AT_ONCE:
+                    yield None
+            if not steps.is_complete:
+                return None
+        return timelines
+
+    def _reversal_of(self, name: Name, recent: dict[Name, Timeline] | None) -> Generator[None, None, Reversal | None]:
+        timeline = Timeline()
+        steps = from_rows.RowSteps(self._state, self._index, name, self._period)
+        for count, step in enumerate(steps, 1):
+            self._add(step, timeline)
+            if not count % _STEPS_AT_ONCE:
+                yield None
+        gaps = self._state.kept.rules.gaps_of(name, is_prefix=False)
+        if gaps is None or (not steps.is_unbroken and any(map(self._period.is_obscured_by, gaps))):
+            if recent is None:
+                return Reversal(name, Verdict.UNKNOWN)
+            timeline = recent.get(name) or Timeline()
+        if timeline.first is None:
+            return None
+        reversal = judge(self._state, name, timeline, self._period)
+        if reversal.sources:
+            sources = (each if is_within(each, self._readable) else UNKNOWN_SOURCE for each in reversal.sources)
+            return reversal._replace(sources=tuple(sources))
+        return reversal
+
+    def _add(self, step: Step, timeline: Timeline) -> None:
+        timeline.add_earlier(step, self._period)
+        is_change = (step.before or step.after) and not step.is_expiry
+        if is_change and step.author not in self._authors and self._period.contains(step.began):
+            self._authors = with_author(self._authors, step.author)
+
+    def _known_since(self, gaps: list[Gap]) -> int:
+        """Return the first version from which on either the rows or the history have all changes."""
+        history = self._state.history
+        in_rows = max((gap.end.version for gap in gaps), default=0) + 1
+        return min(in_rows, history.first_with_content) if history.limit_bytes else in_rows

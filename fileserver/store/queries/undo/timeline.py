@@ -1,0 +1,67 @@
+"""Sums up the changes of one file in constant memory, however many there are."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import attrs
+
+from fileserver.model.files import Name
+from fileserver.model.keeping.undo import NAMED_AUTHORS_MAX, UNKNOWN_SOURCE
+from fileserver.store.queries.undo.period import Period, Step
+
+SOURCES_MAX: Final = 8
+
+
+@attrs.define
+class Timeline:
+    """What has happened to a file since a period began. Its steps are added newest first."""
+
+    newest: Step | None = None
+    first: Step | None = None
+    """The oldest change to take back."""
+    conflict: Step | None = None
+    """The first change after `first` that has to stay. Expiries don't count."""
+    removal: Step | None = None
+    """The first deletion or expiry from `first` on."""
+    last_rename: Step | None = None
+    """The newest change to take back that has moved a file here."""
+    changes: int = 0
+    authors: tuple[bytes, ...] = ()
+    sources: tuple[Name, ...] = ()
+    _oldest_to_stay: Step | None = None
+    _oldest_removal: Step | None = None
+
+    def add_earlier(self, step: Step, period: Period) -> None:
+        """Add the change before the previous one."""
+        if not step.before and not step.after:  # The work of a lock, or S3's delete marker for a missing file.
+            return
+        if self.newest is None:
+            self.newest = step
+        if not step.after:
+            self._oldest_removal = step
+        if period.selects(step):
+            self._take_back(step)
+        elif not step.is_expiry:
+            self._oldest_to_stay = step
+
+    def _take_back(self, step: Step) -> None:
+        self.first = step
+        self.conflict = self._oldest_to_stay
+        self.removal = self._oldest_removal
+        self.changes += 1
+        if not step.is_expiry:
+            self.authors = with_author(self.authors, step.author)
+        if step.source is not None:
+            self.last_rename = self.last_rename or step
+            is_full = len(self.sources) >= SOURCES_MAX and step.source not in self.sources
+            source = UNKNOWN_SOURCE if is_full else step.source
+            if source not in self.sources:
+                self.sources += (source,)
+
+
+def with_author(authors: tuple[bytes, ...], author: bytes) -> tuple[bytes, ...]:
+    """Add a name, unless it is there already or there are enough for a message."""
+    if author in authors or len(authors) >= NAMED_AUTHORS_MAX:
+        return authors
+    return *authors, author

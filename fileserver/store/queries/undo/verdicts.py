@@ -1,0 +1,191 @@
+"""Decides what an undo does to one file, given its changes. The rules for locks and expiry are those of a revert."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from fileserver.model.attributes.metadata import after_overwrite
+from fileserver.model.attributes.metadata_table import COPY, Origin, attributes_after
+from fileserver.model.files import Attributes, File, Name
+from fileserver.model.keeping.kept import FOREVER, UNRECORDED
+from fileserver.model.keeping.tombstones import EXPIRED_MARK
+from fileserver.model.keeping.ttls import Chosen, was_permanent
+from fileserver.model.keeping.undo import Reversal, Verdict
+from fileserver.model.locks.lock_marks import is_lock
+from fileserver.store.content.medium import is_equal
+from fileserver.store.queries.undo.from_history import instant_of
+from fileserver.store.queries.undo.period import Period, Step
+from fileserver.store.queries.undo.timeline import Timeline
+from fileserver.store.state import State
+from fileserver.store.tables.history import search
+from fileserver.store.tables.history.replaced import LOST_VERSION
+from fileserver.store.tables.kept.row import KEPT, Row
+
+
+class _Earlier(NamedTuple):
+    """The version that a file returns to."""
+
+    file: File
+    """A kept version lacks its content, which may take long to rebuild."""
+    row: Row | None
+    """None if only the history has the version."""
+
+
+def judge(state: State, name: Name, timeline: Timeline, period: Period) -> Reversal:
+    """Return how to take back the changes of a file, of which there must be some."""
+    first = timeline.first
+    assert first is not None, "the planner has checked this"
+    reversal = Reversal(
+        name, since=first.began.version, changes=timeline.changes, authors=timeline.authors, sources=timeline.sources
+    )
+    earlier = _find_earlier(state, name, first)
+    if first.before and earlier is None:
+        return reversal._replace(verdict=Verdict.UNKNOWN)
+    if earlier is not None and earlier.row is not None and is_lock(earlier.file, earlier.row.ttl_seconds):
+        earlier = None  # Old releases have kept locks.
+    current = state.table.get(name)
+    if current is not None and is_lock(current):
+        return reversal._replace(verdict=Verdict.SAME if earlier is None else Verdict.LOCKED)
+    if current is not None:
+        is_only_copy = _is_only_copy(state, current, timeline, period)
+        reversal = reversal._replace(current=current.version, is_only_copy=is_only_copy)
+    if _has_conflict(timeline, current):
+        changed_by = timeline.conflict.author if timeline.conflict else b""
+        reversal = reversal._replace(verdict=Verdict.CHANGED, changed_by=changed_by)
+    if earlier is None:
+        return reversal._replace(verdict=Verdict.SAME) if current is None else reversal
+    return _bringing_back(state, reversal, earlier, current, timeline, period)
+
+
+def _find_earlier(state: State, name: Name, first: Step) -> _Earlier | None:
+    version = first.before
+    if version in (0, LOST_VERSION):
+        return None
+    row = state.kept.find(name, version)
+    if row is not None and row.flags & KEPT:
+        return _Earlier(row.file(), row)
+    history = state.history
+    if state.is_purged(name, version):
+        return None
+    among = range(first.change, first.change + 1)
+    file = history.file(version) or search.replaced_file(history, name, version, among)
+    if file is None or history.replaced[first.change].version != version:
+        return None
+    return _Earlier(history.replaced.with_details(file, first.change), None)
+
+
+def _has_conflict(timeline: Timeline, current: File | None) -> bool:
+    """Return whether a change has to stay. That includes any change since the search for them began."""
+    assert timeline.newest is not None, "there are changes"
+    current_version = 0 if current is None else current.version
+    return timeline.conflict is not None or current_version != timeline.newest.after
+
+
+def _bringing_back(
+    state: State, reversal: Reversal, earlier: _Earlier, current: File | None, timeline: Timeline, period: Period
+) -> Reversal:
+    """Complete the reversal of a file that existed."""
+    name = reversal.name
+    reversal = reversal._replace(earlier=earlier.file.version)
+    if earlier.row is None:
+        reversal = reversal._replace(needs_upload=True, uploaded_bytes=earlier.file.size)
+    had_deadline = _had_deadline(earlier, timeline, period)
+    if current is not None:
+        reversal = _compared(state, reversal, earlier, current)
+        if reversal.verdict is Verdict.SAME:
+            return reversal
+    if _stays_expired(state, name, earlier, timeline, had_deadline):
+        return reversal._replace(verdict=Verdict.EXPIRED)
+    if current is not None:
+        if current.deadline_us:
+            return reversal._replace(may_gain_expiry=not had_deadline)
+        return reversal._replace(may_lose_expiry=bool(had_deadline))
+    reversal = reversal._replace(may_clash=_has_namesake(state, name))
+    if earlier.row is None or (had_deadline is None and not state.kept.exptime_of(earlier.row)):
+        return reversal._replace(may_lose_expiry=True)
+    return reversal._replace(drops_ttl=had_deadline is False and earlier.row.ttl_seconds != FOREVER)
+
+
+def _compared(state: State, reversal: Reversal, earlier: _Earlier, current: File) -> Reversal:
+    """Note whether a file already has its earlier state."""
+    old = earlier.file
+    attributes = _restorable(old.attributes)
+    has_same_attributes = attributes == _restorable(current.attributes)
+    if not has_same_attributes and earlier.row is None and reversal.verdict is Verdict.CHANGED:
+        # An earlier undo through the gateway has preserved the owner and the mode.
+        preserved = after_overwrite(reversal.name, current.attributes, old.attributes)
+        has_same_attributes = _restorable(preserved) == _restorable(current.attributes)
+    if not has_same_attributes or old.size != current.size:
+        return reversal
+    content = old.content if earlier.row is None else state.kept.file_of(earlier.row).content
+    if is_equal(content, current.content):
+        return reversal._replace(verdict=Verdict.SAME)
+    is_in_memory = type(content) is bytes and type(current.content) is bytes
+    return reversal._replace(may_be_same=not is_in_memory)
+
+
+def _restorable(attributes: Attributes) -> Attributes:
+    return attributes_after(COPY, attributes)
+
+
+# Expiry
+
+
+def _had_deadline(earlier: _Earlier, timeline: Timeline, period: Period) -> bool | None:
+    """Return whether the earlier version had a deadline just before the changes; None if that isn't known."""
+    row = earlier.row
+    if row is None:  # A touch leaves no trace in the history, so only a deadline counts, and not its absence.
+        return True if earlier.file.deadline_us else None
+    if row.ttl_seconds == UNRECORDED:
+        return None
+    assert timeline.first is not None, "there are changes"
+    if not timeline.first.is_expiry:
+        return row.ttl_seconds != FOREVER
+    # The mistake is then the touch, if that lies within the period.
+    if period.query.since_is_date:
+        return Origin(*earlier.file.origin).deadline_set_us < period.query.since
+    return not was_permanent(earlier.file, row.ttl_seconds, Chosen(period.first_version - 1))
+
+
+def _stays_expired(state: State, name: Name, earlier: _Earlier, timeline: Timeline, had_deadline: bool | None) -> bool:
+    """Return whether the earlier version has expired, or would have by now, through a deadline that it already had."""
+    if earlier.row is not None:
+        return had_deadline is not False and EXPIRED_MARK in state.kept.removal_after(name, earlier.file.version)
+    removal = timeline.removal
+    return removal is not None and removal.is_expiry and (removal is timeline.first or had_deadline is True)
+
+
+# Renames
+
+
+def _is_only_copy(state: State, current: File, timeline: Timeline, period: Period) -> bool:
+    """Return whether the changes have moved a file here that they haven't created themselves."""
+    rename = timeline.last_rename
+    if rename is None or current.identity >= rename.began.version:
+        return False
+    return not _is_created_by_changes(state, current, period)
+
+
+def _is_created_by_changes(state: State, file: File, period: Period) -> bool:
+    """Return whether a renamed file is known to be part of the mistake, like the temporary file of an atomic save."""
+    history = state.history
+    if history.limit_bytes and file.identity >= history.first_version:
+        event = history.change(file.identity)
+        return period.includes(instant_of(history, event), event.client)
+    for _, name in state.kept.former_names.renamed.by_identity.get(file.identity, ())[:1]:
+        row = state.kept.find(name, file.identity)
+        return row is not None and period.includes(row.began, row.client)
+    return False
+
+
+def _has_namesake(state: State, name: Name) -> bool:
+    """Return whether a folder has a file's name, or a file has the name of one of its folders."""
+    table = state.table
+    if not name.endswith(b"/") and next(table.names_with(name + b"/"), None) is not None:
+        return True
+    end = name.find(b"/")
+    while end >= 0:
+        if name[:end] in table.files:
+            return True
+        end = name.find(b"/", end + 1)
+    return False
