@@ -41,7 +41,7 @@ from raftnode.network.tls.files import TlsFiles
 SECTIONS: Final = {
     "Files and folders": ("ls", "cat", "put", "get", "cp", "mv", "rm", "mkdir", "du", "info", "share", "mount"),
     "Single files, for scripts": ("read", "write", "append", "cas", "incr", "delete", "touch", "stat", "list", "lock"),
-    "History": ("log", "versions", "revert", "keep", "purge"),
+    "History": ("log", "versions", "undo", "revert", "keep", "purge"),
     "Backups": ("backup", "restore", "copy"),
     "Users and security": ("login", "logout", "users", "quota", "domain", "certificates"),
     "The cluster": ("status", "health", "top", "members", "leader", "verify", "stop"),
@@ -69,6 +69,7 @@ MODULES: Final = {
     "files.listing": ("info", "list", "ls", "stat"),
     "files.organizing": ("cp", "mkdir", "mv", "rm"),
     "files.reverting": ("revert",),
+    "files.undoing": ("undo",),
     "files.sharing": ("share",),
     "files.sync": ("get", "put"),
     "files.usage": ("du",),

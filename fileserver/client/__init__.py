@@ -11,6 +11,7 @@ from fileserver.client.arguments import name_of
 from fileserver.client.client import Client
 from fileserver.client.errors import (
     BadRequestError,
+    ChangedAgainError,
     ClientError,
     DeniedError,
     GoneError,
@@ -82,6 +83,7 @@ __all__ = [
     "AsyncWatch",
     "BadRequestError",
     "Change",
+    "ChangedAgainError",
     "Client",
     "ClientError",
     "DeniedError",

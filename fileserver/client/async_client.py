@@ -128,16 +128,18 @@ class AsyncClient(Operations):
         return await methods.await_in_thread(job.put, local, path)
 
     async def revert_all(
-        self, prefix: AnyName, at: When, *, exclude: str | Iterable[str] = (), skip_unknown: bool = False
+        self,
+        prefix: AnyName,
+        at: When,
+        *,
+        exclude: str | Iterable[str] = (),
+        skip_unknown: bool = False,
+        lock: AsyncHeldLock | None = None,
     ) -> int:
         """Make the files with a prefix what they were then, as `Client.revert_all` does."""
         from fileserver.client.sync import revert  # noqa: PLC0415 - it takes time, and few need it
 
-        count, plan = await revert.revert_all(
-            self.session, encode_prefix(prefix), at, exclude, skips_unknown=skip_unknown
-        )
-        plan.log_warnings()
-        return count
+        return await revert.revert_for_user(self.session, encode_prefix(prefix), at, exclude, skip_unknown, lock)
 
     async def get(
         self,

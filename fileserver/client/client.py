@@ -461,33 +461,73 @@ class Client:
         """
         return run(self._core.instant(name, at, skip_unknown=skip_unknown))
 
-    def revert(self, name: AnyName, version: int) -> int:
+    def revert(self, name: AnyName, version: int, *, lock: locking.HeldLock | None = None) -> int:
         """Give a file the content and attributes of an earlier version, and return its new version.
 
         An existing file keeps its deadline, and a deleted one gets the TTL of that version. A warning is logged if the
         file may thus have gained or lost an expiry.
         Raises NoSuchFileError if the version can't be read, and BadRequestError for a lock or if a file and a
-        folder would get the same name.
+        folder would get the same name. With ``lock``, raises LockLostError instead of reverting once that is lost.
         """
-        return run(self._core.revert(name, version))
+        return run(self._core.revert(name, version, lock=lock))
 
     def revert_all(
-        self, prefix: AnyName, at: When, *, exclude: str | Iterable[str] = (), skip_unknown: bool = False
+        self,
+        prefix: AnyName,
+        at: When,
+        *,
+        exclude: str | Iterable[str] = (),
+        skip_unknown: bool = False,
+        lock: locking.HeldLock | None = None,
     ) -> int:
         """Make the files with a prefix what they were then, at one instant, and return how many have changed.
 
-        Newer files are deleted. Raises UnknownPastError, and BadRequestError if over 5,000 files have changed since.
+        Newer files are deleted, whoever wrote them; `undo` spares the work of others.
+        Raises UnknownPastError, and BadRequestError if over 5,000 files have changed since.
         Existing files keep their deadlines. Files that have expired stay absent, unless they were permanent then.
-        If files are excluded or skipped, any number of others is reverted, in transactions of 500.
+        With ``lock``, or if files are excluded or skipped, any number of files is reverted, in transactions of up to
+        500. Raises LockLostError instead of changing anything once that lock is lost.
         Raises LockHeldError if a mount has locked a file that would change, or its database.
         """
         from fileserver.client.sync import revert  # noqa: PLC0415 - it takes time, and few need it
 
-        count, plan = run(
-            revert.revert_all(self.session, encode_prefix(prefix), at, exclude, skips_unknown=skip_unknown)
+        return run(revert.revert_for_user(self.session, encode_prefix(prefix), at, exclude, skip_unknown, lock))
+
+    def undo(
+        self,
+        path: AnyName,
+        since: When,
+        *,
+        until: When | None = None,
+        by: str | bytes | None = None,
+        only_deletes: bool = False,
+        skip_changed: bool = False,
+        lock: locking.HeldLock | None = None,
+    ) -> int:
+        """Take back the changes to a file, or to a folder that ends in ``/``, and return how many files have changed.
+
+        Each file that was changed in the period returns to its state just before the first of those changes. Up to 500
+        files are changed atomically, and more in batches. An undo can safely be repeated.
+
+        Args:
+            path: the file or folder.
+            since: the first change to take back, as a version, a datetime, or a timedelta for an age.
+            until: the last one; by default now.
+            by: only the changes of this user count, or without users those of this client name.
+            only_deletes: only deletions count.
+            skip_changed: leave the files alone that are in the way, and log a warning.
+            lock: a held lock or a term. Nothing is changed once it is lost.
+
+        Raises:
+            ChangedAgainError: a file has a later change that isn't being taken back, or is half of a rename.
+            UnknownPastError: neither a retention rule nor the history has an earlier state.
+            LockHeldError: a mount has locked a file that would change, or its database.
+            LockLostError: ``lock`` was lost. Earlier batches stay done.
+        """
+        core = self._core
+        return run(
+            core.undo(path, since, until=until, by=by, only_deletes=only_deletes, skip_changed=skip_changed, lock=lock)
         )
-        plan.log_warnings()
-        return count
 
     def purge(self, name: AnyName, version: int | None = None) -> int:
         """Remove a file's earlier versions and deletions for good, or one of them, and return their number.

@@ -5,13 +5,14 @@ They can be pickled, so a worker process can pass them on: ``args`` are the argu
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
-from fileserver.client.results import Instant, Summary
+from fileserver.client.results import Instant, Summary, returned_path
 from fileserver.config import Address
 from fileserver.model.errors import Error, Explained, Reason
 from fileserver.model.keeping.kept import Unknown
+from fileserver.model.names import path_of
 
 
 class ClientError(Exception):
@@ -47,6 +48,26 @@ class VersionError(ClientError):
 
     def __str__(self) -> str:
         return f"the version of {self.args[1] or 'the file'} is {self.version}"
+
+
+class ChangedAgainError(VersionError):
+    """An undo would overwrite changes that it wasn't asked to take back, or destroy a file that was moved."""
+
+    def __init__(self, reasons: Mapping[bytes, str], undone: int = 0) -> None:
+        first = min(reasons)
+        super().__init__(0, first.decode("utf-8", "replace"))
+        self.args = reasons, undone
+        self.reasons = {returned_path(path_of(name).decode("utf-8", "replace")): why for name, why in reasons.items()}
+        """Why each file is in the way, by path."""
+        self.paths = sorted(self.reasons)
+        self.undone = undone
+        """How many other files were changed. It is 0, unless a large undo has met a change after its first batch."""
+
+    def __str__(self) -> str:
+        path, *others = self.paths
+        more = f" (and {len(others):,} more: see reasons)" if others else ""
+        outcome = f"only the other {self.undone:,} files are done" if self.undone else "nothing was changed"
+        return f"{outcome}: {path} is in the way, since {self.reasons[path]}{more}; skip_changed accepts that"
 
 
 class BadRequestError(ClientError):

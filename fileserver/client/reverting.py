@@ -16,12 +16,22 @@ from fileserver.client.errors import BadRequestError, ClientError, DeniedError, 
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.past import AnySession
 from fileserver.client.history.removals import Removals, find_removals
+from fileserver.client.locks.fenced_session import FencedSession
 from fileserver.client.selection.clashes import refuse_clash
 from fileserver.client.session import Download, Upload, expect
 from fileserver.model.answers import Details, Excerpt
 from fileserver.model.attributes.metadata import after_overwrite
 from fileserver.model.attributes.metadata_table import after_edit
-from fileserver.model.commands import KEEP_EXPTIME, Cas, Check, Command, Proposal, Revert, Touch
+from fileserver.model.commands import (
+    KEEP_EXPTIME,
+    TRANSACTION_COMMANDS_MAX,
+    Cas,
+    Check,
+    Command,
+    Proposal,
+    Revert,
+    Touch,
+)
 from fileserver.model.files import VERSION_MAX, File, Name
 from fileserver.model.keeping.ttls import Chosen
 from fileserver.model.locks.lock_marks import is_lock, was_lock
@@ -36,6 +46,11 @@ class Streamer(AnySession, Protocol):
 
     def upload(self, commands: Sequence[Command], size_bytes: int, /) -> Awaitable[Upload]:
         """Begin to send a change."""
+
+
+def commands_max_of(session: AnySession) -> int:
+    """Return how many changes and checks a transaction of a session can take. A fence needs one for itself."""
+    return TRANSACTION_COMMANDS_MAX - 1 if isinstance(session, FencedSession) else TRANSACTION_COMMANDS_MAX
 
 
 class Reverted(NamedTuple):

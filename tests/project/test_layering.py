@@ -69,6 +69,7 @@ FOLDERS = {
         "watches",
         "locks",
         "reverting",
+        "undo",
         "operations",
         "sync",
         "client",

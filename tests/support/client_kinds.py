@@ -69,6 +69,8 @@ class Bridge:
         return bool(self._target)
 
     def _call(self, method, *arguments, **options):
+        options = {key: each._target if isinstance(each, Bridge) else each for key, each in options.items()}  # noqa: SLF001
+
         async def call():
             result = method(*arguments, **options)
             if type(result).__name__ == "AsyncWatch":

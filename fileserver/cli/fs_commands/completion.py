@@ -29,7 +29,7 @@ from fileserver.model.queries import ListAllVersions
 _TIMEOUT_SECONDS: Final = 1.0
 _CURSOR: Final = "\0"
 """Marks the end of the line, so that the last word exists even if it is empty. No argument can contain it."""
-_FOR_DELETED_FILES: Final = ("versions", "revert", "purge")
+_FOR_DELETED_FILES: Final = ("versions", "undo", "revert", "purge")
 """The commands that take the names of deleted files even without ``--at``."""
 _LOCAL: Final = "local"
 """The first line of the output if the shell should complete local files."""

@@ -18,9 +18,7 @@ _FS: Final = {
     ("upload", "push"): "Upload files with bin/fs put.",
     ("download", "pull"): "Download files with bin/fs get.",
     ("set",): "Store a value with bin/fs write NAME CONTENT.",
-    ("undo", "undelete", "rollback"): (
-        "Find the earlier version with bin/fs versions NAME, and bring it back with bin/fs revert NAME --version N."
-    ),
+    ("undelete", "rollback"): "Find the first bad change with bin/fs log, and run bin/fs undo PATH --since VERSION.",
     ("history",): "List a file's versions with bin/fs versions NAME, or all recent changes with bin/fs log.",
     ("watch", "tail", "events"): "Print changes as they happen with bin/fs log --follow.",
     ("presign",): "Create a link to a file with bin/fs share NAME.",

@@ -55,9 +55,10 @@ class _When(click.ParamType[int | datetime]):
         return when
 
 
+WHEN: Final = _When()
 AT: Final = click.option(
     "--at",
-    type=_When(),
+    type=WHEN,
     metavar="WHEN",
     is_eager=True,  # --skip-unknown looks at it.
     help="A point in time (see keep): a version, a date such as '2026-05-04 09:00' (local time unless it includes "

@@ -36,21 +36,19 @@ class Fence:
         self._holding: Final = held._holding  # noqa: SLF001 - it is hidden from users, not from this package
         self._name: Final = self._holding.lock_file.name
         self._version: Final = self._holding.lock_file.version
+        self.condition: Final = Check(self._name, self._version)
 
     async def commit(
         self, commands: Sequence[TransactionCommand], call_for: Callable[[Sequence[TransactionCommand]], Call]
     ) -> int:
         """Apply the commands, and return the last version. Raise LockLostError only if nothing was changed."""
-        call = call_for((Check(self._name, self._version), *commands))
+        call = call_for((self.condition, *commands))
         call.breaks = self._session.servers.breaks
-        self._held.check()
-        await self._check_cluster()
+        await self.check()
         try:
             return expect(int, await self._session.perform(call))
         except (NoSuchFileError, VersionError) as refusal:
-            if await self._is_due_to_lock(refusal):
-                self._holding.lose(str(refusal))
-                raise self._lost(str(refusal)) from None
+            await self.raise_if_lost(refusal)
             raise
         except NotAppliedError as error:
             if call.retries.maybe_applied:  # The cluster was replaced between two attempts.
@@ -59,6 +57,17 @@ class Fence:
             if call.breaks != self._session.servers.breaks:
                 raise self._lost(str(error)) from None
             raise
+
+    async def check(self) -> None:
+        """Raise LockLostError if the lock is already known to be lost, or is that of another cluster."""
+        self._held.check()
+        await self._check_cluster()
+
+    async def raise_if_lost(self, refusal: NoSuchFileError | VersionError) -> None:
+        """Raise LockLostError if a transaction was refused because of `condition`."""
+        if await self._is_due_to_lock(refusal):
+            self._holding.lose(str(refusal))
+            raise self._lost(str(refusal)) from None
 
     async def _check_cluster(self) -> None:
         """Refuse a lock from an unrelated cluster. Another holder may have the same version in this one."""

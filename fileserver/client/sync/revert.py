@@ -9,21 +9,37 @@ from __future__ import annotations
 import logging
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Final, NamedTuple
 
 from fileserver.client.arguments import When
-from fileserver.client.errors import ClientError, GoneError, NoSuchFileError, OutcomeUnknownError, VersionError
+from fileserver.client.errors import (
+    ClientError,
+    GoneError,
+    LockLostError,
+    NoSuchFileError,
+    OutcomeUnknownError,
+    VersionError,
+)
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import patiently, refuse_locked
 from fileserver.client.history.past import AnySession, cluster_date_us, explaining_gaps, find_instant
 from fileserver.client.history.removals import Removals, find_removals
-from fileserver.client.reverting import describe_files, log_expiring, log_permanent, revert_as_permanent
+from fileserver.client.history.transactions import describe_rounding
+from fileserver.client.locks.fenced_session import FencedSession, fenced
+from fileserver.client.locks.lock import BaseHeldLock
+from fileserver.client.reverting import (
+    commands_max_of,
+    describe_files,
+    log_expiring,
+    log_permanent,
+    revert_as_permanent,
+)
 from fileserver.client.selection.choosing import Selection, select
 from fileserver.client.selection.clashes import ClashError, existing, namesakes_in, obstacles_among, refuse_clash
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.selection.pattern_mistakes import corrected
-from fileserver.client.session import expect
+from fileserver.client.session import Session, expect
 from fileserver.model.answers import Contents
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import (
@@ -95,8 +111,27 @@ class Plan(NamedTuple):
         if self.expired:
             logging.getLogger("fileserver.client").warning("expired, so not restored: %r", describe_files(self.expired))
         if self.blocked:
-            text = "not restored, because a lock is in the way: %r; delete the lock, and revert again"
+            advice = "wait for its release, or delete the lock if its holder has stopped"
+            text = f"not restored, because a lock is in the way: %r; {advice}"
             logging.getLogger("fileserver.client").warning(text, describe_files(self.blocked))
+
+
+async def revert_for_user(
+    session: Session,
+    prefix: Name,
+    at: When,
+    exclude: str | Iterable[str],
+    skips_unknown: bool,
+    lock: BaseHeldLock | None,
+) -> int:
+    """Do the ``revert_all`` of the Python clients, which log what the number of reverted files doesn't tell."""
+    async with nullcontext(session) if lock is None else fenced(session, lock) as writer:
+        count, plan = await revert_all(writer, prefix, at, exclude, skips_unknown=skips_unknown)
+    plan.log_warnings()
+    with suppress(ClientError):  # The revert has succeeded, and the caller must learn that.
+        if rounding := await describe_rounding(session, prefix, at):
+            logging.getLogger("fileserver.client").warning("%s", rounding)
+    return count
 
 
 async def revert_all(
@@ -113,7 +148,7 @@ async def revert_all(
     is_whole = not (exclusions.patterns or instant.unknown)
     chosen = Chosen(instant.version, date_us or await cluster_date_us(session, at))
     plan = await compare(session, prefix, chosen, exclusions, skips_unknown=skips_unknown)
-    if is_whole and plan.suits_store:
+    if is_whole and plan.suits_store and not isinstance(session, FencedSession):  # No transaction can hold `RevertAll`.
         try:
             return await revert_at_once(session, prefix, instant.version), plan
         except GoneError:
@@ -275,7 +310,12 @@ def _clashes(present: Collection[Name], new: Collection[Name]) -> set[Name]:
     return {each.removesuffix(b"/") for each in obstacles_among(present, new)}
 
 
-async def revert_files(session: AnySession, prefix: Name, differences: Sequence[Difference]) -> int:
+async def revert_files(
+    session: AnySession,
+    prefix: Name,
+    differences: Sequence[Difference],
+    on_commit: Callable[[int, int], None] = lambda _version, _files: None,
+) -> int:
     """Revert files in few transactions, and return their number. Raises OutcomeUnknownError if only some are done."""
     if prefix:  # Otherwise a missing permission might show only after the first transactions.
         await session.call(MayWrite(prefix))
@@ -290,13 +330,16 @@ async def revert_files(session: AnySession, prefix: Name, differences: Sequence[
             parts += _cut(part, TRANSACTION_FILES)
             continue
         commands = [command for each in part for command in _commands_for(each)]
-        if len(commands) > TRANSACTION_COMMANDS_MAX:
+        if len(commands) > commands_max_of(session):
             parts += _cut(part, len(part) // 2)
             continue
         try:
             checks = (CheckUnlocked(each.name) for each in part)
-            await session.call(Proposal((*checks, *commands), is_transaction=True))
+            version = expect(int, await session.call(Proposal((*checks, *commands), is_transaction=True)))
+            on_commit(version, len(part))
             done += len(part)
+        except LockLostError:
+            raise
         except ClientError as error:
             if isinstance(error, VersionError) and any(each.drops_ttl for each in part):
                 parts.append(await _sparing_new_files(session, part))

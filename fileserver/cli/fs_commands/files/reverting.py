@@ -8,6 +8,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
+import attrs
 import click
 
 from fileserver.cli.common import PlainNumber, fail, warn
@@ -16,15 +17,24 @@ from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.absence import explaining_absence
 from fileserver.cli.fs_commands.files.exclude_options import with_patterns
 from fileserver.cli.fs_commands.files.listing import print_line
+from fileserver.cli.fs_commands.files.revert_notes import (
+    advice_to_undo,
+    report_blocked,
+    report_deadlines,
+    report_expired,
+    report_permanent,
+    shown_name,
+)
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, absence, announce, report_skipped, skipped_if_unknown
 from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
 from fileserver.cli.terminal import is_terminal
-from fileserver.client import BadRequestError, Client, ClientError, GoneError, NoSuchFileError
+from fileserver.client import BadRequestError, Client, ClientError, GoneError
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.history.past import Located, cluster_date_us, is_folder_name, locate
-from fileserver.client.reverting import Reverted, describe_files, revert_version
+from fileserver.client.history.transactions import describe_rounding
+from fileserver.client.reverting import Reverted, revert_version
 from fileserver.client.selection.choosing import Selection, select, select_file
 from fileserver.client.selection.clashes import refuse_clash
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
@@ -39,6 +49,7 @@ from fileserver.client.sync.revert import (
     revert_at_once,
     revert_files,
 )
+from fileserver.client.undo.inverse import find_transaction
 from fileserver.model.answers import Details
 from fileserver.model.commands import CheckUnlocked
 from fileserver.model.errors import Reason
@@ -81,10 +92,10 @@ def revert(
     The earlier content and attributes are written as a new version, which is printed. An existing file keeps its
     expiry, and a deleted one gets the TTL of that version. A note is printed if a file may gain or lose an expiry.
 
-    With -r, files that didn't exist at that time are deleted. Locks are left alone, and expired files are restored only
-    if they were permanent at that time. Up to 5,000 changed files are reverted atomically (at most 500 if others are
-    excluded or skipped), and more in batches. If a mount has locked one of them, or its database, nothing changes and
-    the exit status is 3.
+    With -r, everybody's later changes are discarded, and files that didn't exist at that time are deleted; undo takes
+    back only certain changes. Locks are left alone, and expired files are restored only if they were permanent at that
+    time. Up to 5,000 changed files are reverted atomically (at most 500 if others are excluded or skipped), and more in
+    batches. If a mount has locked one of them, or its database, nothing changes and the exit status is 3.
 
     A version that exists only in the history is uploaded again. The exit status is then 3 if another client changes the
     file concurrently.
@@ -114,7 +125,8 @@ def _revert_version(client: Client, name: bytes, version: int) -> None:
         if is_terminal(sys.stderr) and not client.info(name).attributes:
             old = expect(Details, run(client.session.call(Info(name, version=version)))).file
             if not old.modified_us:
-                warn(f"warning: the attributes that {_shown(name)} had aren't known, so get gives it the default mode")
+                unknown = f"the attributes that {shown_name(name)} had aren't known"
+                warn(f"warning: {unknown}, so get gives it the default mode")
 
 
 def _revert_to_instant(client: Client, name: bytes, at: int | datetime, options: _Options) -> None:
@@ -128,18 +140,20 @@ def _revert_to_instant(client: Client, name: bytes, at: int | datetime, options:
     if is_tree and not recursive:
         raise BadRequestError(f"{name.decode()} is a folder: add -r to include all its files")
     run(refuse_clash(client.session, then.name, then.instant.version))
+    if rounding := run(describe_rounding(client.session, then.name, at)):
+        warn(rounding)
     chosen = Chosen(then.instant.version, run(cluster_date_us(client.session, at)))
     if is_tree:
         _revert_folder(client, then, chosen, options)
         return
     if options.exclusions.patterns:
-        raise click.UsageError(f"--exclude is for folders, but {_shown(name)} was a file")
+        raise click.UsageError(f"--exclude is for folders, but {shown_name(name)} was a file")
     announce(then.instant)
     if recursive:
         present = run(select_file(client.session, then.name))
         earlier = run(select_file(client.session, then.name, at=then.instant.version))
         if _name_skipped(present) or _name_skipped(earlier):
-            _report_blocked([*earlier.files])
+            report_blocked([*earlier.files])
             return
     if options.is_dry_run:
         print_line(f"revert {shown(then.name.decode())}")
@@ -152,100 +166,105 @@ def _revert_file(client: Client, name: bytes, at: Chosen, *, respects_locks: boo
         run(require_upgraded(client.session))
         run(refuse_locked(client.session, [name]))
     conditions = [CheckUnlocked(name)] if respects_locks else []
-    try:
-        undo = _undo("revert", name, "--version", str(client.stat(name).version))
-    except NoSuchFileError:
-        undo = _undo("rm", name)
     version = client.info(name, at=at.version).version
-    _report_file(name, run(revert_version(client.session, name, version, conditions=conditions, at=at)))
-    warn(undo)
+    reverted = run(revert_version(client.session, name, version, conditions=conditions, at=at))
+    _report_file(name, reverted)
+    warn(advice_to_undo(client, name, [reverted.version], 1))
 
 
 def _report_file(name: bytes, reverted: Reverted) -> None:
     print(reverted.version)
     if reverted.may_have_gained_expiry or (reverted.was_deleted and reverted.exptime):
-        warn(f"{_shown(name)} expires in {reverted.exptime:,} s; use touch to change that")
+        warn(f"{shown_name(name)} expires in {reverted.exptime:,} s; use touch to change that")
     elif reverted.may_have_lost_expiry:
-        _report_permanent([name], "restored")
-
-
-def _report_permanent(names: Sequence[bytes], verb: str) -> None:
-    if names:
-        warn(f"{verb} without an expiry: {shown(describe_files(names), sys.stderr)}; use touch to set one")
-
-
-def _report_deadlines(names: Sequence[bytes]) -> None:
-    if names:
-        files = shown(describe_files(names), sys.stderr)
-        warn(f"will expire, but may have been permanent then: {files}; use touch to change that")
-
-
-def _report_blocked(names: Sequence[bytes]) -> None:
-    if names:
-        files = shown(describe_files(names), sys.stderr)
-        warn(f"not restored, because a lock is in the way: {files}; delete the lock with rm, and revert again")
-
-
-def _undo(command: str, name: bytes, *options: str) -> str:
-    """Return the advice to run a command that undoes a revert."""
-    words = (*options, "--", _shown(name)) if name.startswith(b"-") else (_shown(name), *options)
-    return f"to undo that, run {command_line(*command.split(), *words)}"
+        report_permanent([name], "restored")
 
 
 def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Options) -> None:
     folder = then.name
-    patterns = options.exclusions.patterns
-    is_whole = not (options.is_dry_run or patterns or then.instant.unknown)
+    is_whole = not (options.is_dry_run or options.exclusions.patterns or then.instant.unknown)
     plan = _plan(client, then.name, chosen, options)
     announce(then.instant)
-    if plan.expired:
-        expired = shown(describe_files(plan.expired), sys.stderr)
-        warn(f"expired, so not restored: {expired}; to recover such a file, revert it by name or use get --at")
-    _report_blocked(plan.blocked)
+    report_expired(plan.expired)
+    report_blocked(plan.blocked)
     if options.is_dry_run:
-        _report_permanent(plan.permanent, "would be restored")
-        _report_deadlines(plan.expiring)
+        report_permanent(plan.permanent, "would be restored")
+        report_deadlines(plan.expiring)
         for each in run(differences_in(client.session, plan)):
             print_line(f"{'revert' if each.old else 'delete'} {shown(each.name.decode())}")
         return
-    before = client.instant(folder, _END_OF_TIME, skip_unknown=True).version
-    selection = [f"--exclude={each}" for each in patterns]
-    if options.skips_unknown:
-        selection.append("--skip-unknown")
-    undo = _undo("revert -r", folder, *selection, "--at", plan.undo_date(before) or str(before))
+    progress = _Progress(client, folder)
     count = None
-    differences: list[Difference] = []
     tries_at_once = is_whole and plan.suits_store
     if tries_at_once:
         try:
-            count = _revert_at_once(client, then)
+            count = progress.revert_at_once(then, plan)
         except GoneError:  # A version has been removed since the comparison.
             plan = _plan(client, then.name, chosen, options)
     if count is None:
         differences = run(differences_in(client.session, plan))
-        # This comes first, because an interruption leaves only a part done.
         if len(differences) > (0 if tries_at_once else TRANSACTION_FILES):
-            warn(f"{len(differences):,} files have changed: they are reverted in parts, not all at once; {undo}")
-        count = run(revert_files(client.session, folder, differences))
-    _report_permanent(plan.permanent, "restored")
+            warn(f"{len(differences):,} files have changed: they are reverted in parts, not all at once")
+        count = progress.revert_in_parts(differences)
+    report_permanent(plan.permanent, "restored")
     with suppress(ClientError):
         _report_expiring(client, folder)
-    _report_deadlines(plan.expiring)
-    if not count:
+    report_deadlines(plan.expiring)
+    if count:
+        progress.report()
+    else:
         which = "files" if is_whole and not plan.expired and not plan.blocked else "other files"
         warn(f"nothing was changed: the {which} are as they were then")
-        return
-    with suppress(ClientError):  # The revert has succeeded, and the exit status must say so.
-        unknown = client.instant(folder, before, skip_unknown=True).unknown
-        if unknown and (is_whole or {*unknown.names} & {each.name for each in differences}):
-            undo = "that can't be undone, because no rule has kept all that it replaced"
-    warn(f"reverted {count:,} file{'' if count == 1 else 's'}; {undo}")
+
+
+@attrs.define
+class _Progress:
+    """Reverts a folder, and records its transactions so that exactly these can be undone."""
+
+    _client: Client
+    _folder: bytes
+    _count: int = 0
+    _transactions: list[int] = attrs.Factory(list)
+
+    def revert_at_once(self, then: Located, plan: Plan) -> int | None:
+        """Return how many files one command has reverted; None if there are too many."""
+        session = self._client.session
+        before = self._client.instant(self._folder, _END_OF_TIME, skip_unknown=True).version
+        try:
+            self._count = run(revert_at_once(session, then.name, then.instant.version))
+        except BadRequestError as error:
+            if error.reason in (Reason.TOO_MANY_CHANGED, Reason.TOO_MUCH_WORK):
+                return None
+            raise
+        with suppress(ClientError):  # The revert has succeeded, and the exit status must say so.
+            names = {each.name for each in plan.changed}
+            if self._count and (version := run(find_transaction(session, self._folder, before, names))):
+                self._transactions.append(version)
+        return self._count
+
+    def revert_in_parts(self, differences: Sequence[Difference]) -> int:
+        """Return how many files have been reverted. If that is interrupted, say how to undo the part that is done."""
+        try:
+            return run(revert_files(self._client.session, self._folder, differences, self._add))
+        except BaseException:
+            if self._count:
+                self.report()
+            raise
+
+    def _add(self, version: int, files: int) -> None:
+        self._transactions.append(version)
+        self._count += files
+
+    def report(self) -> None:
+        """Say how many files were reverted, and how to undo that."""
+        advice = advice_to_undo(self._client, self._folder, self._transactions, self._count)
+        warn(f"reverted {self._count:,} file{'' if self._count == 1 else 's'}; {advice}")
 
 
 def _name_skipped(selection: Selection) -> bool:
     """Name each lock, since any writer can mark a file as one. Return whether there are any."""
     for name in selection.skipped:
-        warn(f"left alone, because it belongs to a lock: {_shown(name)}")
+        warn(f"left alone, because it belongs to a lock: {shown_name(name)}")
     return bool(selection.skipped)
 
 
@@ -254,18 +273,8 @@ def _report_expiring(client: Client, folder: bytes) -> None:
     selection = run(select(client.session, folder))
     _name_skipped(selection)
     if expiring := [name for name, file in selection.files.items() if file.deadline_us]:
-        advice = f"if that is part of the damage, run {command_line('touch', _shown(expiring[0]), '0')}"
+        advice = f"if that is part of the damage, run {command_line('touch', shown_name(expiring[0]), '0')}"
         warn(f"warning: {len(expiring):,} of the files will expire; {advice}")
-
-
-def _revert_at_once(client: Client, then: Located) -> int | None:
-    """Return how many files one command has reverted; None if there are too many."""
-    try:
-        return run(revert_at_once(client.session, then.name, then.instant.version))
-    except BadRequestError as error:
-        if error.reason in (Reason.TOO_MANY_CHANGED, Reason.TOO_MUCH_WORK):
-            return None
-        raise
 
 
 def _plan(client: Client, folder: bytes, at: Chosen, options: _Options) -> Plan:
@@ -277,7 +286,3 @@ def _plan(client: Client, folder: bytes, at: Chosen, options: _Options) -> Plan:
         raise click.UsageError(str(error)) from None
     report_skipped(plan.unknown)
     return plan
-
-
-def _shown(name: bytes) -> str:
-    return shown(name.decode("utf-8", "replace"), sys.stderr)

@@ -1,0 +1,69 @@
+"""The notes that ``revert`` and ``undo`` print about expiry and locks, and about how to take back what they did."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+
+from fileserver.cli.common import warn
+from fileserver.cli.fs_commands.files.targets import command_line
+from fileserver.cli.fs_commands.spelling import shown
+from fileserver.client import Client, ClientError
+from fileserver.client.reverting import describe_files
+from fileserver.client.session import run
+from fileserver.client.undo.inverse import inverses_of
+from fileserver.client.undo.planning import Mistake
+
+
+def report_permanent(names: Sequence[bytes], verb: str) -> None:
+    """Name the files that may have lost their expiry."""
+    if names:
+        warn(f"{verb} without an expiry: {shown(describe_files(names), sys.stderr)}; use touch to set one")
+
+
+def report_deadlines(names: Sequence[bytes]) -> None:
+    """Name the files that may have gained an expiry."""
+    if names:
+        files = shown(describe_files(names), sys.stderr)
+        warn(f"will expire, but may have been permanent then: {files}; use touch to change that")
+
+
+def report_expired(names: Sequence[bytes]) -> None:
+    """Name the files that don't come back because they have expired."""
+    if names:
+        files = shown(describe_files(names), sys.stderr)
+        warn(f"expired, so not restored: {files}; to recover such a file, revert it by name or use get --at")
+
+
+def report_blocked(names: Sequence[bytes], command: str = "revert") -> None:
+    """Name the files that don't come back because of a lock."""
+    if names:
+        files = shown(describe_files(names), sys.stderr)
+        advice = f"wait for its release, or delete the lock with rm if its holder has stopped, and {command} again"
+        warn(f"not restored, because a lock is in the way: {files}; {advice}")
+
+
+def advice_to_undo(client: Client, name: bytes, transactions: Sequence[int], count: int) -> str:
+    """Return the advice to run the commands that take back some transactions, which have changed ``count`` files."""
+    if transactions:
+        with suppress(ClientError):  # The changes are made, and the exit status must say so.
+            inverses = run(inverses_of(client.session, name, transactions, count))
+            if not inverses:
+                return "that can't be undone, because no rule has kept all that it replaced, nor has the history"
+            return f"to undo that, run {' && '.join(map(_command_for, inverses))}"
+    return f"to undo that, look up its version with {command_line('log')}, and pass that to undo"
+
+
+def _command_for(mistake: Mistake) -> str:
+    options = ["--since", str(mistake.since), "--until", str(mistake.until)]
+    if mistake.by is not None:
+        options.append(f"--by={shown_name(mistake.by)}")
+    path = shown_name(mistake.name)
+    words = (*options, "--", path) if path.startswith("-") else (path, *options)
+    return command_line("undo", *words)
+
+
+def shown_name(name: bytes) -> str:
+    """Return a name for a note on standard error."""
+    return shown(name.decode("utf-8", "replace"), sys.stderr)

@@ -1,0 +1,231 @@
+"""``bin/fs undo``: takes back the changes of a period or of one user, and leaves all others."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import datetime
+from typing import Final
+
+import click
+
+from fileserver.cli.common import fail, warn
+from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.connection import ClusterAccess
+from fileserver.cli.fs_commands.files.exclude_options import with_patterns
+from fileserver.cli.fs_commands.files.listing import print_line
+from fileserver.cli.fs_commands.files.revert_notes import (
+    advice_to_undo,
+    report_blocked,
+    report_deadlines,
+    report_expired,
+    report_permanent,
+    shown_name,
+)
+from fileserver.cli.fs_commands.instants import WHEN, report_skipped
+from fileserver.cli.fs_commands.spelling import find_name, shown
+from fileserver.cli.terminal import is_terminal
+from fileserver.client import ChangedAgainError, Client
+from fileserver.client.reverting import describe_files
+from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
+from fileserver.client.selection.pattern_mistakes import MistakenPatternError
+from fileserver.client.session import run
+from fileserver.client.undo.applying import BATCH_FILES, Undo
+from fileserver.client.undo.planning import Mistake, UndoPlan, encode_author, plan_undo
+from fileserver.host.process.exit_status import Exit
+from fileserver.model.files import Name
+from fileserver.model.keeping.undo import Reversal
+from fileserver.model.names import path_of
+from fileserver.protocol.fields import NOBODY
+
+_EXAMPLES: Final = """\b
+Examples:
+  bin/fs log photos/                                find the first bad change
+  bin/fs undo photos/ --since 1207 --by cleanup -n  see what would happen
+  bin/fs undo photos/ --since 2h --only-deletes     bring back deleted files
+"""
+
+
+@click.command(epilog=_EXAMPLES)
+@click.argument("path", shell_complete=complete_name)
+@click.option(
+    "--since",
+    type=WHEN,
+    required=True,
+    help="The first change to take back: a version (see log), a date such as '2026-05-04 09:00' or an age such as 2h.",
+)
+@click.option("--until", type=WHEN, help="The last change to take back, in the same forms.  [default: now]")
+@click.option("--by", metavar="USER", help="Only this user's changes; without users, those of this client name.")
+@click.option("--only-deletes", is_flag=True, help="Only deletions.")
+@click.option("--skip-changed", "skips_changed", is_flag=True, help="Report and skip files that are in the way.")
+@click.option("--skip-unknown", "skips_unknown", is_flag=True, help="Report and skip files whose past is unknown.")
+@with_patterns
+@click.option("-n", "--dry-run", is_flag=True, help="Only list what would be done, and what is in the way.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object.")
+@click.pass_obj
+def undo(
+    cluster: ClusterAccess,
+    path: str,
+    since: int | datetime,
+    until: int | datetime | None,
+    by: str | None,
+    only_deletes: bool,
+    skips_changed: bool,
+    skips_unknown: bool,
+    patterns: Sequence[str | IgnoreFile],
+    dry_run: bool,
+    as_json: bool,
+) -> None:
+    """Take back some changes, and keep all others.
+
+    PATH is a file, or a folder that ends in /. Each file that was changed in the period returns to its state just
+    before the first of those changes: a deleted file comes back, and a created one is deleted. Both ends of the period
+    are included, and so is all of a transaction.
+
+    If a file has a later change that isn't being taken back, nothing changes and the exit status is 3. The same goes
+    for a file that was moved here from a place where the undo can't put it back. Locks and expiry are treated as by
+    revert -r. Up to 500 files are changed atomically, and more in batches. An undo can safely be repeated.
+
+    On a terminal, this asks before it deletes files or takes back the changes of several users.
+    """
+    try:
+        exclusions = Exclusions(patterns)
+    except ValueError as error:
+        fail(f"--exclude: {error}")
+    with cluster.connected() as client:
+        name = find_name(client, path, destroys=True) if path else b""
+        mistake = Mistake(name, since, until, encode_author(by), only_deletes)
+        try:
+            plan = run(plan_undo(client.session, mistake, exclusions, skips_unknown=skips_unknown, warn=warn))
+        except MistakenPatternError as error:
+            raise click.UsageError(str(error)) from None
+        report_skipped(plan.unknown)
+        report_expired(plan.expired)
+        report_blocked(plan.blocked, "undo")
+        job = Undo(client.session, plan, skips_changed, lambda count: _show_progress(count, plan))
+        is_refused = bool(plan.in_the_way) and not skips_changed
+        if dry_run:
+            _show_plan(plan, as_json=as_json)
+        else:
+            if not is_refused:
+                _confirm(plan)
+                _run(client, job, name)
+            _show_result(job, as_json=as_json)
+        if not plan.ready and not plan.in_the_way:
+            warn(_why_nothing(plan, mistake))
+        if plan.in_the_way and not skips_changed:
+            _fail_for_changed(job, is_dry_run=dry_run)
+
+
+def _verb_for(reversal: Reversal) -> str:
+    if not reversal.earlier:
+        return "delete"
+    return "revert" if reversal.current else "undelete"
+
+
+def _show_plan(plan: UndoPlan, *, as_json: bool) -> None:
+    report_permanent(plan.permanent, "would be restored")
+    report_deadlines(plan.expiring)
+    if as_json:
+        _print_json(plan, len(plan.ready))
+        return
+    for name in sorted(plan.ready):
+        print_line(f"{_verb_for(plan.ready[name])} {shown(name.decode())}")
+    for name, why in sorted(plan.in_the_way.items()):
+        print_line(shown(f"in the way: {name.decode()}: {why}"))
+
+
+def _confirm(plan: UndoPlan) -> None:
+    """Ask before an undo whose period or user may well be mistaken."""
+    if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)):
+        return
+    deleted = [name for name, each in plan.ready.items() if not each.earlier]
+    authors = sorted({author for each in plan.ready.values() for author in each.authors})
+    if deleted:
+        warn(shown(f"This deletes what the changes have created: {describe_files(deleted)}", sys.stderr))
+    if len(authors) > 1:
+        warn(f"This takes back the changes of {_listed(authors)}. With --by, it takes back only those of one user.")
+    if (deleted or len(authors) > 1) and not click.confirm(f"Undo the changes to {_files(len(plan.ready))}?", err=True):
+        fail("nothing was changed")
+
+
+def _run(client: Client, job: Undo, name: Name) -> None:
+    """Carry out the undo, and say how to take it back, even if it stops halfway."""
+    if len(job.plan.ready) > BATCH_FILES:
+        warn(f"{len(job.plan.ready):,} files are changed in batches; if this is interrupted, run it again")
+    try:
+        with suppress(ChangedAgainError):  # The plan names these files.
+            run(job.run())
+    finally:
+        if job.count:
+            _clear_progress()
+            advice = advice_to_undo(client, name, job.transactions, job.count)
+            warn(f"undid the changes to {_files(job.count)}; {advice}")
+
+
+def _show_progress(count: int, plan: UndoPlan) -> None:
+    if is_terminal(sys.stderr) and count < len(plan.ready):
+        print(f"\r{count:,} of {len(plan.ready):,} files", end="", file=sys.stderr, flush=True)
+
+
+def _clear_progress() -> None:
+    if is_terminal(sys.stderr):
+        print("\r\x1b[K", end="", file=sys.stderr, flush=True)
+
+
+def _show_result(job: Undo, *, as_json: bool) -> None:
+    plan = job.plan
+    if job.count:
+        report_permanent(plan.permanent, "restored")
+        report_deadlines(plan.expiring)
+    for name, why in sorted(plan.in_the_way.items()):
+        warn(f"left alone: {shown_name(name)}: {shown(why, sys.stderr)}")
+    if as_json:
+        _print_json(plan, job.count)
+
+
+def _print_json(plan: UndoPlan, count: int) -> None:
+    changed = sorted(plan.ready) if count else []
+    result = {
+        "undone": count,
+        "skipped": _paths(sorted(plan.in_the_way)),
+        "files": [{"path": _paths([name])[0], "action": _verb_for(plan.ready[name])} for name in changed],
+        "unknown": _paths([*plan.unknown.names, *plan.unknown.prefixes]),
+        "expired": _paths(plan.expired),
+        "blocked": _paths(plan.blocked),
+    }
+    print(json.dumps(result))
+
+
+def _why_nothing(plan: UndoPlan, mistake: Mistake) -> str:
+    authors = sorted(each or NOBODY for each in plan.authors_in_period)
+    if mistake.by is not None and authors and mistake.by not in authors:
+        return f"nothing to undo: {shown_name(mistake.by)} changed nothing there, unlike {_listed(authors)}"
+    if plan.unknown or plan.expired or plan.blocked:
+        return "nothing else to undo"
+    if not authors:
+        return "nothing to undo: there were no changes in that period"
+    return "nothing to undo: the files already have their earlier state, or their changes aren't selected"
+
+
+def _fail_for_changed(job: Undo, *, is_dry_run: bool) -> None:
+    count = len(job.plan.in_the_way)
+    obstacles = f"{_files(count)} {'is' if count == 1 else 'are'} in the way"
+    if job.count:
+        fail(f"{obstacles}, but the others are done", Exit.CONFLICT)
+    outcome = "nothing would be changed" if is_dry_run else "nothing was changed"
+    fail(f"{outcome}, because {obstacles}; --skip-changed undoes the rest", Exit.CONFLICT)
+
+
+def _files(count: int) -> str:
+    return f"{count:,} file{'' if count == 1 else 's'}"
+
+
+def _listed(authors: Sequence[bytes]) -> str:
+    return ", ".join(shown_name(each or NOBODY) for each in authors)
+
+
+def _paths(names: Sequence[Name]) -> list[str]:
+    return [path_of(name).decode("utf-8", "replace") for name in names]

@@ -1,0 +1,240 @@
+"""Carries out the plan of an undo. Each change is conditional on the version that the plan has judged."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from itertools import groupby
+from os.path import commonprefix
+from typing import Final, NamedTuple
+
+import attrs
+
+from fileserver.client.errors import (
+    BadRequestError,
+    ChangedAgainError,
+    ClientError,
+    DeniedError,
+    GoneError,
+    LockHeldError,
+    LockLostError,
+    NoSuchFileError,
+    OutcomeUnknownError,
+    VersionError,
+)
+from fileserver.client.history.mount_locks import patiently, refuse_locked
+from fileserver.client.reverting import Streamer, commands_max_of, revert_as_permanent
+from fileserver.client.selection.clashes import existing
+from fileserver.client.session import Reply, Session, expect
+from fileserver.client.undo.planning import UndoPlan
+from fileserver.model.answers import Excerpt
+from fileserver.model.attributes.metadata_table import COPY, attributes_after
+from fileserver.model.commands import KEEP_EXPTIME, Cas, Check, CheckUnlocked, Command, Delete, Proposal, Revert
+from fileserver.model.errors import Reason
+from fileserver.model.files import VERSION_MAX, Name
+from fileserver.model.keeping.undo import Reversal
+from fileserver.model.locks.file_locks import database_of
+from fileserver.model.queries import MayWrite, ReadRange
+
+BATCH_FILES: Final = 500
+BATCH_BYTES: Final = 16 << 20
+"""How much content from the history a transaction holds in memory. A larger file is streamed by itself."""
+_TOO_LARGE: Final = (Reason.TOO_MUCH_WORK, Reason.TRANSACTION_TOO_LARGE)
+_CHANGED_MEANWHILE: Final = "it was changed during the undo"
+
+
+@attrs.define
+class Undo:
+    """One run of an undo. The attributes say how far it has come, also after an error."""
+
+    _session: Streamer
+    plan: UndoPlan
+    _skips_changed: bool = False
+    _on_progress: Callable[[int], None] = lambda _: None
+    count: int = attrs.field(default=0, init=False)
+    """How many files have been changed."""
+    transactions: list[int] = attrs.field(factory=list, init=False)
+    """The last version of each transaction."""
+
+    async def run(self) -> int:
+        """Change the files, and return their number.
+
+        Raises:
+            ChangedAgainError: files are in the way, unless they are to be skipped. If that only shows after the first
+                batch, the other files are done first.
+            OutcomeUnknownError: another error has come after the first batch.
+        """
+        self._refuse_if_in_the_way()
+        pending = deque(batches_of(self.plan.ready.values(), commands_max_of(self._session)))
+        if len(pending) > 1:  # Otherwise a lock or a missing permission might show only after the first batches.
+            await refuse_locked(self._session, [*self.plan.ready])
+            await self._check_permission(sorted(self.plan.ready))
+        while pending:
+            batch = [each for each in pending.popleft() if each.name in self.plan.ready]
+            try:
+                pending.extendleft(reversed(await self._attempt(batch)))
+            except ClientError as error:
+                if not self.count or isinstance(error, LockLostError):
+                    raise
+                done = f"only {self.count:,} of {len(self.plan.ready):,} files are done"
+                raise OutcomeUnknownError(f"{done}, so repeat the undo: {error}") from error
+        self._refuse_if_in_the_way()
+        return self.count
+
+    def _refuse_if_in_the_way(self) -> None:
+        if self.plan.in_the_way and not self._skips_changed:
+            raise ChangedAgainError(dict(self.plan.in_the_way), self.count)
+
+    async def _check_permission(self, names: Sequence[Name]) -> None:
+        """Raise DeniedError unless all of these sorted names may be changed. Their common folder usually settles it."""
+        common = commonprefix([names[0], names[-1]]) or b""  # noqa: RUF071 - these aren't local paths
+        folder = common.rpartition(b"/")[0]
+        if len(names) == 1:
+            await self._session.call(MayWrite(names[0]))
+        elif not folder or not await self._may_write(folder + b"/"):
+            await self._check_permission(names[: len(names) // 2])
+            await self._check_permission(names[len(names) // 2 :])
+
+    async def _may_write(self, folder: Name) -> bool:
+        try:
+            await self._session.call(MayWrite(folder))
+        except DeniedError:
+            return False
+        return True
+
+    async def _attempt(self, batch: list[Reversal]) -> list[list[Reversal]]:
+        """Apply a batch, or return what to try in its place."""
+        if not batch:
+            return []
+        try:
+            version = await patiently(self._session, partial(self._commit, batch))
+        except (VersionError, NoSuchFileError, GoneError, LockHeldError):
+            if not await self._drop_changed(batch):
+                raise
+            if not self.count:
+                self._refuse_if_in_the_way()
+            return [batch]
+        except BadRequestError as error:
+            if len(batch) == 1 or error.reason not in _TOO_LARGE:
+                raise
+            return [batch[: len(batch) // 2], batch[len(batch) // 2 :]]
+        self.transactions.append(version)
+        self.count += len(batch)
+        self._on_progress(self.count)
+        return []
+
+    async def _drop_changed(self, batch: Sequence[Reversal]) -> bool:
+        """Take the files out of the plan that no longer have the judged version. Return whether there are any."""
+        present = await existing(self._session, [each.name for each in batch])
+        changed = [
+            each for each in batch if each.current != (present[each.name].version if each.name in present else 0)
+        ]
+        for each in changed:
+            if each.earlier or each.name in present:
+                self.plan.leave_alone(each.name, _CHANGED_MEANWHILE)
+            else:  # The file was to be deleted anyway.
+                self.plan.ready.pop(each.name, None)
+        return bool(changed)
+
+    async def _commit(self, batch: Sequence[Reversal]) -> int:
+        commands: list[Command] = [CheckUnlocked(each.name) for each in batch]
+        uploaded = [each for each in batch if each.needs_upload]
+        for each in batch:
+            if not each.needs_upload:
+                commands += _commands_for(each)
+        if len(uploaded) == 1 and uploaded[0].uploaded_bytes > BATCH_BYTES:
+            return await self._stream(uploaded[0], commands)
+        for each, reply in zip(uploaded, await self._read_all(uploaded), strict=True):
+            commands.append(_write_for(each, expect(Excerpt, reply)))
+        return expect(int, await self._session.call(Proposal(tuple(commands), is_transaction=True)))
+
+    async def _read_all(self, reversals: Sequence[Reversal]) -> list[Reply]:
+        queries = [*map(_read_of, reversals)]
+        if not isinstance(self._session, Session):
+            return [await self._session.call(query) for query in queries]
+        replies = []
+        for outcome in await self._session.ask_all(queries):
+            if isinstance(outcome, ClientError):
+                raise outcome
+            replies.append(outcome)
+        return replies
+
+    async def _stream(self, reversal: Reversal, commands: Sequence[Command]) -> int:
+        with await self._session.download(_read_of(reversal)) as download:
+            old = expect(Excerpt, download.item)
+            with await self._session.upload((*commands, _write_for(reversal, old)), old.file.size) as upload:
+                while piece := await download.read():
+                    await upload.send(piece)
+                return expect(int, await upload.commit())
+
+
+class _Load(NamedTuple):
+    """What some files need of a transaction."""
+
+    files: int = 0
+    commands: int = 0
+    uploaded_bytes: int = 0
+
+    def plus(self, reversals: Sequence[Reversal]) -> _Load:
+        """Return the load with more files."""
+        commands = sum(1 if each.needs_upload else len(_commands_for(each)) for each in reversals)
+        uploaded_bytes = sum(each.uploaded_bytes for each in reversals)
+        return _Load(self.files + len(reversals), self.commands + commands, self.uploaded_bytes + uploaded_bytes)
+
+    def fits(self, commands_max: int) -> bool:
+        """Return whether one transaction can take the load."""
+        return self.files <= BATCH_FILES and self.commands <= commands_max and self.uploaded_bytes <= BATCH_BYTES
+
+
+def batches_of(reversals: Iterable[Reversal], commands_max: int) -> Iterator[list[Reversal]]:
+    """Divide an undo into transactions. If possible, a database stays together with its companions."""
+    batch: list[Reversal] = []
+    load = _Load()
+    for files in _in_order(reversals):
+        stays_together = len(files) == 1 or _Load().plus(files).fits(commands_max)
+        for part in [files] if stays_together else [[each] for each in files]:
+            load = load.plus(part)
+            if batch and not load.fits(commands_max):
+                yield batch
+                batch = []
+                load = _Load().plus(part)
+            batch += part
+    if batch:
+        yield batch
+
+
+def _in_order(reversals: Iterable[Reversal]) -> list[list[Reversal]]:
+    """Return the files of each database, or single files, in the order in which to change them.
+
+    The oldest come first, because the undo's own changes push those out of the history. But a renamed file goes only
+    once it is back under its former name, so these come last, and the latest rename first.
+    """
+
+    def database(reversal: Reversal) -> Name:
+        return database_of(reversal.name)
+
+    def rank(files: list[Reversal]) -> tuple[bool, int]:
+        since = min(each.since for each in files)
+        is_only_copy = any(each.is_only_copy for each in files)
+        return is_only_copy, -since if is_only_copy else since
+
+    return sorted(([*files] for _, files in groupby(sorted(reversals, key=database), database)), key=rank)
+
+
+def _commands_for(reversal: Reversal) -> tuple[Command, ...]:
+    name = reversal.name
+    if not reversal.earlier:
+        return (Delete(name, reversal.current),)
+    if reversal.drops_ttl:
+        return revert_as_permanent(name, reversal.earlier)
+    return Check(name, reversal.current), Revert(name, reversal.earlier)
+
+
+def _read_of(reversal: Reversal) -> ReadRange:
+    return ReadRange(reversal.name, 0, VERSION_MAX, reversal.earlier, with_details=True, with_flags=True)
+
+
+def _write_for(reversal: Reversal, old: Excerpt) -> Cas:
+    attributes = attributes_after(COPY, old.file.attributes)
+    return Cas(reversal.name, old.content, reversal.current, KEEP_EXPTIME, attributes)

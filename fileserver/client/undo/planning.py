@@ -1,0 +1,303 @@
+"""Decides which files an undo changes, and which are in the way."""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Final, NamedTuple
+
+import attrs
+
+from fileserver.client.arguments import DateOfAge, When, check_when, encode_name
+from fileserver.client.errors import BadRequestError, DeniedError, GoneError, NoSuchFileError, UnknownPastError
+from fileserver.client.history.cluster_version import require_upgraded
+from fileserver.client.history.past import NAMED_MAX, AnySession, cluster_date_us, is_folder_name, unknown_texts
+from fileserver.client.history.stale_dates import refuse_stale_date
+from fileserver.client.reverting import Streamer, describe_files, log_expiring, log_permanent
+from fileserver.client.selection.clashes import explain_clash, find_obstacles, obstacle_for
+from fileserver.client.selection.exclusions import Exclusions
+from fileserver.client.selection.pattern_mistakes import corrected
+from fileserver.client.session import Download, expect, files_in, status_in
+from fileserver.model.answers import UndoPage
+from fileserver.model.files import VERSION_MAX, Name
+from fileserver.model.keeping.kept import Unknown
+from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, Verdict
+from fileserver.model.locks.file_locks import database_of
+from fileserver.model.names import is_too_long, path_of
+from fileserver.model.queries import GetStatus, ListFiles, PreviewUndo, ReadRange
+from fileserver.model.values import replace
+from fileserver.protocol.fields import NOBODY
+
+_NO_EXCLUSIONS: Final = Exclusions()
+
+
+class Mistake(NamedTuple):
+    """The changes to take back."""
+
+    name: Name
+    """A file, or a folder with its slash."""
+    since: When
+    until: When | None = None
+    by: bytes | None = None
+    only_deletes: bool = False
+
+
+@attrs.define
+class UndoPlan:
+    """What an undo changes, and what it leaves alone."""
+
+    ready: dict[Name, Reversal] = attrs.Factory(dict)
+    """The files to change."""
+    in_the_way: dict[Name, str] = attrs.Factory(dict)
+    """Why each of these files can't be changed without a loss."""
+    unknown: Unknown = attrs.Factory(Unknown)
+    expired: list[Name] = attrs.Factory(list)
+    """The files that don't come back because they have expired."""
+    blocked: list[Name] = attrs.Factory(list)
+    """The files that don't come back because a held lock has their name."""
+    authors_in_period: tuple[bytes, ...] = ()
+    """Who made any changes in the period, whether or not they are taken back."""
+    _moved_to: defaultdict[Name, list[Reversal]] = attrs.Factory(lambda: defaultdict(list))
+    _companions: defaultdict[Name, list[Name]] = attrs.Factory(lambda: defaultdict(list))
+
+    @property
+    def permanent(self) -> list[Name]:
+        """The files that end up without an expiry, although they had one, or may have."""
+        return [name for name, each in self.ready.items() if each.may_lose_expiry]
+
+    @property
+    def expiring(self) -> list[Name]:
+        """The files that will expire, although they were permanent, or may have been."""
+        return [name for name, each in self.ready.items() if each.may_gain_expiry]
+
+    def add(self, reversal: Reversal) -> None:
+        """Add a file that isn't excluded."""
+        name = reversal.name
+        for source in reversal.sources:
+            self._moved_to[source].append(reversal)
+        match reversal.verdict:
+            case Verdict.READY:
+                self.ready[name] = reversal
+                self._companions[database_of(name)].append(name)
+            case Verdict.CHANGED:
+                author = f" by {_text(reversal.changed_by)}" if reversal.changed_by else ""
+                self.in_the_way[name] = f"it was changed again{author}"
+            case Verdict.EXPIRED:
+                self.expired.append(name)
+            case Verdict.LOCKED:
+                self.blocked.append(name)
+
+    def sources(self) -> list[Name]:
+        """Return the names from which files were moved."""
+        return [*self._moved_to]
+
+    def leave_alone(self, name: Name, why: str) -> None:
+        """Put a file in the way, with those that depend on it."""
+        if name in self.ready:
+            del self.ready[name]
+            self.in_the_way[name] = why
+        self.spare_dependents([name])
+
+    def spare_dependents(self, staying: Iterable[Name]) -> None:
+        """Put the files in the way that must not change while some others stay as they are.
+
+        Undoing only the second half of a rename would destroy the file, and a database needs its own journal.
+        """
+        pending = [*staying]
+        while pending:
+            name = pending.pop()
+            for target in self._moved_to.pop(name, ()):
+                pending.append(target.name)
+                if target.is_only_copy and target.name in self.ready:
+                    del self.ready[target.name]
+                    source = "elsewhere" if name == UNKNOWN_SOURCE else _text(name)
+                    self.in_the_way[target.name] = f"it was moved here from {source}, where the undo can't put it back"
+            if name not in self.in_the_way:
+                continue
+            for companion in self._companions.pop(database_of(name), ()):
+                if companion in self.ready:
+                    del self.ready[companion]
+                    self.in_the_way[companion] = f"it belongs to the same database as {_text(name)}"
+                    pending.append(companion)
+
+    def log_warnings(self) -> None:
+        """Tell the user of a Python client what the number of changed files doesn't."""
+        logger = logging.getLogger("fileserver.client")
+        log_permanent(self.permanent)
+        log_expiring(self.expiring)
+        if self.in_the_way:
+            logger.warning("skipped, because they are in the way: %r", describe_files([*self.in_the_way]))
+        if self.expired:
+            logger.warning("expired, so not restored: %r", describe_files(self.expired))
+        if self.blocked:
+            logger.warning("not restored, because a lock is in the way: %r", describe_files(self.blocked))
+
+
+def encode_author(by: str | bytes | None) -> bytes | None:
+    """Return the name of a user or client for a `Mistake`. Raises BadRequestError."""
+    if by is None:
+        return None
+    if not by:  # An unset variable in a script must not select everybody.
+        raise BadRequestError("the user is empty: name one, or - for the changes that have no author")
+    return encode_name(by)
+
+
+async def plan_undo(
+    session: Streamer,
+    mistake: Mistake,
+    exclusions: Exclusions = _NO_EXCLUSIONS,
+    *,
+    skips_unknown: bool = False,
+    warn: Callable[[str], None] = lambda _: None,
+) -> UndoPlan:
+    """Find out how to take back a mistake. Raises ClientError, and ValueError for a mistaken pattern."""
+    await require_upgraded(session)
+    query = await _query_for(session, mistake)
+    reversals, scope = await preview(session, query)
+    if not query.is_prefix and not reversals:
+        await _refuse_folder(session, query)
+    is_excluded = await _exclusion_test(query.name, exclusions, reversals, warn)
+    reversals = [each for each in reversals if not is_excluded(each.name)]
+
+    plan = UndoPlan(authors_in_period=scope.authors)
+    plan.unknown = Unknown(
+        tuple(each.name for each in reversals if each.verdict is Verdict.UNKNOWN),
+        tuple(each for each in scope.unknown_prefixes if not is_excluded(each[: each.rfind(b"/") + 1])),
+    )
+    if plan.unknown and not skips_unknown:
+        raise _unknown_past(query.name, plan.unknown, scope)
+    returning = set()
+    for each in reversals:
+        is_same = each.verdict is Verdict.SAME or (each.may_be_same and await _has_same_bytes(session, each))
+        plan.add(each._replace(verdict=Verdict.SAME) if is_same else each)
+        if is_same or each.verdict is Verdict.READY:
+            returning.add(each.name)
+    plan.spare_dependents([*plan.in_the_way, *(each for each in plan.sources() if each not in returning)])
+    await _avoid_clashes(session, plan)
+    return plan
+
+
+async def preview(session: AnySession, query: PreviewUndo) -> tuple[list[Reversal], UndoScope]:
+    """Ask a server for the files that an undo affects."""
+    pages = [expect(UndoPage, page) for page in expect(list, await session.call(query))]
+    scope = next((page.scope for page in pages if page.scope is not None), UndoScope())
+    return [each for page in pages for each in page.reversals], scope
+
+
+async def _query_for(session: AnySession, mistake: Mistake) -> PreviewUndo:
+    since = check_when(mistake.since)
+    until = VERSION_MAX if mistake.until is None else check_when(mistake.until)
+    first = await _number_for(session, since)
+    last = await _number_for(session, until)
+    since_is_date = isinstance(since, datetime)
+    until_is_date = isinstance(until, datetime)
+    if since_is_date == until_is_date and last < first:
+        raise BadRequestError("the period ends before it begins: since must be the earlier one, and until the later")
+    by = b"" if mistake.by == NOBODY else mistake.by
+    return PreviewUndo(max(first, 1), since_is_date, last, until_is_date, mistake.only_deletes, by, mistake.name)
+
+
+async def _number_for(session: AnySession, when: int | datetime) -> int:
+    if isinstance(when, int):
+        return when
+    if not isinstance(when, DateOfAge):
+        refuse_stale_date(when, status_in(await session.call(GetStatus())), datetime.now(UTC))
+    return await cluster_date_us(session, when)
+
+
+async def _refuse_folder(session: AnySession, query: PreviewUndo) -> None:
+    """Raise BadRequestError if a name without its slash would otherwise pass for a file with nothing to undo."""
+    folder = query.name + b"/"
+    if is_too_long(folder):
+        return
+    with suppress(DeniedError):
+        reversals, _ = await preview(session, replace(query, name=folder))
+        if reversals:
+            raise BadRequestError(f"{_text(query.name)} is a folder: write {_text(folder)} to undo the changes in it")
+
+
+async def _exclusion_test(
+    name: Name, exclusions: Exclusions, reversals: Sequence[Reversal], warn: Callable[[str], None]
+) -> Callable[[Name], bool]:
+    """Return a function that tells whether a file, or all of a folder, is excluded."""
+    if not exclusions.patterns:
+        return lambda _: False
+    if not is_folder_name(name):
+        raise BadRequestError(f"exclusions are for folders, but {_text(name)} doesn't end with a slash")
+    folder = path_of(name)
+
+    def relative(name: Name) -> bytes:
+        return path_of(name)[len(folder) :]
+
+    async def list_paths() -> set[bytes]:
+        return {relative(each.name) for each in reversals}
+
+    meant = await corrected(exclusions, [folder], lambda path: folder in (path, path_of(path)), list_paths, warn)
+    return lambda name: meant.covers(relative(name))
+
+
+def _unknown_past(name: Name, unknown: Unknown, scope: UndoScope) -> UnknownPastError:
+    texts = unknown_texts(unknown)
+    more = f" and {len(texts) - NAMED_MAX:,} more" if len(texts) > NAMED_MAX else ""
+    text = (
+        f"nothing was changed, because neither a retention rule nor the history has the earlier state of "
+        f"{', '.join(texts[:NAMED_MAX])}{more}: choose a later period, or use --skip-unknown to undo the rest"
+    )
+    if unknown.prefixes:
+        text += f"; all changes are known from version {scope.known_since} on"
+    error = UnknownPastError(text, scope.known_since, None)
+    error.name = _text(name)
+    error.unknown = unknown
+    return error
+
+
+async def _has_same_bytes(session: Streamer, reversal: Reversal) -> bool:
+    """Compare two versions of equal size. A stored checksum could be forged."""
+    earlier, current = (ReadRange(reversal.name, 0, VERSION_MAX, each) for each in (reversal.earlier, reversal.current))
+    with (
+        suppress(NoSuchFileError, GoneError),
+        await session.download(earlier) as left,
+        await session.download(current) as right,
+    ):
+        return await _are_equal(left, right)
+    return False
+
+
+async def _are_equal(left: Download, right: Download) -> bool:
+    ours = theirs = b""
+    while True:
+        ours = ours or await left.read()
+        theirs = theirs or await right.read()
+        size = min(len(ours), len(theirs))
+        if not size or ours[:size] != theirs[:size]:
+            return ours == theirs
+        ours = ours[size:]
+        theirs = theirs[size:]
+
+
+async def _avoid_clashes(session: AnySession, plan: UndoPlan) -> None:
+    """Put the files in the way that would share their name with a folder, or the name of their folder with a file."""
+    returning = [name for name, each in plan.ready.items() if each.may_clash]
+    if not returning:
+        return
+    leaving = {name for name, each in plan.ready.items() if not each.earlier}
+    obstacles = {}
+    for obstacle, file in (await find_obstacles(session, returning)).items():
+        files = [(obstacle, file)]
+        if is_folder_name(obstacle):
+            files = files_in(await session.call(ListFiles(obstacle, limit=len(leaving) + 1)))
+        staying = [each.identity for name, each in files if name not in leaving]
+        if staying:
+            obstacles[obstacle] = min(staying)
+    for name in returning:
+        obstacle_met = obstacle_for(name, obstacles)
+        # A file and a folder that shared their name before the mistake may do so again.
+        if obstacle_met is not None and name in plan.ready and obstacles[obstacle_met] >= plan.ready[name].since:
+            plan.leave_alone(name, explain_clash(obstacle_met))
+
+
+def _text(name: bytes) -> str:
+    return name.decode("utf-8", "replace")

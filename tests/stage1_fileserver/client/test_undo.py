@@ -1,0 +1,384 @@
+"""Undo in the Python clients, under a retention rule and with the history alone."""
+
+import pickle
+from datetime import UTC, datetime, timedelta
+from pathlib import PurePosixPath
+
+import pytest
+
+from fileserver.client import (
+    BadRequestError,
+    ChangedAgainError,
+    Client,
+    DeniedError,
+    LockLostError,
+    OutcomeUnknownError,
+    UnknownPastError,
+)
+from fileserver.client.session import run
+from fileserver.client.undo import applying
+from fileserver.client.undo.applying import BATCH_FILES, Undo
+from fileserver.client.undo.inverse import inverses_of
+from fileserver.client.undo.planning import Mistake, plan_undo
+from fileserver.model.commands import Proposal, Write
+from fileserver.model.files import flags_of, with_flags
+from fileserver.model.queries import ReadRange
+from tests.support.client_kinds import KINDS, clients_of
+from tests.support.standalone import standalone_server
+
+LARGE = 300_000
+
+
+@pytest.fixture(scope="module")
+def server():
+    with standalone_server() as address:
+        yield address
+
+
+@pytest.fixture
+def anna(server):
+    with Client([server], name="anna") as client:
+        yield client
+
+
+@pytest.fixture
+def script(server):
+    with Client([server], name="script") as client:
+        yield client
+
+
+@pytest.fixture(params=["rule", "history"])
+def top(request, anna):
+    """A folder for one test."""
+    folder = request.node.name.replace("[", "-").rstrip("]") + "/"
+    if request.param == "rule":
+        anna.keep(folder)
+    return folder
+
+
+def contents(client, folder):
+    return {each.text_name.removeprefix(folder): each.content for each in client.read_all(folder)}
+
+
+def fill(client, folder, count, content):
+    for start in range(0, count, 1000):
+        with client.transaction() as changes:
+            for number in range(start, min(start + 1000, count)):
+                changes.write(f"{folder}{number:05}", content)
+    return changes.version
+
+
+def test_one_users_changes_are_taken_back_and_all_others_stay(anna, script, top):
+    anna.write(top + "deleted", "1", attributes={"colour": "red"})
+    anna.write(top + "overwritten", "2")
+    anna.write(top + "appended", "3")
+    since = script.delete(top + "deleted") or script.log(prefix=top)[-1].version
+    anna.write(top + "later", "4")
+    script.write(top + "overwritten", "bad")
+    script.write(top + "overwritten", "worse")
+    script.append(top + "appended", "bad")
+    script.write(top + "created", "bad")
+    later = anna.stat(top + "later").version
+
+    assert anna.undo(top, since, by="script") == 4
+    assert contents(anna, top) == {"appended": b"3", "deleted": b"1", "later": b"4", "overwritten": b"2"}
+    assert anna.info(top + "deleted").attributes == {"colour": "red"}
+    assert anna.stat(top + "later").version == later
+    assert anna.undo(top, since, by="script") == 0
+
+
+def test_the_period_includes_both_ends_and_whole_transactions(anna, top):
+    for name in "abcde":
+        anna.write(top + name, "good")
+    anna.write(top + "a", "stays")
+    with anna.transaction() as changes:
+        for name in "bcd":
+            changes.write(top + name, "bad")
+    anna.write(top + "e", "stays")
+    middle = changes.version - 1
+    assert anna.undo(top, middle, until=middle) == 3
+    assert contents(anna, top) == {"a": b"stays", "b": b"good", "c": b"good", "d": b"good", "e": b"stays"}
+
+
+def test_dates_select_exactly_the_changes_between_them(anna, top):
+    anna.write(top + "a", "1")
+    anna.write(top + "b", "1")
+    since = datetime.now(UTC)
+    anna.delete(top + "a")
+    until = datetime.now(UTC)
+    anna.write(top + "b", "2")
+    assert anna.undo(top, since, until=until) == 1
+    assert contents(anna, top) == {"a": b"1", "b": b"2"}
+    assert anna.undo(top, timedelta(days=1)) == 2  # The history still begins with the cluster's first change.
+    assert not anna.list(top)
+
+
+def test_a_later_change_stops_the_whole_undo_unless_it_is_skipped(anna, script, top):
+    anna.write(top + "a b", "good")
+    anna.write(top + "c", "good")
+    since = script.write(top + "a b", "bad")
+    script.write(top + "c", "bad")
+    anna.write(top + "a b", "repaired")
+    with pytest.raises(ChangedAgainError, match=r"nothing was changed.*changed again by anna") as caught:
+        anna.undo(top, since, by="script")
+    assert pickle.loads(pickle.dumps(caught.value)).paths == [top + "a b"]
+    assert anna.read(top + "c").content == b"bad"
+    assert anna.undo(top, since, by="script", skip_changed=True) == 1
+    assert [*contents(anna, top).values()] == [b"repaired", b"good"]
+
+
+def test_a_change_between_two_undone_ones_is_not_overwritten(anna, script, top):
+    since = script.write(top + "a", "bad")
+    anna.append(top + "a", "good")
+    script.append(top + "a", "bad")
+    with pytest.raises(ChangedAgainError):
+        anna.undo(top + "a", since, by="script")
+
+
+def test_a_change_before_the_first_undone_one_is_what_comes_back(anna, script, top):
+    since = anna.write(top + "a", "good")
+    script.delete(top + "a")
+    assert anna.undo(PurePosixPath(top + "a"), since, by="script") == 1
+    assert contents(anna, top) == {"a": b"good"}
+
+
+def test_only_deletes_brings_back_the_last_version(anna, top):
+    since = anna.write(top + "a", "1")
+    anna.write(top + "a", "2")
+    anna.write(top + "b", "3")
+    anna.delete(top + "a")
+    assert anna.undo(top, since, only_deletes=True) == 1
+    assert contents(anna, top) == {"a": b"2", "b": b"3"}
+
+
+@pytest.mark.parametrize("batch_bytes", [applying.BATCH_BYTES, 1000], ids=["in-memory", "streamed"])
+def test_large_files_come_back_and_a_repetition_finds_them_unchanged(anna, script, top, batch_bytes, monkeypatch):
+    monkeypatch.setattr(applying, "BATCH_BYTES", batch_bytes)
+    good = {name: name.encode() * LARGE for name in "ab"}
+    for name, content in good.items():
+        anna.write(top + name, content)
+    since = script.write(top + "a", b"x" * LARGE)
+    script.patch(top + "b", 5, b"bad")
+    assert anna.undo(top, since, by="script") == 2
+    assert contents(anna, top) == good
+    assert anna.undo(top, since, by="script") == 0
+
+
+def test_memcached_flags_come_back(anna, top):
+    name = top.encode() + b"a"
+    run(anna.session.call(Proposal((Write(name, b"good", 0, with_flags(77)),))))
+    assert anna.undo(top, anna.write(name, "bad")) == 1
+    reply = run(anna.session.call(ReadRange(name, 0, 9, anna.stat(name).version, with_details=True, with_flags=True)))
+    assert flags_of(reply.file.attributes) == 77
+
+
+# Renames
+
+
+def test_renames_within_the_folder_are_taken_back(anna, top):
+    for name in "ab":
+        since = anna.write(top + name, name) + 1
+    anna.rename(top + "b", top + "c")
+    anna.rename(top + "a", top + "b")
+    assert anna.undo(top, since) == 3
+    assert contents(anna, top) == {"a": b"a", "b": b"b"}
+
+
+@pytest.mark.parametrize("source", ["{top}outside", "no-rule/{top}outside"])
+@pytest.mark.parametrize("detour", [False, True])
+def test_a_file_that_was_moved_into_the_folder_is_not_destroyed(anna, top, source, detour):
+    source = source.format(top=top)
+    since = anna.write(source, "only copy") + 1
+    anna.rename(source, top + "in/a")
+    if detour:
+        anna.rename(top + "in/a", top + "in/b")
+    with pytest.raises(ChangedAgainError, match="moved here from"):
+        anna.undo(top + "in/", since)
+    assert anna.undo(top + "in/", since, skip_changed=True) == 0
+    assert [*contents(anna, top + "in/").values()] == [b"only copy"]
+
+
+def test_a_file_that_was_moved_out_of_the_folder_comes_back_as_a_copy(anna, top):
+    since = anna.write(top + "in/a", "1") + 1
+    anna.rename(top + "in/a", top + "out")
+    assert anna.undo(top + "in/", since) == 1
+    assert contents(anna, top) == {"in/a": b"1", "out": b"1"}
+
+
+def test_a_renamed_file_stays_if_its_old_name_is_taken(anna, script, top):
+    since = anna.write(top + "a", "only copy") + 1
+    script.rename(top + "a", top + "b")
+    anna.write(top + "a", "new")
+    assert anna.undo(top, since, by="script", skip_changed=True) == 0
+    assert contents(anna, top) == {"a": b"new", "b": b"only copy"}
+
+
+def test_an_atomic_save_is_taken_back_without_its_temporary_file(anna, top):
+    anna.write(top + "a", "good")
+    since = anna.write(top + ".a.tmp", "bad")
+    anna.rename(top + ".a.tmp", top + "a")
+    assert anna.undo(top + "a", since) == 1
+    assert contents(anna, top) == {"a": b"good"}
+
+
+# What is left alone
+
+
+def test_a_file_does_not_come_back_where_a_folder_is_now(anna, script, top):
+    since = anna.write(top + "a", "file") + 1
+    script.delete(top + "a")
+    anna.write(top + "a/b", "in a folder")
+    with pytest.raises(ChangedAgainError, match="is a folder now"):
+        anna.undo(top, since, by="script")
+    assert anna.undo(top, since) == 2
+    assert contents(anna, top) == {"a": b"file"}
+
+
+def test_a_database_is_not_separated_from_its_journal(anna, script, top):
+    since = script.write(top + "db", "bad")
+    script.write(top + "db-wal", "bad")
+    anna.append(top + "db-wal", "more")
+    assert anna.undo(top, since, by="script", skip_changed=True) == 0
+
+
+def test_locks_are_neither_deleted_nor_brought_back(anna, top, caplog):
+    since = anna.write(top + "taken", "data") + 1
+    anna.delete(top + "taken")
+    with anna.lock(top + "released"):
+        pass
+    with anna.lock(top + "held"), anna.lock(top + "taken"):
+        assert anna.undo(top, since) == 0
+        assert {*contents(anna, top)} == {"held", "taken"}
+        assert "a lock is in the way" in caplog.text
+    assert anna.undo(top, since) == 1
+    assert contents(anna, top) == {"taken": b"data"}
+
+
+def test_an_existing_file_keeps_its_deadline(anna, top, caplog):
+    anna.write(top + "a", "good")
+    assert anna.undo(top, anna.write(top + "a", "bad", expires_in_seconds=500)) == 1
+    assert anna.stat(top + "a").expires_in_seconds > 400
+    assert "will expire" in caplog.text
+
+
+def test_a_deleted_file_never_becomes_permanent_silently(anna, top, caplog):
+    since = anna.write(top + "a", "good", expires_in_seconds=500) + 1
+    anna.delete(top + "a")
+    assert anna.undo(top, since) == 1
+    assert bool(anna.stat(top + "a").expires_in_seconds) is ("without an expiry" not in caplog.text)
+
+
+def test_a_purged_version_is_not_mistaken_for_no_file(anna, top):
+    secret = anna.write(top + "a", "secret")
+    since = anna.write(top + "a", "harmless")
+    anna.purge(top + "a", secret)
+    with pytest.raises(UnknownPastError, match=top + "a"):
+        anna.undo(top, since)
+    assert contents(anna, top) == {"a": b"harmless"}
+
+
+def test_slips_are_named(anna, top):
+    since = anna.write(top + "folder/a", "1")
+    for arguments, options, message in [
+        ((top + "folder", since), {}, "is a folder"),
+        ((top, since), {"until": since - 1}, "ends before it begins"),
+        ((top, since), {"by": ""}, "the user is empty"),
+        ((top, 1_800_000_000), {}, "version"),
+    ]:
+        with pytest.raises(BadRequestError, match=message):
+            anna.undo(*arguments, **options)
+    assert anna.undo(top, since, by="*") == 0
+    assert anna.exists(top + "folder/a")
+
+
+# Changes while an undo runs
+
+
+def test_a_change_after_the_plan_stops_a_small_undo(anna, script, top):
+    since = script.write(top + "a", "bad")
+    script.write(top + "b", "bad")
+    plan = run(plan_undo(anna.session, Mistake(top.encode(), since)))
+    script.write(top + "b", "new")
+    with pytest.raises(ChangedAgainError, match=r"nothing was changed.*during the undo"):
+        run(Undo(anna.session, plan).run())
+    assert contents(anna, top) == {"a": b"bad", "b": b"new"}
+
+
+def test_a_large_undo_skips_a_file_that_changes_after_its_first_batch(anna, script, top):
+    count = 2 * BATCH_FILES + 1
+    since = fill(anna, top, count, "good") + 1
+    script.delete_all(top)
+    last = f"{top}{count - 2:05}"
+    plan = run(plan_undo(anna.session, Mistake(top.encode(), since)))
+    job = Undo(anna.session, plan, on_progress=lambda done: done == BATCH_FILES and script.write(last, "new"))
+    with pytest.raises(ChangedAgainError) as caught:
+        run(job.run())
+    assert (caught.value.paths, caught.value.undone) == ([last], count - 1)
+    assert sorted(contents(anna, top).values()) == [b"good"] * (count - 1) + [b"new"]
+
+
+@pytest.mark.parametrize("other", ["script", "anna"])
+def test_undoing_an_undo_spares_what_others_did_between_its_batches(anna, server, top, other):
+    count = BATCH_FILES + 1
+    fill(anna, top, count, "good")
+    plan = run(plan_undo(anna.session, Mistake(top.encode(), fill(anna, top, count, "bad"))))
+    with Client([server], name=other) as client:
+        job = Undo(anna.session, plan, on_progress=lambda done: client.write(f"{top}new-{done}", "new"))
+        run(job.run())
+    for inverse in run(inverses_of(anna.session, top.encode(), job.transactions, job.count)):
+        anna.undo(top, inverse.since, until=inverse.until, by=inverse.by)
+    assert sorted(contents(anna, top).values()) == [b"bad"] * count + [b"new"] * 2
+
+
+def test_an_interrupted_undo_is_finished_by_repeating_it(anna, script, top):
+    count = BATCH_FILES + 1
+    since = fill(anna, top, count, "good") + 1
+    script.delete_all(top)
+    plan = run(plan_undo(anna.session, Mistake(top.encode(), since, by=b"script")))
+
+    def fail(_):
+        raise DeniedError("the token was revoked")
+
+    with pytest.raises(OutcomeUnknownError, match="only 500 of 501"):
+        run(Undo(anna.session, plan, on_progress=fail).run())
+    assert anna.undo(top, since, by="script") == 1
+
+
+# Locks and users
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("method", ["undo", "revert", "revert_all"])
+def test_nothing_changes_once_the_lock_is_lost(server, script, kind, method):
+    top = f"fenced-{kind}-{method}/"
+    with clients_of(kind) as make_client, make_client([server]) as client:
+        client.keep(top)
+        good = client.write(top + "a", "good")
+        arguments = {"undo": (top, good + 1), "revert": (top + "a", good), "revert_all": (top, good)}[method]
+        with pytest.raises(LockLostError), client.lock(top[:-1] + ".lock", lease_seconds=60) as held:  # noqa: PT012
+            client.write(top + "a", "bad")
+            assert getattr(client, method)(*arguments, lock=held)
+            assert script.read(top + "a").content == b"good"
+            script.delete(top[:-1] + ".lock")
+            script.write(top + "a", "of the next holder")
+            getattr(client, method)(*arguments, lock=held)
+    assert script.read(top + "a").content == b"of the next holder"
+
+
+def test_a_fence_fits_into_full_batches(anna):
+    anna.keep("full/")
+    good = fill(anna, "full/", BATCH_FILES, "good")
+    with anna.lock("full.lock") as held:
+        assert anna.undo("full/", fill(anna, "full/", BATCH_FILES, "bad"), lock=held) == BATCH_FILES
+        fill(anna, "full/", BATCH_FILES, "bad")
+        assert anna.revert_all("full/", good, lock=held) == BATCH_FILES
+
+
+def test_a_revert_into_a_transaction_warns(anna, caplog):
+    anna.keep("rounded/")
+    before = anna.write("rounded/a", "good")
+    last = fill(anna, "rounded/", 3, "bad")
+    anna.revert_all("rounded/", last)
+    assert not caplog.text
+    anna.revert_all("rounded/", last - 1)
+    assert f"the last version before the transaction is {before}" in caplog.text
