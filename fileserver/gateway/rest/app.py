@@ -32,6 +32,7 @@ from fileserver.gateway.rest.routes import (
     overviews,
     rules,
     transactions,
+    undo,
     users,
     versions,
 )
@@ -98,6 +99,7 @@ class RestApi:
             "/deleted": _readable(versions.list_deleted),
             "/revert": {"POST": versions.revert_folder},
             "/revert/*": {"POST": versions.revert_file},
+            "/undo": {"POST": undo.undo},
             "/share/*": {"POST": links.share},
             "/rules": {**_readable(rules.list_rules), "PUT": rules.set_rule, "DELETE": rules.end_rule},
             "/users": _readable(users.list_all),

@@ -15,6 +15,7 @@ Theory of operation
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 from binascii import b2a_base64
 from collections.abc import Awaitable, Callable, Sequence
@@ -30,9 +31,10 @@ from fileserver.client.errors import BadRequestError, ClientError, DeniedError
 from fileserver.client.session import Reply, Upload
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import problems
-from fileserver.gateway.rest.arguments import destination, stated_size
+from fileserver.gateway.rest.arguments import destination, path_of_url, stated_size
 from fileserver.gateway.rest.digests import CorruptContent
 from fileserver.gateway.rest.outcomes import Outcome, Shape
+from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.commands import NOTE_BYTES_MAX, CheckLease, Command, KeepReceipt, KeyedId, Proposal
@@ -54,6 +56,7 @@ _MEANINGFUL_HEADERS: Final = frozenset(
         *("expires-in", "file-mode", "keep-attributes", "content-encoding"),
     )
 )
+_UNDOABLE: Final = ("/revert", "/undo")
 _FULL_DISK: Final = (Reason.DISK_FULL, Reason.ALLOWANCE_USED_UP)
 _TEMPORARY: Final = (HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
 
@@ -106,6 +109,8 @@ async def respond(
         response = repetition.outcome.response(repetition.result)
     if upstream.outcome is not None and upstream.outcome.shape is Shape.FILE_REVERTED:
         await _share_expiry_notice(upstream, response)
+    elif response.status == HTTPStatus.OK and path_of_url(request) in _UNDOABLE:
+        return await _with_shared_inverses(upstream, response)
     return response
 
 
@@ -133,12 +138,27 @@ async def _attempt(handling: Awaitable[Response], request: Request, upstream: Ke
 
 async def _share_expiry_notice(upstream: KeyedUpstream, response: Response) -> None:
     """Give a revert's ``Expires-In`` a receipt of its own, since it is only known after the change."""
+    response.headers |= (await _first_of(upstream, response)).headers
+
+
+async def _with_shared_inverses(upstream: KeyedUpstream, response: Response) -> Response:
+    """Give the member ``undo`` a receipt of its own, since it is only known after the change."""
+    assert isinstance(response.body, bytes), "only reads are streamed"
+    body = json.loads(response.body)
+    first = await _first_of(upstream, json_response(body.pop("undo", []), "no-store"))
+    assert isinstance(first.body, bytes), "a receipt has the whole body"
+    return json_response(body | {"undo": json.loads(first.body)}, "no-store")
+
+
+async def _first_of(upstream: KeyedUpstream, supplement: Response) -> Response:
+    """Have the cluster remember a supplement to a response. Return it, or that of an earlier attempt."""
     upstream.next_step()
     try:
-        with suppress(ClientError):  # The revert has succeeded, and the client must learn that.
-            await upstream.keep(response)
+        with suppress(ClientError, UnsupportedKey):  # The change has succeeded, and the client must learn that.
+            await upstream.keep(supplement)
     except Repetition as repetition:
-        response.headers |= repetition.outcome.response(repetition.result).headers
+        return repetition.outcome.response(repetition.result)
+    return supplement
 
 
 class _Fingerprint:

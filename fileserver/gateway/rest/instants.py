@@ -1,4 +1,4 @@
-"""The parameter ``at``: finds the instant that it stands for, or explains from when on the files are known."""
+"""Parameters such as ``at``: finds the instant that one stands for, or explains from when on the files are known."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import attrs
 
+from fileserver.client.arguments import When
 from fileserver.client.errors import GoneError, UnknownPastError
 from fileserver.client.history.dates import parse_date
 from fileserver.client.history.stale_dates import refuse_stale_date
@@ -19,7 +20,7 @@ from fileserver.gateway.rest.arguments import flag, number
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.answers import FoundInstant
-from fileserver.model.files import DATE_US_MAX, Name
+from fileserver.model.files import DATE_US_MAX, MAX_EXPTIME_SECONDS, Name
 from fileserver.model.keeping.kept import Instant, Partly, RuleState, Unknown
 from fileserver.model.names import path_of
 from fileserver.model.queries import FindInstant, GetStatus, ListRules
@@ -28,6 +29,8 @@ from fileserver.protocol.details import format_date
 _LOST_PLUS: Final = re.compile(r"(\d:\d\d(?:\.\d+)?) (?=\d\d:\d\d$)")
 """A plus sign that the client hasn't percent-encoded arrives as a space."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_UNIT_SECONDS: Final = {"w": 604_800, "d": 86_400, "h": 3600, "m": 60, "s": 1}
+_AGE: Final = re.compile("".join(rf"(?:([0-9]{{1,12}}(?:\.[0-9]{{1,6}})?){unit})?" for unit in _UNIT_SECONDS))
 
 
 def describe(instant: Instant) -> dict[str, Any]:
@@ -52,6 +55,21 @@ def date_us_in(given: Mapping[str, bytes]) -> int:
     if text.isdigit():
         return 0
     return max(0, (_date(text) - _EPOCH) // timedelta(microseconds=1))
+
+
+def when_in(given: Mapping[str, bytes], name: str) -> When:
+    """Return a parameter that is a version, a date or an age. Raises Problem."""
+    text = given[name].decode("utf-8", "replace")
+    if re.fullmatch("0|[1-9][0-9]{0,17}", text):  # 0900 would be a time of day.
+        return int(text)
+    if text and (age := _AGE.fullmatch(text)):
+        terms = zip(age.groups("0"), _UNIT_SECONDS.values(), strict=True)
+        seconds = sum(float(count) * unit for count, unit in terms)
+        return timedelta(seconds=min(seconds, MAX_EXPTIME_SECONDS))
+    if date := _parse_date(given[name]):
+        return date
+    why = f"{name} must be a version, a date with a time zone such as 2026-05-04T09:00:00Z, or an age such as 2h"
+    raise Problem(HTTPStatus.BAD_REQUEST, f"{why}; it is {text!r}")
 
 
 def headers_for(instant: Instant) -> dict[str, str]:
@@ -136,10 +154,15 @@ class Past:
         return expect(FoundInstant, reply[-1] if isinstance(reply, list) else reply)
 
 
-def _date(text: bytes) -> datetime:
+def _parse_date(text: bytes) -> datetime | None:
     """Parse a date. It needs a time zone, because the server's may not be the client's."""
     with suppress(ValueError):
-        if date := parse_date(_LOST_PLUS.sub(r"\1+", text.decode()), needs_zone=True):
-            return date
+        return parse_date(_LOST_PLUS.sub(r"\1+", text.decode()), needs_zone=True)
+    return None
+
+
+def _date(text: bytes) -> datetime:
+    if date := _parse_date(text):
+        return date
     why = "at must be a version, or a date with a time zone such as 2026-05-04T09:00:00Z"
     raise Problem(HTTPStatus.BAD_REQUEST, f"{why}; it is {text.decode('utf-8', 'replace')!r}")

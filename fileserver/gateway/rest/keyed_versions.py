@@ -9,7 +9,7 @@ from typing import Final
 from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError, VersionError
 from fileserver.client.history.mount_locks import patiently
 from fileserver.client.history.purging import purge_fully
-from fileserver.client.session import Reply
+from fileserver.client.session import Reply, expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.rest.idempotency import KeyedUpstream, Repetition, UnsupportedKey, announce
 from fileserver.gateway.rest.outcomes import Outcome, Shape
@@ -48,15 +48,15 @@ class Rehearsal:
         return self._upstream.sleep(seconds)
 
 
-async def revert_folder(upstream: Upstream, proposal: Proposal, result: dict[str, object]) -> Response:
-    """Make the change that a `Rehearsal` has held back."""
+async def revert_folder(upstream: Upstream, proposal: Proposal, result: dict[str, object]) -> int:
+    """Make the change that a `Rehearsal` has held back, and return its result."""
     if proposal.is_transaction:
         outcome = Outcome.fixed(json_response(result, "no-store"))
     else:
         outcome = Outcome(Shape.FOLDER_REVERTED, HTTPStatus.OK, result)
     announce(upstream, outcome)
     try:
-        return outcome.response(await patiently(upstream, lambda: upstream.call(proposal)))
+        return expect(int, await patiently(upstream, lambda: upstream.call(proposal)))
     except (NoSuchFileError, VersionError):
         why = "nothing was changed: another client has just changed the folder; try again"
         raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, why, {"Retry-After": "1"}) from None

@@ -1,52 +1,123 @@
 """Runs code of the client in a thread, for requests that compute too much between their calls to the server.
 
-That code was written for programs with one task, so it never gives others a turn. There is only one such thread: more
-would be no faster, and each of these requests may hold a whole folder in memory.
+That code was written for programs with one task, so it never gives others a turn. There are only a few such threads:
+more would be no faster, and each of these requests may hold a whole folder in memory.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, TypeVar
+from typing import Final, Generic, Self, TypeVar, cast
 
 from fileserver.client.history.past import AnySession
-from fileserver.client.session import Reply, run
+from fileserver.client.reverting import Streamer
+from fileserver.client.session import Download, Reply, Upload, run
+from fileserver.model.commands import Command
+from fileserver.model.queries import Query
 from fileserver.protocol.requests import Request
 
 T = TypeVar("T")
-_THREAD: Final = ThreadPoolExecutor(1, "long-work")
+Transfer = TypeVar("Transfer", bound=Download | Upload)
 
 
 class _BlockingCaller:
     """Lets another thread use a session of the running loop."""
 
-    def __init__(self, session: AnySession) -> None:
+    def __init__(self, session: Streamer) -> None:
         self._session: Final = session
-        self._loop: Final = asyncio.get_running_loop()
+        self.loop: Final = asyncio.get_running_loop()
         self.is_abandoned = False
 
-    async def call(self, request: Request, /) -> Reply:
-        """See `AnySession.call`."""
+    def wait_for(self, begin: Callable[[], Awaitable[T]]) -> T:
+        """Do something in the loop, and return its result."""
 
-        async def forward() -> Reply:
-            return await self._session.call(request)
+        async def forward() -> T:
+            return await begin()
 
         if self.is_abandoned:
             raise asyncio.CancelledError
-        return asyncio.run_coroutine_threadsafe(forward(), self._loop).result()
+        return asyncio.run_coroutine_threadsafe(forward(), self.loop).result()
+
+    async def call(self, request: Request, /) -> Reply:
+        """See `AnySession.call`."""
+        return self.wait_for(lambda: self._session.call(request))
 
     async def sleep(self, seconds: float, /) -> None:
         """See `AnySession.sleep`."""
         time.sleep(seconds)  # noqa: ASYNC251 - this thread has no other task
 
+    async def download(self, query: Query, /) -> Download:
+        """See `Streamer.download`."""
+        download = self.wait_for(lambda: self._session.download(query))
+        return cast("Download", _BlockingDownload(self, download))
+
+    async def upload(self, commands: Sequence[Command], size_bytes: int, /) -> Upload:
+        """See `Streamer.upload`."""
+        upload = self.wait_for(lambda: self._session.upload(commands, size_bytes))
+        return cast("Upload", _BlockingUpload(self, upload))
+
+
+class _BlockingTransfer(Generic[Transfer]):
+    """Lets another thread use a transfer of the running loop."""
+
+    def __init__(self, caller: _BlockingCaller, transfer: Transfer) -> None:
+        self._caller: Final = caller
+        self._transfer: Transfer = transfer
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._caller.loop.call_soon_threadsafe(self._transfer.close)
+
+
+class _BlockingDownload(_BlockingTransfer[Download]):
+    """The part of `Download` that reads the content of one item."""
+
+    @property
+    def item(self) -> object:
+        """See `Download.item`."""
+        return self._transfer.item
+
+    async def read(self) -> bytes:
+        """See `Download.read`."""
+        return self._caller.wait_for(self._transfer.read)
+
+
+class _BlockingUpload(_BlockingTransfer[Upload]):
+    """The part of `Upload` that sends the content of one command."""
+
+    async def send(self, piece: bytes) -> None:
+        """See `Upload.send`."""
+        self._caller.wait_for(lambda: self._transfer.send(piece))
+
+    async def commit(self) -> Reply:
+        """See `Upload.commit`."""
+        return self._caller.wait_for(self._transfer.commit)
+
+
+class Threads:
+    """The threads for one kind of work. Further work waits for its turn."""
+
+    def __init__(self, count: int, name: str) -> None:
+        self._executor: Final = ThreadPoolExecutor(count, name)
+
+    async def run(self, work: Callable[[Streamer], Awaitable[T]], session: Streamer) -> T:
+        """Return the result of work that awaits nothing but the session."""
+        caller = _BlockingCaller(session)
+        try:
+            return await caller.loop.run_in_executor(self._executor, lambda: run(work(caller)))
+        finally:
+            # The work outlives a cancellation, and stays queued if no thread can be started.
+            caller.is_abandoned = True
+
+
+_THREAD: Final = Threads(1, "long-work")
+
 
 async def in_thread(work: Callable[[AnySession], Awaitable[T]], session: AnySession) -> T:
-    """Return the result of work that awaits nothing but the session."""
-    caller = _BlockingCaller(session)
-    try:
-        return await asyncio.get_running_loop().run_in_executor(_THREAD, lambda: run(work(caller)))
-    finally:
-        caller.is_abandoned = True  # The work outlives a cancellation, and stays queued if no thread can be started.
+    """Return the result of work that only calls the session. All such work shares one thread."""
+    return await _THREAD.run(work, cast("Streamer", session))

@@ -63,6 +63,15 @@ def client(server):
         yield connected
 
 
+def test_the_undo_example_keeps_the_work_of_others(server, client):
+    client.write("shop/prices", "good")
+    with Client(server.servers, name="cleanup") as cleanup:
+        since = cleanup.write("shop/prices", "bad")
+    client.write("shop/order", "later")
+    subprocess.run(shell(server, example("/undo").replace("1207", str(since))), check=True)
+    assert [client.read(f"shop/{name}").text for name in ("prices", "order")] == ["good", "later"]
+
+
 def test_the_lock_example_waits_for_the_holder_or_changes_nothing(server, client):
     code = example("/locks/")
     client.write("stock/apples", "5")

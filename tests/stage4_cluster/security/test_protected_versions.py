@@ -45,6 +45,7 @@ HTTP_REQUESTS = (
     "GET /set?key=DIR/a&val=9; GET /delete?key=DIR/b",
     "POST /revert/DIR/a?version=OLD",
     "POST /revert?prefix=DIR/&at=OLD",
+    "POST /undo?prefix=DIR/&since=OLD&skip_changed=true",
     "DELETE /versions/DIR/a?version=OLD; DELETE /versions/DIR/a?version=all; DELETE /versions?prefix=DIR/",
 )
 RULE_REQUESTS = (

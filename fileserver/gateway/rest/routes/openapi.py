@@ -21,6 +21,7 @@ from fileserver.gateway.rest.routes.locks import WAIT_SECONDS_MAX
 from fileserver.gateway.rest.routes.rules import DAYS_MAX, VERSIONS_MAX
 from fileserver.gateway.rest.routes.versions import LISTED_MAX
 from fileserver.gateway.rest.transaction_steps import STEPS
+from fileserver.gateway.rest.undo_session import FILES_MAX
 from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
 from fileserver.model.files import COUNTER_MAX, COUNTER_MIN, MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
@@ -70,6 +71,7 @@ _DESCRIBED: Final[Json] = {
 _FILE: Final = _object(_DESCRIBED, **_FATE)
 _DATE: Final[Json] = {"type": "string", "format": "date-time"}
 _WHEN: Final[Json] = {**_TEXT, "pattern": "^([0-9]{1,18}|[0-9]{4}-.+)$"}
+_WHEN_OR_AGE: Final[Json] = {**_TEXT, "pattern": "^(0|[1-9][0-9]{0,17}|[0-9]{4}-.+|([0-9.]+[wdhms])+)$"}
 _FOLDER: Final[Json] = {**_PATH, "pattern": r"^[\s\S]*[/]$"}
 _INSTANT: Final = _object(
     {"version": _WHOLE, "date": {**_MODIFIED, "description": "of the last change up to that version"}}
@@ -165,9 +167,17 @@ _CLUSTER: Final[Json] = {
     "max_file_bytes": _WHOLE,
     "keeps_history": _BOOLEAN,
 }
+_INVERSES: Final[Json] = {
+    "type": "array",
+    "items": {"$ref": "#/components/schemas/Period"},
+    "description": "to take this back, send POST /undo with each of these in turn; empty if that isn't possible",
+}
 _PROBLEM: Final = _object(
     {"title": _TEXT, "status": {"type": "integer", "format": "int32"}, "detail": _TEXT},
-    known_since={**_INSTANT, "description": "with 410 for `at`: from when on the state is known"},
+    known_since={**_INSTANT, "description": "with 410 for `at` or `since`: from when on the state is known"},
+    paths={**_TEXTS, "description": "with 409 for an undo: the files that are in the way"},
+    undone={**_WHOLE, "description": "with `paths`: how many other files were changed; 0 unless the undo is large"},
+    undo=_INVERSES,
     path={**_TEXT, "description": "with 412 for a transaction: the file of the first condition that failed"},
     version={**_WHOLE, "description": "the current version of that file; 0 if it is missing"},
     step={**_WHOLE, "description": "with 400 for a transaction: the index of the malformed step, from 0"},
@@ -213,7 +223,7 @@ _PROBLEMS: Final[Json] = {
     "403": _problem("The user has no permission, a page of another site is asking, or the Host header isn't allowed."),
     "404": _problem("There is no such file or version."),
     "408": _problem("The content stopped arriving."),
-    "409": _problem("A version is current or protected, a rule or file is locked, or a file and a folder would clash."),
+    "409": _problem("A version is current or protected, a rule or file is locked, or another file is in the way."),
     "410": _problem("That version, or the state at that instant, is no longer known."),
     "412": _problem("A condition isn't met.", "ETag"),
     "413": _problem("The file would become too large."),
@@ -310,6 +320,14 @@ _PARAMETERS: Final[Json] = {
         "A folder with its final `/`; empty for all files.",
         {**_FOLDER, "minLength": 0, "pattern": r"^([\s\S]*[/])?$"},
     ),
+    "undone_prefix": _required(
+        "prefix", "A file, or a folder with its final `/`; empty for all files.", {**_PATH, "minLength": 0}
+    ),
+    "since": _required("since", "The first change to take back: a version, a date, or an age like 2h.", _WHEN_OR_AGE),
+    "until": _query("until", "The last change to take back; by default the latest.", _WHEN_OR_AGE),
+    "by": _query("by", "Only the changes of this user, or on a cluster without users, of this client.", _USER_NAME),
+    "only_deletes": _query("only_deletes", "Only deletions.", _BOOLEAN),
+    "skip_changed": _query("skip_changed", "Leave the files alone that are in the way, and do the rest.", _BOOLEAN),
     "purged_version": _required("version", "A kept version, or `all`.", {**_TEXT, "pattern": "^([0-9]{1,18}|all)$"}),
     "purged_prefix": _required("prefix", "A folder with its final `/`.", _FOLDER),
     "before": _query("before", "Only versions below this one, such as the last `next`.", _WHOLE),
@@ -445,19 +463,36 @@ _RULES: Final = _list_of(
 )
 _REMOVALS: Final = _object({"removed_versions": _WHOLE, "removed_bytes": _WHOLE})
 _TRUNCATED_AT: Final = {**_WHOLE, "description": "without from: changes before this version have left the history"}
+_LEFT_OUT: Final[Json] = {
+    "expired": {**_WHOLE, "description": "how many files aren't restored because they have expired"},
+    "blocked": {**_WHOLE, "description": "how many files aren't restored because a lock is in the way"},
+}
+_EXPIRY_NOTES: Final[Json] = {
+    "without_expiry": {**_WHOLE, "description": "how many files are back without an expiry that they may have had"},
+    "expiring": {**_WHOLE, "description": "how many files will expire, although they may have been permanent"},
+}
 _REVERTED: Final = _object(
     {
         "at": {**_INSTANT, "description": "the instant that was chosen"},
-        "before": {**_INSTANT, "description": "revert to this version to undo the revert"},
+        "before": {**_INSTANT, "description": "the last change before the revert"},
         "changed": {**_WHOLE, "description": "how many files were written or deleted"},
     },
-    undo_at={"type": "string", "description": "undo at this date instead, because a touch followed that version"},
-    expired={**_WHOLE, "description": "how many files aren't restored because they have expired"},
-    blocked={**_WHOLE, "description": "how many files aren't restored because a lock is in the way"},
+    undo=_INVERSES,
+    undo_at={"type": "string", "description": "to revert to `before`, use this date, because a touch followed it"},
+    warning={"type": "string", "description": "says that `at` lies inside a transaction, and so stands for its end"},
+    **_LEFT_OUT,
     detail={"type": "string", "description": "names the first blocked file, and says what to do"},
-    without_expiry={**_WHOLE, "description": "how many files are back without an expiry that they may have had"},
-    expiring={**_WHOLE, "description": "how many files will expire, although they may have been permanent"},
+    **_EXPIRY_NOTES,
     unknown=_UNKNOWN,
+)
+_UNDONE: Final = _object(
+    {
+        "undone": {**_WHOLE, "description": "how many files were written or deleted"},
+        "skipped": {**_TEXTS, "description": "the paths of the files that were in the way"},
+        "undo": _INVERSES,
+    },
+    **_LEFT_OUT,
+    **_EXPIRY_NOTES,
 )
 _PURGED: Final[Json] = {"204": _empty("Removed for good.", "Version-Count")}
 _OPERATIONS: Final[Json] = {
@@ -566,7 +601,7 @@ _OPERATIONS: Final[Json] = {
         parameters=("prefix", "after_name", "page_limit"),
     ),
     "POST /revert revertFolder": _change(
-        "Make a folder what it was at an instant",
+        "Make a folder what it was at an instant, discarding everybody's later changes",
         {"200": _ok("Reverted.", _json(_REVERTED))},
         *("404", "409", "410", "504"),
         parameters=("reverted_prefix", "reverted_at", "skip_unknown", "exclude", "Client-Name"),
@@ -576,6 +611,12 @@ _OPERATIONS: Final[Json] = {
         {"204": _empty("Reverted.", "ETag", "Expires-In")},
         *("404", "409", "412", "504"),
         parameters=("reverted_version", *_CONDITIONS, "Client-Name"),
+    ),
+    "POST /undo undoChanges": _change(
+        f"Take back the changes of a period to at most {FILES_MAX:,} files, and keep all others",
+        {"200": _ok("Undone.", _json(_UNDONE))},
+        *("409", "410", "504", "507"),
+        parameters=("undone_prefix", "since", "until", "by", "only_deletes", "skip_changed", "Client-Name"),
     ),
     "POST /share/{name} shareFile": _operation(
         "Make a link to a file that works without signing in",
@@ -717,6 +758,7 @@ DESCRIPTION: Final[Json] = {
             "Permissions": {"type": "object", "properties": _GRANTS, "minProperties": 1, "additionalProperties": False},
             "Change": _CHANGE,
             "Server": _SERVER,
+            "Period": _object({"prefix": _TEXT, "since": _TEXT, "until": _TEXT}, by=_TEXT),
             "Problem": _PROBLEM,
             "Step": _STEP,
             "Transaction": _object({"steps": _STEPS}) | {"additionalProperties": False},

@@ -8,17 +8,21 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
+from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from typing import Final
 
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
 from fileserver.client.history.absence import explain_absence
+from fileserver.client.history.past import AnySession
 from fileserver.client.history.purging import purge_fully
+from fileserver.client.history.transactions import describe_rounding
 from fileserver.client.reverting import describe_files, revert_version
-from fileserver.client.session import versions_in
+from fileserver.client.session import Reply, expect, versions_in
 from fileserver.client.sync.revert import Plan, revert_all
+from fileserver.client.undo.inverse import find_transaction
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import keyed_versions
 from fileserver.gateway.rest.arguments import (
@@ -37,14 +41,16 @@ from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.rest.preconditions import has_conditions
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes.files import look
+from fileserver.gateway.rest.undo_session import TooManyFiles, UndoSession, describe_inverses
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.host.process.programs import as_typed
-from fileserver.model.commands import ANY_VERSION, Purge
+from fileserver.model.commands import ANY_VERSION, CheckUnlocked, Proposal, Purge
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Instant, Version
 from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListAllVersions, ListVersions
+from fileserver.protocol import requests
 from fileserver.protocol.details import encode_version, fate_as_json
 
 LISTED_MAX: Final = 1000
@@ -123,12 +129,14 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
     skips = skips_unknown(given)
     exclude = _patterns(given)
     instant = (await past.find(given, partly=skips or bool(exclude))).instant
+    at = number(given, "at") if given["at"].isdigit() else None
+    rounding = "" if at is None else await describe_rounding(upstream, folder, at)
     before = await past.latest()
     revert = partial(
         revert_all, prefix=folder, at=instant.version, exclude=exclude, skips_unknown=skips, date_us=date_us_in(given)
     )
     rehearsal = keyed_versions.Rehearsal(upstream) if isinstance(upstream, KeyedUpstream) else None
-    session = rehearsal or upstream
+    session = _Recorder(rehearsal or upstream)
     async with past.explaining():
         try:
             if exclude:  # Matching patterns would block the event loop.
@@ -140,9 +148,49 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
         except ValueError as error:
             raise Problem(HTTPStatus.BAD_REQUEST, f"exclude: {error}") from None
         result = _describe_revert(instant, before, count, plan)
+        if rounding:
+            result["warning"] = rounding
+        transactions = session.transactions
         if rehearsal is not None and rehearsal.proposal is not None:
-            return await keyed_versions.revert_folder(upstream, rehearsal.proposal, result)
+            reply = await keyed_versions.revert_folder(upstream, rehearsal.proposal, result)
+            if rehearsal.proposal.is_transaction:
+                transactions = [reply]
+            else:
+                result["changed"] = count = reply
+    lookups = UndoSession(upstream)
+    if count and not transactions:
+        transactions = await _find_revert(lookups, folder, before, plan)
+    result["undo"] = await describe_inverses(lookups, folder, transactions, count)
     return json_response(result, "no-store")
+
+
+class _Recorder:
+    """A session that notes the last version of each transaction that changes files."""
+
+    def __init__(self, session: AnySession) -> None:
+        self.transactions: Final[list[int]] = []
+        self._session: Final = session
+
+    async def call(self, request: requests.Request, /) -> Reply:
+        """See `AnySession.call`."""
+        reply = await self._session.call(request)
+        if type(request) is Proposal and request.is_transaction:
+            changes_files = any(type(command) is not CheckUnlocked for command in request.commands)
+            if changes_files:
+                self.transactions.append(expect(int, reply))
+        return reply
+
+    def sleep(self, seconds: float, /) -> Awaitable[None]:
+        """See `AnySession.sleep`."""
+        return self._session.sleep(seconds)
+
+
+async def _find_revert(session: AnySession, folder: Name, before: Instant, plan: Plan) -> list[int]:
+    """Return the transaction of a revert that took one command, if it can be found."""
+    with suppress(ClientError, TooManyFiles):  # The revert has succeeded, and the client must learn that.
+        if version := await find_transaction(session, folder, before.version, {each.name for each in plan.changed}):
+            return [version]
+    return []
 
 
 def _describe_revert(instant: Instant, before: Instant, count: int, plan: Plan) -> dict[str, object]:

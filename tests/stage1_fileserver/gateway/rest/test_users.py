@@ -61,6 +61,8 @@ def test_without_credentials_nothing_is_allowed(web: Web) -> None:
         ("GET", "/deleted"),
         ("POST", "/revert/conf/a?version=1"),
         ("POST", "/revert?prefix=conf/&at=1"),
+        ("POST", "/undo?prefix=conf/&since=1"),
+        ("POST", "/undo?prefix=&since=1h"),
         ("GET", "/rules"),
         ("PUT", "/rules?prefix="),
         ("DELETE", "/rules?prefix="),

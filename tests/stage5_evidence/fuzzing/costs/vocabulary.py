@@ -67,6 +67,7 @@ WEB_REQUESTS: Final = (
     *(for_file(template, 0) for template in WEB_TEMPLATES),
     "s3 DELETE /d",
     "http POST /revert?prefix=d/&at=1",
+    "http POST /undo?prefix=d/&since=2&skip_changed=true",
     "http MOVE /files/d/ destination:/files/e/",
     "http DELETE /versions?prefix=d/",
     "http DELETE /files?prefix=d/",

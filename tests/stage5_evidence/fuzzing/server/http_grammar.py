@@ -37,6 +37,7 @@ HTTP_DATES: Final = (
     ),
 )
 _CREDENTIALS: Final = [*((word, b"annas-token") for word in WORDS), *((b"anna", word) for word in WORDS)]
+_EXTREME_TIMES: Final = (b"9" * 12 + b"w", b"1m15d", b"0001-01-01T00:00:00+23:59", b"9999-12-31T23:59:59-23:59", b"@0")
 FIELDS: Final = {
     "name": in_url(templates.NAME),
     "prefix": in_url(templates.PREFIX),
@@ -49,6 +50,7 @@ FIELDS: Final = {
     "raw_seconds": templates.SECONDS,
     "expiry": Field((b"keep", b"60"), (*NUMBERS, b"KEEP", b"keep,keep", b"kee")),
     "amount": in_url(Field((b"1", b"-3"), (*NUMBERS, b"-9223372036854775808", b"+", b"0" * 30_000))),
+    "when": in_url(Field((b"1", b"1h30m", b"2026-05-04T09:00:00Z"), (*NUMBERS, *_EXTREME_TIMES, *HTTP_DATES))),
     "raw_version": templates.VERSION,
     "text": Field((b"anna",), TEXTS),
     "method": Field((b"GET", b"HEAD"), (b"PUT", b"POST", b"PATCH", b"DELETE", b"OPTIONS", b"CONNECT", b"x" * 5000)),
@@ -174,6 +176,9 @@ _REQUESTS: Final = (
     _request("GET /files/a/1", "If-Modified-Since: {date}", "If-Unmodified-Since: {date}"),
     _request("GET /log?from={version}&to={version}&prefix={prefix}&client={name}"),
     _request("GET /log/{version}"),
+    _request("POST /undo?prefix={prefix}&since={when}&skip_changed=true"),
+    _request("POST /undo?prefix={name}&since={version}&until={when}&by={name}", "Idempotency-Key: {text}"),
+    _request("POST /undo?prefix=a/&since={when}&only_deletes={amount}"),
     _request("{method} /replaced?path={name}"),
     _request("GET /watch?prefix={prefix}&after={version}&pause={number}&latest={number}"),
     _request("GET /watch", "Last-Event-ID: {raw_version}"),

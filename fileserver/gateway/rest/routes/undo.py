@@ -1,0 +1,185 @@
+"""``/undo``: takes back some changes, and keeps all others. :mod:`fileserver.client.undo` does the work."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from http import HTTPStatus
+from typing import Any, Final
+
+from fileserver.client.errors import (
+    BadRequestError,
+    ChangedAgainError,
+    NoSuchFileError,
+    OutcomeUnknownError,
+    UnknownPastError,
+    VersionError,
+)
+from fileserver.client.history.past import unknown_texts
+from fileserver.client.reverting import Streamer
+from fileserver.client.session import Reply, Upload
+from fileserver.client.undo.applying import Undo
+from fileserver.client.undo.planning import Mistake, UndoPlan, plan_undo
+from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest import problems
+from fileserver.gateway.rest.arguments import author, checked_name, parameters, switch
+from fileserver.gateway.rest.idempotency import KeyedUpstream, UnsupportedKey, announce
+from fileserver.gateway.rest.instants import describe, describe_unknown, when_in
+from fileserver.gateway.rest.long_work import Threads
+from fileserver.gateway.rest.outcomes import Outcome
+from fileserver.gateway.rest.responses import json_response
+from fileserver.gateway.rest.undo_session import UndoSession, describe_inverses
+from fileserver.gateway.upstreams import Upstream
+from fileserver.host.http.errors import Problem
+from fileserver.host.process.programs import as_typed
+from fileserver.model.access.users import USER_BYTES_MAX
+from fileserver.model.commands import Cas, Command, Delete, Proposal, Revert
+from fileserver.model.errors import Reason
+from fileserver.model.files import Name
+from fileserver.model.keeping.kept import Instant
+from fileserver.model.names import path_of, stored_name
+from fileserver.protocol import requests
+
+_THREADS: Final = Threads(4, "undo")
+"""Several, so that a small undo needn't wait for a large one. Their number bounds the memory of all undos."""
+
+
+async def undo(request: Request, upstream: Upstream) -> Response:
+    """Take back the changes to a file or a folder in a period."""
+    given = parameters(request, "prefix", "since", "until", "by", "only_deletes", "skip_changed")
+    mistake = _mistake_in(given)
+    upstream.author = author(request)
+    session = _Session(upstream)
+    work = partial(_undo, mistake, session, skips_changed=switch(given, "skip_changed"))
+    try:
+        return json_response(await _THREADS.run(work, session), "no-store")
+    except _DetailedProblem as problem:
+        if not isinstance(upstream, KeyedUpstream):
+            raise
+        # Refuse the key if the paths are too many to remember. Other long problems are shortened instead.
+        response = problems.response_for(problem, request)
+        await upstream.keep(response)
+        return response
+
+
+def _mistake_in(given: Mapping[str, bytes]) -> Mistake:
+    if "prefix" not in given:
+        why = "the parameter prefix is missing; give a file, a folder with its final slash, or nothing for all files"
+        raise Problem(HTTPStatus.BAD_REQUEST, why)
+    if "since" not in given:
+        why = "the parameter since is missing; give the version of the first change to take back, as listed by /log"
+        raise Problem(HTTPStatus.BAD_REQUEST, why)
+    name = checked_name(given["prefix"]) if given["prefix"] else b""
+    until = when_in(given, "until") if "until" in given else None
+    by = stored_name(given["by"]) if "by" in given else None
+    if by is not None and not 1 <= len(by) <= USER_BYTES_MAX:  # An unset variable must not select everybody.
+        why = f"by must have 1 to {USER_BYTES_MAX} bytes: name a user, or - for the changes that have no author"
+        raise Problem(HTTPStatus.BAD_REQUEST, why)
+    return Mistake(name, when_in(given, "since"), until, by, switch(given, "only_deletes"))
+
+
+class _Session(UndoSession):
+    """With an idempotency key, it announces the response before the change, which must then be the whole undo."""
+
+    plan: UndoPlan
+
+    def call(self, request: requests.Request, /) -> Awaitable[Reply]:
+        """See `AnySession.call`."""
+        if type(request) is Proposal:
+            self._announce(request.commands)
+        return super().call(request)
+
+    def upload(self, commands: Sequence[Command], size_bytes: int, /) -> Awaitable[Upload]:
+        """See `Streamer.upload`."""
+        self._announce(commands)
+        return super().upload(commands, size_bytes)
+
+    def _announce(self, commands: Sequence[Command]) -> None:
+        if not isinstance(self.upstream, KeyedUpstream):
+            return
+        changed = {each.name for each in commands if isinstance(each, Cas | Delete | Revert)}
+        if changed != self.plan.ready.keys():
+            raise UnsupportedKey("this undo needs several transactions; leave out the key, since it is safe to repeat")
+        announce(self.upstream, Outcome.fixed(json_response(_describe(self.plan, len(changed)), "no-store")))
+
+
+async def _undo(mistake: Mistake, own: _Session, session: Streamer, *, skips_changed: bool) -> dict[str, Any]:
+    """Return the body of the response. This runs in a thread, from which ``session`` leads to ``own``."""
+    plan = own.plan = await _plan(session, mistake)
+    job = Undo(session, plan, skips_changed)
+    try:
+        with suppress(ChangedAgainError):  # The plan names these files.
+            await job.run()
+    except (NoSuchFileError, VersionError):
+        why = "nothing was changed: another client has just changed the files; try again"
+        raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, why, {"Retry-After": "1"}) from None
+    except OutcomeUnknownError as error:
+        if job.count:
+            raise Problem(HTTPStatus.GATEWAY_TIMEOUT, str(error)) from None
+        raise
+    inverses = await describe_inverses(session, mistake.name, job.transactions, job.count)
+    if plan.in_the_way and not skips_changed:
+        raise _in_the_way(job, inverses)
+    return _describe(plan, job.count) | {"undo": inverses}
+
+
+async def _plan(session: Streamer, mistake: Mistake) -> UndoPlan:
+    try:
+        return await plan_undo(session, mistake)
+    except UnknownPastError as error:
+        raise _unknown_past(error) from None
+    except BadRequestError as error:
+        if error.reason in (Reason.FUTURE_VERSION, Reason.SKIPPED_VERSION):  # Elsewhere, these mean 404.
+            raise Problem(HTTPStatus.BAD_REQUEST, f"since: {problems.problem_for(error).detail}") from None
+        raise
+
+
+def _describe(plan: UndoPlan, count: int) -> dict[str, Any]:
+    notes = {
+        "expired": plan.expired,
+        "blocked": plan.blocked,
+        "without_expiry": plan.permanent,
+        "expiring": plan.expiring,
+    }
+    counts = {key: len(names) for key, names in notes.items() if names}
+    return {"undone": count, "skipped": _paths([*plan.in_the_way]), **counts}
+
+
+class _DetailedProblem(Problem):
+    """A problem whose document has further members."""
+
+    def __init__(self, status: HTTPStatus, detail: str, members: Mapping[str, Any]) -> None:
+        super().__init__(status, detail)
+        self._members: Final = members
+
+    def document(self) -> dict[str, Any]:
+        return {**super().document(), **self._members}
+
+
+def _in_the_way(job: Undo, inverses: list[dict[str, str]]) -> Problem:
+    reasons = job.plan.in_the_way
+    first = min(reasons)
+    outcome = f"only the other {job.count:,} files are done" if job.count else "nothing was changed"
+    why = f"{outcome}: {_paths([first])[0]} is in the way, because {reasons[first]}{_others(len(reasons))}"
+    members = {"paths": _paths([*reasons]), "undone": job.count, "undo": inverses}
+    return _DetailedProblem(HTTPStatus.CONFLICT, f"{why}; skip_changed=true leaves such files alone", members)
+
+
+def _unknown_past(error: UnknownPastError) -> Problem:
+    texts = unknown_texts(error.unknown)
+    advice = as_typed("choose a later period or a smaller folder, or use bin/fs undo --skip-unknown")
+    why = (
+        "nothing was changed, because neither a retention rule nor the history has the earlier state of "
+        f"{texts[0]}{_others(len(texts))}; {advice}"
+    )
+    members = {"known_since": describe(Instant(error.version, 0)), **describe_unknown(error.unknown)}
+    return _DetailedProblem(HTTPStatus.GONE, why, members)
+
+
+def _others(count: int) -> str:
+    return f" (and {count - 1:,} more)" if count > 1 else ""
+
+
+def _paths(names: Sequence[Name]) -> list[str]:
+    return sorted(path_of(name).decode("utf-8", "replace") for name in names)
