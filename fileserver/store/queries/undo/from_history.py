@@ -8,9 +8,9 @@ from typing import NamedTuple
 import attrs
 
 from fileserver.model.events import Event, EventKind
-from fileserver.model.files import Name
-from fileserver.model.keeping.kept import Instant
-from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock
+from fileserver.model.files import File, Name
+from fileserver.model.keeping.kept import UNRECORDED, Instant
+from fileserver.model.locks.lock_marks import is_lock
 from fileserver.store.queries.undo.period import Period, Step
 from fileserver.store.state import State
 from fileserver.store.tables.history import search
@@ -94,7 +94,8 @@ class HistorySteps:
         if written.version != event.version:
             written = _Written()
         replaced = history.replaced[event.version]
-        was_lock = LOCK_MARK in unpack_attributes(replaced.packed_attributes)
+        old = File(replaced.version, 0, 0, b"", unpack_attributes(replaced.packed_attributes))
+        was_lock = is_lock(old, UNRECORDED)
         self._written[event.name] = _Written(replaced.version, was_lock, replaced.modified_us)
         before = 0 if was_lock else replaced.version
         if event.version < history.first_with_content:
