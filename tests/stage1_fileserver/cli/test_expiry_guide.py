@@ -497,7 +497,7 @@ def test_a_file_that_expires_during_a_revert_stays_absent(scene, monkeypatch):
 
 def test_the_printed_undo_keeps_the_deadline(scene):
     output = scene.do("fs revert -r {folder} --at {old}")
-    scene.fs(re.search(r"to undo that, run .*?(revert .*)", output)[1])
+    scene.fs(re.search(r"to undo that, run .*?(undo .*)", output)[1])
     assert scene.client.read(scene.a).content == b"2"
     scene.assert_ttl(scene.a, TTL)
 
@@ -506,7 +506,7 @@ def test_an_undo_keeps_a_deadline_that_no_version_dates(scene):
     scene.client.write(scene.b, "session")
     scene.client.touch(scene.b, GIVEN)
     output = scene.do("fs revert -r {folder} --at {old}")
-    scene.fs(re.search(r"to undo that, run .*?(revert .*)", output)[1])
+    scene.fs(re.search(r"to undo that, run .*?(undo .*)", output)[1])
     scene.assert_ttl(scene.b, GIVEN)
 
     scene.client.write(scene.b, "session")

@@ -127,6 +127,8 @@ def test_by_selects_the_user_who_signed_in_and_needs_no_admin(alone, anna, tmp_p
     for client in Client([alone], name="bert"), Client([alone], name="bert", auth=("cleo", tokens["cleo"])):
         with client:
             client.append("shop/of-others", "x")
+    with Client([alone], auth=("root", root_token)) as root:
+        root.users.remove("anyone")
     with Client([alone], name="cleo", auth=("bert", tokens["bert"])) as bert:
         bert.write("shop/of-bert", "")
         (tmp_path / "token").write_text(tokens["cleo"])

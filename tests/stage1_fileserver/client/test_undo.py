@@ -166,7 +166,7 @@ def test_large_files_come_back_and_a_repetition_finds_them_unchanged(anna, scrip
 
 def test_memcached_flags_come_back(anna, top):
     name = top.encode() + b"a"
-    run(anna.session.call(Proposal((Write(name, b"good", 0, with_flags(77)),))))
+    run(anna.session.call(Proposal((Write(name, b"good", 0, with_flags(77)),), is_transaction=True)))
     assert anna.undo(top, anna.write(name, "bad")) == 1
     reply = run(anna.session.call(ReadRange(name, 0, 9, anna.stat(name).version, with_details=True, with_flags=True)))
     assert flags_of(reply.file.attributes) == 77
