@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
-from itertools import groupby
+from graphlib import CycleError, TopologicalSorter
 from os.path import commonprefix
 from typing import Final, NamedTuple
 
@@ -208,18 +209,20 @@ def _in_order(reversals: Iterable[Reversal]) -> list[list[Reversal]]:
     """Return the files of each database, or single files, in the order in which to change them.
 
     The oldest come first, because the undo's own changes push those out of the history. But a renamed file goes only
-    once it is back under its former name, so these come last, and the latest rename first.
+    once it is back under its former name.
     """
-
-    def database(reversal: Reversal) -> Name:
-        return database_of(reversal.name)
-
-    def rank(files: list[Reversal]) -> tuple[bool, int]:
-        since = min(each.since for each in files)
-        is_only_copy = any(each.is_only_copy for each in files)
-        return is_only_copy, -since if is_only_copy else since
-
-    return sorted(([*files] for _, files in groupby(sorted(reversals, key=database), database)), key=rank)
+    groups: dict[Name, list[Reversal]] = {}
+    for each in sorted(reversals, key=lambda each: (each.since, each.name)):
+        groups.setdefault(database_of(each.name), []).append(each)
+    sources = {
+        key: [database_of(source) for each in files for source in each.sources if database_of(source) != key]
+        for key, files in groups.items()
+        if any(each.is_only_copy for each in files)
+    }
+    renamed = [*sources]
+    with suppress(CycleError):  # No order suits files that have swapped their names.
+        renamed = [key for key in TopologicalSorter(sources).static_order() if key in sources]
+    return [files for key, files in groups.items() if key not in sources] + [groups[key] for key in renamed]
 
 
 def _commands_for(reversal: Reversal) -> tuple[Command, ...]:

@@ -213,6 +213,22 @@ def test_a_renamed_file_stays_if_its_old_name_is_taken(anna, script, top):
     assert contents(anna, top) == {"a": b"new", "b": b"only copy"}
 
 
+def test_a_renamed_file_goes_only_once_its_former_name_is_restored(anna, top, monkeypatch):
+    """As in a rotation of logs, each name is both a source and a target."""
+    monkeypatch.setattr(applying, "BATCH_FILES", 1)
+    for name in "dcb":
+        since = anna.write(top + name, name) + 1
+    for source, target in "ba", "cb", "dc":
+        anna.rename(top + source, top + target)
+
+    def check_that_nothing_is_lost(_):
+        assert {*contents(anna, top).values()} == {b"b", b"c", b"d"}
+
+    plan = run(plan_undo(anna.session, Mistake(top.encode(), since)))
+    assert run(Undo(anna.session, plan, on_progress=check_that_nothing_is_lost).run()) == 4
+    assert contents(anna, top) == {"b": b"b", "c": b"c", "d": b"d"}
+
+
 def test_an_atomic_save_is_taken_back_without_its_temporary_file(anna, top):
     anna.write(top + "a", "good")
     since = anna.write(top + ".a.tmp", "bad")
