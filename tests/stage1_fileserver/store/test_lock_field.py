@@ -32,7 +32,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import Invalid, Reason, WrongVersion
 from fileserver.model.keeping.kept import RuleState
-from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock
+from fileserver.model.locks.lock_marks import LOCK_MARK, is_lock, was_lock
 from fileserver.model.s3.puts import put_of
 from fileserver.model.versions import LOCK_FIELD_SINCE
 from fileserver.protocol.details import encode_entry
@@ -147,6 +147,12 @@ def test_a_lock_survives_what_changes_no_visible_attribute(how):
     assert run(store, KEEP, LOCK, RENEWALS[how], propose(TouchVersion(NAME, 10, 1)))[-1] == 1
     assert is_lock(store.lookup(NAME))
     assert run(store, propose(RevertAll(b"d/", 0))) == [0]
+
+
+def test_a_past_version_with_the_mark_was_a_lock_although_it_shows_no_deadline():
+    past = upgraded_after(LOCK).lookup(NAME)._replace(deadline_us=0)
+    assert (was_lock(past), is_lock(past)) == (True, False)
+    assert not was_lock(past._replace(attributes=()))
 
 
 def test_no_touch_turns_old_data_with_the_mark_into_a_lock():
