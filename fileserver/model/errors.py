@@ -141,7 +141,7 @@ class Reason(Enum):
     DISK_FULL = "no room on the disk of the leader, or on a majority's"
     DISK_EXHAUSTED = "no room on the disk of the leader, or on a majority's, not even for deletes: make room there"
     ALLOWANCE_USED_UP = (
-        "no room on the disk for further kept versions or idempotency keys: free disk space, or else "
+        "too little disk space for the kept versions or idempotency keys of this change: free disk space, or else "
         "delete fewer files under a retention rule at once, and remove their versions for good with bin/fs purge"
     )
     STAGING_MEMORY_FULL = "other transactions and large files use all memory for uploads"

@@ -193,6 +193,17 @@ async def keep_full(cluster: ProcessCluster, client: Client) -> None:
     await eventually("the disks are full", refuses_changes)
 
 
+async def leave_free(cluster: ProcessCluster, client: Client, free_bytes: int) -> None:
+    """Let another program take the rest of a single server's disk."""
+    place = cluster.place(1)
+    (place / "other").write_bytes(bytes(shutil.disk_usage(place).free - free_bytes))
+
+    async def has_noticed() -> bool:
+        return bool(client.status()["disk"]["free_bytes"] <= free_bytes)
+
+    await eventually("the server sees how little is free", has_noticed)
+
+
 def long_name(folder: int, number: int) -> str:
     return f"long/{folder}/{noise(100 * folder + number, 100).hex()}/{'folder/' * 60}file"
 
@@ -260,6 +271,25 @@ async def test_a_mass_delete_under_a_rule_continues_after_a_purge(
         await eventually("the purge has freed the allowance", is_next_deleted, 60, poll=0.5)
     for server_id in cluster.ids:
         assert "no room for a snapshot" not in cluster.log(server_id)
+
+
+async def test_rm_deletes_a_folder_whose_versions_do_not_fit_at_once(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    with await start_with_state(lambda place: mount(place, 4 * DISK_BYTES), cluster) as client:
+        client.keep("medium/", versions=5)
+        for number in range(100):
+            client.write(f"medium/{number}", noise(number, 60_000))
+        await leave_free(cluster, client, 8 * MIB)
+        with pytest.raises(NotAppliedError, match="too little disk space for the kept versions"):
+            client.delete_all("medium/")
+        assert not client.status()["read_only"]
+
+        removal = run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "rm", "-r", "medium")
+        assert removal.returncode == 0, removal.stderr
+        assert "one at a time" in removal.stderr
+        assert not [*client.list("medium/")]
+        assert client.read("medium/99", version=client.versions("medium/99")[-1].version).content == noise(99, 60_000)
+    assert "no room for a snapshot" not in cluster.log(1)
 
 
 @pytest.mark.parametrize(("size", "remedy"), [(1, "purge"), (1, "free space"), (3, "purge"), (3, "free space")])

@@ -27,6 +27,7 @@ from fileserver.client.selection.clashes import find_obstacles, obstacles_among
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, Command, Copy, Delete, Proposal, Rename
+from fileserver.model.errors import Reason
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.names import is_too_long, path_of
 
@@ -136,7 +137,8 @@ def rm(
     """Delete files and folders.
 
     rm -r test deletes the folder test/, never test2. A folder of up to 5,000 files is deleted atomically, and a larger
-    one in batches.
+    one in batches. If the disk can't hold all the versions that a retention rule would keep, the files are deleted one
+    at a time, for as long as they fit.
     """
     with cluster.connected() as client:
         job = _Job(client, "delete", dry_run, as_json)
@@ -326,7 +328,17 @@ class _Job:
         elif not selection.is_folder:
             if not self._change(pairs):
                 self._report_missing(selection.prefix)
-        elif self._action == "copy" or len(pairs) > BY_PREFIX_FILES_MAX:
+        else:
+            try:
+                self._change_folder(selection, pairs)
+            except ClientError as error:
+                if error.reason is not Reason.ALLOWANCE_USED_UP:
+                    raise
+                warn(f"disk space is short, so the files in {selection.prefix.decode()} are done one at a time")
+                self._change_singly(pairs)
+
+    def _change_folder(self, selection: _Selection, pairs: Sequence[tuple[bytes, bytes]]) -> None:
+        if self._action == "copy" or len(pairs) > BY_PREFIX_FILES_MAX:
             if len(pairs) > BY_PREFIX_FILES_MAX:
                 warn(f"{selection.prefix.decode()} has {len(pairs):,} files: they are done in parts, not all at once")
             for start in range(0, len(pairs), _TRANSACTION_FILES):
@@ -337,6 +349,13 @@ class _Job:
             else:
                 self._client.delete_all(selection.prefix)
             self._done.extend(pairs)
+
+    def _change_singly(self, pairs: Sequence[tuple[bytes, bytes]]) -> None:
+        """Change the remaining files in turn, so that the server knows how much space is left for each kept version."""
+        done = {*self._done}
+        for pair in pairs:
+            if pair not in done:
+                self._change([pair])
 
     def _change(self, pairs: Sequence[tuple[bytes, bytes]]) -> bool:
         """Change files, except for those that have gone since they were listed. Return whether there were any."""
