@@ -294,10 +294,14 @@ async def test_rm_deletes_a_folder_whose_versions_do_not_fit_at_once(mount: Moun
 
 @pytest.mark.parametrize(("size", "remedy"), [(1, "purge"), (1, "free space"), (3, "purge"), (3, "free space")])
 async def test_the_advice_resolves_a_mass_expiry_under_a_rule(
-    mount: Mount, make_cluster: MakeCluster, size: int, remedy: str
+    mount: Mount, make_cluster: MakeCluster, size: int, remedy: str, tmp_path: Path
 ) -> None:
+    def mount_with_log_elsewhere(place: Path) -> None:
+        mount(place, 4 * DISK_BYTES)
+        (place / "server.log").symlink_to(tmp_path / f"{place.name}.log")  # A full disk would lose its last lines.
+
     cluster = make_cluster(size)
-    with await start_with_state(lambda place: mount(place, 4 * DISK_BYTES), cluster) as client:
+    with await start_with_state(mount_with_log_elsewhere, cluster) as client:
         write_long_names(client)
         await keep_full(cluster, client)
         client.keep("long/")
