@@ -12,11 +12,11 @@ pytestmark = pytest.mark.full
     [
         ("mb s3://photos", "fs mkdir"),
         ("sync --delete . photos/", "fs put"),
-        ("undo", "fs revert"),
+        ("undelete", "fs undo"),
         ("history a", "fs versions"),
         ("watch --help", "fs log --follow"),
         ("users create anna", "fs users add"),
-        ("restore photos/cat.jpg", "fs revert"),
+        ("restore photos/cat.jpg", "fs undo"),
         ("verisons", "'versions'"),
         ("users tokn", "'token'"),
     ],

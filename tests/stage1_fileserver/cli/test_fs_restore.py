@@ -59,6 +59,9 @@ def test_everything_comes_back_and_no_version_is_used_again(fs: Run, backup: Pat
     done = new("restore", backup)
     assert (done.returncode, done.stdout[:20]) == (0, b"1,202 files restored")
     assert [line.partition(b": ")[0] for line in done.stderr.splitlines()] == [b"to do"]
+    before_deleting = done.stderr.partition(b"copy --delete")[0]
+    assert b"standby may have newer files" in before_deleting
+    assert b"copy back" in before_deleting
     before, after = ([line.split() for line in run("list").stdout.splitlines()] for run in (fs, new))
     assert [fields[:3] for fields in after] == [fields[:3] for fields in before]
     assert {int(fields[3]) > 900 for fields in after if fields[0] == b"session"} == {True}

@@ -157,7 +157,7 @@ def _advice_for(error: OSError, file: str) -> str:
     if isinstance(error, PermissionError):
         return ": run this with sudo"
     if isinstance(error, FileNotFoundError) and file != "-" and not Path(file).exists():
-        return ": restore reads a backup on this machine; to bring back a file of the cluster, see bin/fs revert --help"
+        return ": restore reads a backup on this machine; to bring back a file of the cluster, see bin/fs undo --help"
     return ""
 
 
@@ -211,7 +211,9 @@ def _list_remaining_tasks(restored: Backup, *, uses_tls: bool) -> None:
     warn(
         "to do: backups don't contain jobs: install the nightly one again with "
         "sudo quintet-fs backup --into DIR --service, "
-        "and likewise any mounts; a standby first needs one pass of copy --delete"
+        "and likewise any mounts. A standby may have newer files than this backup: list the differences with "
+        "copy --check, and copy back what you need. Only then resume its copy with one pass of copy --delete, "
+        "which discards the rest"
     )
 
 
