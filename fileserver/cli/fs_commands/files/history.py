@@ -53,6 +53,8 @@ def log(
 
     Each line shows the version, the operation (write, append, delete or expire), the file name, the bytes written, the
     age in seconds, and the client (-: unknown). On a terminal, the columns have headings and the name comes last.
+
+    To take back a change and those after it, pass its version to undo --since. The client is what undo --by takes.
     """
     if is_terminal(sys.stdout) and not as_json:
         click.secho(_HEADINGS, bold=True)
@@ -122,6 +124,8 @@ def versions(cluster: ClusterAccess, name: str, as_json: bool) -> None:
     Each line shows the version, state, size in bytes, date and client (-: unknown). The state is current, kept, deleted
     (a deletion), or recent (only in the history, which will soon drop it). If a version is protected, or a
     lifecycle rule will delete it, the line ends by saying so. In a pipe, that note goes to standard error.
+
+    To take back a change, pass its own version to undo --since. To return to a version, pass it to revert --version.
     """
     with cluster.connected() as client:
         found = versions_in(run(client.session.call(ListVersions(find_name(client, name)))))
