@@ -35,7 +35,8 @@ CONFIGURATION_ADVICE: Final = (
 CONTENT_ADVICE: Final = (
     "Just start the server, and run {verify}: the server then fetches these files from the others. If no "
     "running server has them, copy the files with the same names from another server's content/. Otherwise write these "
-    "paths again from a backup, or delete them."
+    "paths again from a backup, or delete them. Either gives up their latest content, so first start any server that "
+    "is down."
 )
 
 

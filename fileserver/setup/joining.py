@@ -81,7 +81,10 @@ def check_replacement(config: ClusterConfig, replaces: int) -> None:
     own_id = config.servers[0].server_id
     if replaces not in (own_id, config.replaces):
         how = as_typed(f"bin/fs members remove {replaces}")
-        raise SetupError(f"the server in {config.directory} has joined already, so it can't replace another: use {how}")
+        raise SetupError(
+            f"the server in {config.directory} has joined already, so it can't replace another: "
+            f"if you no longer need server {replaces}, use {how}"
+        )
     # A log that was rolled back looks like a current one, but its server would vote without what it has acknowledged.
     names = {path.name for path in data_directory(config).glob("*")}
     has_data = bool(names - {identity.CLUSTER_ID_NAME, *members_file.NAMES})

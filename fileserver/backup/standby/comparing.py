@@ -103,7 +103,8 @@ class Pair:
             raise WrongSource(
                 "the source has been replaced by another cluster, so the standby is left as it is: copy its files "
                 "back, or run this command again if the new cluster has the right ones "
-                "(--follow needs one pass of copy --delete first)"
+                "(--follow first needs one pass of copy --delete, which discards whatever only the standby has; "
+                "copy --check lists that)"
             )
 
     async def inventories(self, who: str | None) -> tuple[Inventory, Inventory]:
@@ -185,6 +186,6 @@ class Pair:
             raise WrongSource(
                 f"--delete would remove {len(foreign):,} files that never came from the source, which has only "
                 f"{count:,} and may be empty or new, so nothing is changed: check whether --servers and --to are "
-                f"exchanged, or remove those files, such as {min(foreign).decode()}, with bin/fs rm -r if they aren't "
-                "needed"
+                f"exchanged. Those files, such as {min(foreign).decode()}, may have no other copy; remove them with "
+                "bin/fs rm -r only if they aren't needed"
             )

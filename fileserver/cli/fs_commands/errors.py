@@ -67,7 +67,10 @@ def add_advice_on_locks(error: library.ClientError, client: library.Client) -> N
     The server can't say this itself, because released clients recognize the error by its text.
     """
     with suppress(library.ClientError):
-        advice = "`bin/fs purge` removes them, and `bin/fs keep` can shorten the rule"
+        advice = (
+            "`bin/fs purge` removes them, and `bin/fs keep` can shorten the rule. Either is permanent, so first undo "
+            "any mistakes; `keep --dry-run` counts what a shorter rule would remove"
+        )
         if any(rule.locked or rule.object_lock for rule in client.rules(error.name)):
             advice = "Versions here are protected, and only the operator can lift that, with `bin/fs keep --unlock`"
         error.args = (f"{error}. {advice}",)

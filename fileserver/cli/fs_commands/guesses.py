@@ -11,7 +11,7 @@ from typing import Final
 _FS: Final = {
     ("mb", "bucket"): "A bucket is a top-level folder: create one with bin/fs mkdir NAME.",
     ("buckets", "dir", "find", "tree"): "List buckets, folders and files with bin/fs ls.",
-    ("rb", "rmdir"): "Delete a bucket or folder, including its files, with bin/fs rm -r NAME/.",
+    ("rb", "rmdir"): "Delete a bucket or folder, including its files, with bin/fs rm -r NAME/; -n lists them first.",
     ("del", "remove"): "Delete files with bin/fs rm.",
     ("move", "rename"): "Move or rename files with bin/fs mv.",
     ("sync", "mirror", "rsync"): "Upload what has changed with bin/fs put, or download it with bin/fs get.",

@@ -60,8 +60,8 @@ async def refuse_clash(session: AnySession, name: Name, version: int) -> None:
     for obstacle, file in (await find_obstacles(session, [name])).items():
         appeared_at = file.version if is_directory(obstacle) else file.identity
         if appeared_at > version:
-            command = "rm -r" if is_directory(obstacle) else "rm"
-            raise ClashError(f"{explain_clash(obstacle)}: first move it away, or delete it with {command}")
+            how = "it and all its files with rm -r" if is_directory(obstacle) else "it with rm"
+            raise ClashError(f"{explain_clash(obstacle)}: first move it away, or delete {how}")
 
 
 async def existing(session: AnySession, names: Iterable[Name]) -> dict[Name, File]:

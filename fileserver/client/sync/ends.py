@@ -220,7 +220,7 @@ async def _check_folders(client: Remote, path: bytes) -> None:
     _check_utf8(path)
     folder = name_of(path if is_directory(path) else parent_of(path))
     for obstacle in await find_obstacles(client.session, [folder]):
-        raise ClashError(f"{path_of(obstacle).decode()} is a file, not a folder: delete it, or choose another PATH")
+        raise ClashError(f"{path_of(obstacle).decode()} is a file, not a folder: move it away, or choose another PATH")
 
 
 def _local_ends(paths: Sequence[bytes], local: bytes | None, *, are_several: bool) -> _Ends:

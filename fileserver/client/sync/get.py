@@ -47,6 +47,7 @@ _ATTEMPTS: Final = 5
 _LINK_BYTES_MAX: Final = 4095
 _PARTLY_READABLE: Final = "nothing was deleted, because --delete needs the permission to read the whole folder"
 _NO_LINKS: Final = "it is a symbolic link, and get creates none on Windows; exclude it, or use WSL"
+_HOW_TO_CLEAR: Final = "move it away, or use --delete, which deletes all that the source lacks (--dry-run lists that)"
 _HOLE: Final = bytes(4096)
 _BARE_FOLDER: Final = RemoteFile(
     name=b"", version=0, size_bytes=0, modified_us=0, mtime_ns=None, permissions=None, is_link=False, checksum=None
@@ -357,9 +358,9 @@ class _Attempt:
     def _make_directory(self, path: bytes, permissions: int | None) -> None:
         obstacle = self._local.get(path[:-1])
         if obstacle is not None and not stat.S_ISLNK(obstacle.mode):
-            raise OSError(errno.EEXIST, "a local file is in the way; remove it, or use --delete")
+            raise OSError(errno.EEXIST, f"a local file is in the way; {_HOW_TO_CLEAR}")
         if obstacle is not None and not entries.CREATES_LINKS:  # No earlier download can have put it there.
-            raise OSError(errno.EEXIST, "a local link or junction is in the way; remove it, or use --delete")
+            raise OSError(errno.EEXIST, f"a local link or junction is in the way; {_HOW_TO_CLEAR}")
         if not self._rules.is_dry_run:
             if obstacle is not None:
                 self._target.remove(path[:-1])
@@ -402,7 +403,7 @@ class _Attempt:
         local = self._local.get(path)
         remote = self._remote[path]
         if path + b"/" in self._local:
-            raise OSError(errno.EISDIR, "a local directory is in the way; remove it, or use --delete")
+            raise OSError(errno.EISDIR, f"a local directory is in the way; {_HOW_TO_CLEAR}")
         # A link that the user has named, such as /dev/stdout, is only replaced by another link.
         replaces_links = remote.is_link or path not in self._transfer.roots
         if local is not None and not (stat.S_ISREG(local.mode) or (stat.S_ISLNK(local.mode) and replaces_links)):

@@ -43,7 +43,7 @@ class Losses:
             transfer.report.warn(
                 f"files such as {example} have vanished without being deleted ({len(lost):,} in total), so the cluster "
                 "may be new or rolled back. The local files are kept: upload them with put, or restart this command "
-                "to delete them"
+                "to delete them, although they may be the only copies"
             )
 
     async def _lost_in(self, root: bytes, vanished: set[bytes]) -> set[bytes]:

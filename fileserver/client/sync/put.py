@@ -176,13 +176,13 @@ class Put:
         staying = self._remote.paths - extra
         transfer = self._transfer
         roots = {name_of(transfer.roots[root]): root for root in (transfer.roots.keys() & self._local) - staying}
-        advice = (
-            "--delete has to keep it, so delete it with rm" if self._rules.deletes else "delete it, or use --delete"
-        )
+        advice = "move it away, or use --delete, which deletes all that the source lacks (--dry-run lists that)"
+        if self._rules.deletes:
+            advice = "--delete has to keep it, so move it away, or delete it with rm if you don't need it"
         advices = dict.fromkeys(map(counterpart_of, obstacles_among(staying, self._local)), advice)
         for obstacle in await find_obstacles(transfer.client.session, roots):
             if (root := roots.get(counterpart_of(obstacle))) is not None:
-                advices[root] = "delete it, or choose another PATH"
+                advices[root] = "move it away, or choose another PATH"
         return {
             path: f"the cluster has a {'file' if is_directory(path) else 'folder'} of this name; {advices[path]}"
             for path in sorted(advices)

@@ -300,7 +300,7 @@ def _clashing_with_locks(then: Selection, now: Selection, differences: Sequence[
     if with_data:
         raise ClashError(
             f"{min(with_data).decode()} would be both a file and a folder, because the present one is excluded or "
-            "unknown: first delete it, or exclude both"
+            "unknown: first move it away, or exclude both"
         )
     folders = tuple(each + b"/" for each in clashes)
     return {name for name in returning if name in clashes or name.startswith(folders)}

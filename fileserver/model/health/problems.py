@@ -77,10 +77,14 @@ _SPARE_SHARE: Final = 1 / 32
 _SPARE_BYTES: Final = 32 * _MIB
 """What to free beyond the missing reserve, for the changes that are waiting and the log's next segments."""
 _FREE_INODES: Final = (
-    "Each file or kept version above 4 KiB takes an inode. Delete or purge some, or move the server to a file system "
-    "with more inodes, such as XFS. `du --inodes -x` on that machine shows what uses them."
+    "Each file or kept version above 4 KiB takes an inode. Delete or purge some that you will never need again, or "
+    "move the server to a file system with more inodes, such as XFS. `du --inodes -x` on that machine shows what uses "
+    "them."
 )
-_MAKE_ROOM: Final = "Delete files, purge kept versions or enlarge the disk. `bin/fs status --disk` shows what fills it."
+_MAKE_ROOM: Final = (
+    "Delete files, purge kept versions or enlarge the disk. `bin/fs status --disk` shows what fills it. "
+    "A purge is permanent, so first undo any mistakes."
+)
 _ENLARGE_DISK: Final = "Enlarge that disk, or remove other programs' files from it."
 _PURGE: Final = "`bin/fs purge -r FOLDER` removes the kept versions of a folder for good."
 UNLOCK_ADVICE: Final = (
@@ -245,7 +249,7 @@ def _room(status: ServerStatus, server: str) -> _Found:
         yield "disk_nearly_full", f"the disk of {server} is nearly full: {left}", _how_to_free_space(status)
     if status.memory_full:
         message = f"the memory of {server} is nearly full, so the cluster refuses changes"
-        advice = "Delete small files or purge kept versions, or give the server more memory."
+        advice = "Delete small files or purge kept versions, or give the server more memory. A purge is permanent."
         yield "memory_full", message, _with_unlocking(advice, status)
 
 
@@ -269,7 +273,10 @@ def _growth(status: ServerStatus, server: str) -> _Found:
     if not short:
         return
     message = f"kept versions are growing at a rate that would fill the {short} of {server} within 30 days"
-    advice = "Add capacity, shorten the retention rule, or exempt busy folders with `bin/fs keep FOLDER --leave-out`."
+    advice = (
+        "Add capacity, shorten the retention rule, or exempt busy folders with `bin/fs keep FOLDER --leave-out`. "
+        "A shorter rule removes older versions for good, and `keep --dry-run` counts them."
+    )
     if status.space.locked_rules:
         advice = (
             "Add capacity, or move busy files away from the retention rule. A locked rule can keep less only after "
@@ -324,7 +331,8 @@ def _content(status: ServerStatus, server: str) -> _Found:
     if damaged := status.content.damaged_files:
         advice = (
             "`bin/fs backup` names files that are lost. "
-            "Rewrite or delete those, and then drop their earlier versions with `bin/fs purge NAME`."
+            "Rewrite or delete those, and then drop their earlier versions with `bin/fs purge NAME`. "
+            "That removes the intact ones too, so first save any that you need."
         )
         if len(status.servers) == 1:
             message = f"{server} has damaged content, and no other server has a copy (files: {damaged})"

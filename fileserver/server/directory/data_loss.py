@@ -65,7 +65,7 @@ def advice_with_peers(directory: Path) -> str:
     return (
         "The server gets these changes from the others, and its vote doesn't count until then. Only if the others "
         "are lost for good, or all of them run and elect no leader, stop them, and continue with the most up-to-date "
-        f"directory. For this one, run: {_recover_command(directory)}"
+        f"directory, which may lack acknowledged changes. For this one, run: {_recover_command(directory)}"
     )
 
 

@@ -74,7 +74,7 @@ def test_a_backup_is_not_overwritten_by_accident(fs: Run, tmp_path: Path) -> Non
     again = fs("backup", path)
     assert (again.returncode, one_line(again)) == (
         2,
-        f"{path} exists already: choose another name, or use --overwrite",
+        f"{path} exists already: choose another name, or use --overwrite, which discards that file",
     )
     assert path.read_bytes() == content
     assert one_line(fs("backup", path.parent)).endswith("isn't a regular file: choose another name, or use --into DIR")

@@ -56,6 +56,7 @@ from fileserver.protocol.details import format_date
 _SEARCHED_NAMES_MAX: Final = 100
 """How many files of a deleted folder are looked up in the history, each with a request."""
 _ONLY_HISTORY: Final = "0 that a rule had kept, and all that the history had"
+_PURGE_OTHER_NAME: Final = "check them with the versions command, and to remove them all for good, run"
 """Servers don't count what they purge from the history, and a plain 0 would suggest that nothing was removed."""
 
 
@@ -141,7 +142,7 @@ def keep(
 def _unlock(client: Client, prefix: bytes, *, as_json: bool) -> None:
     confirm_unlock(prefix)
     client.unlock(prefix)
-    warn(f"versions in {shown_prefix(prefix)} are no longer protected; purge removes them")
+    warn(f"versions in {shown_prefix(prefix)} are no longer protected; purge removes them for good")
     if as_json:
         print_json(changed=True)
 
@@ -188,7 +189,7 @@ def _list_rules(client: Client, as_json: bool) -> None:
             if rule.kept_versions:
                 warn(
                     f"the rule for {prefix} has ended, but still holds {cost} ({limits}); purge removes them"
-                    " unless they are protected"
+                    " for good, unless they are protected"
                 )
         elif as_json:
             print_json(**attrs.asdict(rule))
@@ -266,7 +267,7 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
         text = shown(other.decode("utf-8", "replace"), sys.stderr)
         command = command_line("purge", text)
         if not (note and note.endswith(command)):
-            warn(f"warning: a rename has left versions under {text}; to remove them, run {command}")
+            warn(f"warning: a rename has left versions under {text}; {_PURGE_OTHER_NAME} {command}")
     if not others.is_complete:
         warn("the search for renames was cut short: if these files have had other names, purge those too")
 
@@ -280,7 +281,7 @@ def _note_on_rename(client: Client, name: bytes) -> str | None:
             if has_earlier_versions(client.session, former):
                 text = shown(former.decode(), sys.stderr)
                 command = command_line("purge", text)
-                return f"warning: the file was renamed from {text}, whose versions stay; to remove them, run {command}"
+                return f"warning: the file was renamed from {text}, whose versions stay; {_PURGE_OTHER_NAME} {command}"
     return None
 
 

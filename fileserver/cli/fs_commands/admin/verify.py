@@ -26,8 +26,8 @@ from fileserver.model.health.status import CheckpointStatus, ServerStatus
 
 POLL_SECONDS: Final = 0.1
 UNREADABLE_ADVICE: Final = (
-    "content is damaged: start the servers that are down. If all run, write the file again from a backup or delete it, "
-    "and verify again"
+    "content is damaged: start the servers that are down. If all run, and no old server directory has a copy, the "
+    "content is lost: write the file again from a backup or delete it, and verify again"
 )
 
 

@@ -33,7 +33,10 @@ from fileserver.platforms import support
 from fileserver.platforms.local_names import why_forbidden
 
 _STANDARD_OUTPUT: Final = ("-", "/dev/stdout", "/dev/fd/1")
-_WHEN_FULL: Final = ": remove the oldest backups there with rm -r, since --keep acts only after a new one is complete"
+_WHEN_FULL: Final = (
+    ": add space, or remove the oldest backups there with rm -r, since --keep acts only after a new one is complete; "
+    "they may hold the last copy of files that were deleted since"
+)
 
 
 @click.command()
@@ -117,7 +120,8 @@ def backup(
                 dump = save_to_file(client, Path(file), bar, query, warn, replace=overwrite)
                 is_on_disk = True
     except FileExistsError as error:
-        fail(f"{error}: choose another name, or use {'--overwrite' if os.path.isfile(file) else '--into DIR'}")
+        how = "--overwrite, which discards that file" if os.path.isfile(file) else "--into DIR"
+        fail(f"{error}: choose another name, or use {how}")
     except OSError as error:
         if file in _STANDARD_OUTPUT:
             discard_output()

@@ -44,7 +44,10 @@ class _Report(PrintedReport):
             totals = ", ".join(f"{count:,} {key}" for key, count in counts.items() if count or key == "restored")
             print(totals + (" (dry run: nothing was changed)" if is_dry_run else ""), flush=True)
         if counts["skipped"]:
-            self.warn("to replace the skipped files, use --overwrite; to restore them elsewhere, use --into")
+            self.warn(
+                "to replace the skipped files, use --overwrite, which discards their changes since the backup; "
+                "to keep both, use --into"
+            )
 
 
 def choice_of(cluster: ClusterAccess, only: str, into: str | None, *, is_exact: bool) -> Choice:
@@ -94,7 +97,10 @@ def restore_only(
                 report.hide_bar()
     report.summarize(is_dry_run=is_dry_run)
     for path in map(path_in_backup, journals):
-        report.warn(f"SQLite would apply {path}: stop the program, delete that journal, and restore again")
+        report.warn(
+            f"SQLite would apply {path}: stop the program, delete that journal, and restore again; "
+            "it may hold the latest transactions, so first save it with its database if you need those"
+        )
     warn_of_unverified(selection.unverified)
     if report.counts["failed"] or selection.unverified:
         sys.exit(Exit.PARTLY_DONE)

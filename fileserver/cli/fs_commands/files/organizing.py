@@ -276,7 +276,8 @@ def _check_clashes(client: Client, selections: Sequence[_Selection], leaving: Co
         flags = ["-r"] if is_tree else []
         command = command_line("rm", *flags, obstacle)
         what = "a folder, which a file can't replace" if is_tree else "a file, so it can't be a folder too"
-        fail(f"{obstacle.removesuffix('/')} is {what}: choose another name, or first delete it with {command}")
+        loss = "it and all its files" if is_tree else "it"
+        fail(f"{obstacle.removesuffix('/')} is {what}: choose another name, or first delete {loss} with {command}")
 
 
 # Making the changes
