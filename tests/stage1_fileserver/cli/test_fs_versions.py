@@ -355,15 +355,15 @@ def test_a_mirror_ignores_the_deletion_of_a_missing_file(client):
 @pytest.mark.full
 def test_the_guide(ok, client, alone, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    rules, past, mistake, investigation, recovery = re.findall(r"```sh\n(.*?)```", GUIDE, re.DOTALL)
+    rules, past, mistake, going_back, investigation, recovery = re.findall(r"```sh\n(.*?)```", GUIDE, re.DOTALL)
 
     def follow(block, version=0):
         """Run the commands, with an instant of this test in place of each of the guide's."""
         output = []
         for line in block.splitlines():
             words = shlex.split(line, comments=True)[1:]
-            if "--at" in words:
-                parse_when(words[place := words.index("--at") + 1])
+            for option in {"--at", "--since"}.intersection(words):
+                parse_when(words[place := words.index(option) + 1])
                 words[place] = str(version)
             output += ok(shlex.join(words))
         return output
@@ -377,7 +377,11 @@ def test_the_guide(ok, client, alone, tmp_path, monkeypatch):
     assert Path("yesterday/prices.json").read_text() == "good"
     follow(rules.replace("--off", "--versions 3"))
     good = [client.write(name, "good") for name in ("shop/prices.json", *["shop/cache/page"] * 5)][1]
+    before = contents(client, "shop/")
     follow(mistake, good)
+    assert contents(client, "shop/") == before
+    ok("rm -r shop/")
+    follow(going_back, good)
     assert contents(client, "shop/") == {"prices.json": b"good"}
 
     monkeypatch.setenv("QUINTET_TOKEN", token := client.users.add("root", admin=[""]))
@@ -392,9 +396,9 @@ def test_the_guide(ok, client, alone, tmp_path, monkeypatch):
                 assert any(line.startswith(f"{bad} write shop/prices.json") for line in follow(investigation))
                 with pytest.raises(DeniedError):
                     deploy.write("shop/prices.json", "again")
-            follow(recovery, bad - 1)
-            assert Path("inspect/prices.json").read_text() == "good"
-            assert contents(root, "shop/") == {"prices.json": b"good"}
+            root.write("shop/order", "later")
+            follow(recovery, bad)
+            assert contents(root, "shop/") == {"prices.json": b"good", "order": b"later"}
         finally:
             root.users.remove_all()
 

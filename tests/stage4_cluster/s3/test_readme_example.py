@@ -55,5 +55,5 @@ def test_an_upload_is_deleted_and_comes_back(tmp_path):
             server.terminate()
             server.wait(timeout=60)
     after_deletion = output.partition("delete: s3://papers/LICENSE\n")[2]
-    assert re.match(r"3 .*\n2 .*\n4\n", after_deletion), "the deletion, the upload, and the new version"
+    assert re.match(r"3 deleted .*\n2 kept .*\n", after_deletion), "the deletion and the upload"
     assert after_deletion.endswith((ROOT / "LICENSE").read_text())

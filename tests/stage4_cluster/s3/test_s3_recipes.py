@@ -52,13 +52,18 @@ def client(servers):
 
 @pytest.mark.slow
 @needs("aws")
-def test_aws_cli(reader):
+def test_aws_cli(reader, client):
     version = tuple(map(int, re.search(r"aws-cli/(\d+)\.(\d+)", reader.run("aws --version")).groups()))
     if version < (1, 29) or (2, 0) <= version < (2, 13):
         pytest.skip("this aws CLI ignores AWS_ENDPOINT_URL, and would contact Amazon")
     output = reader.follow("aws s3 sync")
     assert f" {len(PAGE)} s3.md\n" in output
     assert PAGE.decode() in output
+
+    assert "DeleteMarkers" in reader.follow("list-object-versions")
+    client.write("manual/later", "new")
+    reader.follow("bin/fs undo")
+    assert (client.read("manual/docs/s3.md").content, client.read("manual/later").content) == (PAGE, b"new")
 
 
 @pytest.mark.slow
