@@ -1,6 +1,7 @@
 """Follow docs/ransomware.md with the real restic, and let an admin of all files try to destroy the repository."""
 
 import re
+import subprocess
 from datetime import UTC, datetime
 
 import pytest
@@ -15,6 +16,20 @@ from tests.support.s3_clients import s3_client
 
 GUIDE = (ROOT / "docs" / "ransomware.md").read_text().replace("quintet-fs", "bin/fs")
 BUCKET = {"Bucket": "backups"}
+
+
+async def instant_during_a_backup(reader, client, settings):
+    """Return a date at which the repository contains the lock of a backup that hasn't saved anything yet."""
+
+    async def is_locked():
+        return bool(client.list("backups/locks/"))
+
+    with reader.start(f"{settings}restic --quiet backup --stdin", stdin=subprocess.PIPE) as backup:
+        await eventually("restic has locked the repository", is_locked)
+        instant = datetime.now(UTC).isoformat()
+        backup.communicate("later")
+    assert backup.returncode == 0
+    return instant
 
 
 async def destroy_everything(admin, s3):
@@ -66,10 +81,11 @@ async def test_a_restic_repository_survives_a_stolen_admin_token(tmp_path):
         data = noise(1, 5 << 20)
         (tmp_path / "docs" / "data").write_bytes(data)
         settings = f"{reader.restic_settings()}\n"
+        (sign_in,) = re.findall(r"export .*", back_up)
 
         key = reader.run(f"export QUINTET_USER=admin QUINTET_TOKEN={token}\n{lock.replace('500G', '8M')}").split()[-1]
         reader.run(settings + back_up.replace("THE-KEY", key).replace("/srv/data", "docs"))
-        before = datetime.now(UTC).isoformat()
+        before = await instant_during_a_backup(reader, operator, f"{settings}{sign_in.replace('THE-KEY', key)}\n")
         with (
             s3_client(servers.address(port="s3").port, "admin", operator.users.new_key("admin")) as s3,
             Client(servers.servers, auth=("admin", token)) as admin,
@@ -84,6 +100,8 @@ async def test_a_restic_repository_survives_a_stolen_admin_token(tmp_path):
         key = reader.run(f"{remove}\n{revert}").split()[-1]
         assert (tmp_path / "restored" / "docs" / "data").read_bytes() == data
         check = f"{settings}AWS_ACCESS_KEY_ID=restic AWS_SECRET_ACCESS_KEY={key} restic check --read-data"
+        assert "already locked" in reader.run(f"! {{ {check}; }}")
+        reader.run(check.replace("check --read-data", re.search(r"`restic (unlock)`", GUIDE)[1]))
         assert "no errors were found" in reader.run(check)
         (tmp_path / "docs" / "new").write_bytes(noise(2, 1 << 20))
         assert "saved" in reader.run(check.replace("check --read-data", "backup docs"))
