@@ -85,7 +85,7 @@ def test_the_named_commands_exist(pattern: str) -> None:
         ("Run `bin/fs log --name a/ --tail`.", "--tail"),
         ("bin/fs health && bin/fileserver repair DIR", "repair"),
         ("quintet-start-cluster --servers 3", "--servers"),
-        ("`fs undo` helps", "undo"),
+        ("`fs undelete` helps", "undelete"),
     ],
 )
 def test_a_wrong_name_is_found(text: str, word: str) -> None:
