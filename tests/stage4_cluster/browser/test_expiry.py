@@ -154,7 +154,7 @@ def test_locks_are_not_brought_back(page: Page, client: Client, web: Web) -> Non
     press(page.get_by_role("dialog"), "Delete")
     press(page, "Undo")
     expect_notice(page, "Restored 1 file. 1 file came back with no expiry")
-    expect_notice(page, "they were locks: jobs/lock")
+    assert not client.exists("jobs/lock")
     assert ttl(web, "jobs/data") == 0
     restore_oldest_version(page, "jobs/lock")
     expect_notice(page, "A lock can't be restored")
@@ -195,7 +195,7 @@ def test_the_notice_says_whether_a_kept_file_got_an_expiry(page: Page, client: C
     client.delete("kept/token")
     page.goto("/#/past/kept/")
     press(page, "Restore token")
-    expect_notice(page, "Restored 1 file")
+    expect_notice(page, "Restored kept/token")
     is_told = "no expiry" in page.locator("#notices").inner_text()
     is_permanent = ttl(web, "kept/token") == 0
     assert is_told == is_permanent

@@ -269,7 +269,7 @@ def test_restores_an_earlier_version_and_a_deleted_file(cluster: ProcessCluster,
     expect(versions).to_have_count(3)
     assert http(cluster, "GET", "/files/old-times") == b"first\n"
     page.get_by_role("button", name="Delete", exact=True).click()
-    page.get_by_role("button", name="Undo").click()
+    page.get_by_role("button", name="Undo", exact=True).click()
     expect(page.get_by_role("row", name="old-times")).to_be_visible()
     assert http(cluster, "GET", "/files/old-times") == b"first\n"
 

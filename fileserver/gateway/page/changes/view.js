@@ -8,6 +8,7 @@ import { element, setText } from "../parts/elements.js";
 import { ago, exactTime, plural, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
 import { LongList } from "../parts/long_list.js";
+import { mayUndo, undoChange } from "../past/undo.js";
 
 const SYMBOLS = { write: "edit", append: "plus", delete: "trash", expire: "clock" };
 
@@ -23,7 +24,11 @@ export class ChangesView {
     oninput: () => this.show(),
   });
   #summary = element("p", { class: "summary", role: "status" });
-  #list = new LongList({ label: "Changes, newest first", makeRow, keyOf: ({ version }) => String(version) });
+  #list = new LongList({
+    label: "Changes, newest first",
+    makeRow: (change) => makeRow(this.#page, change),
+    keyOf: ({ version }) => String(version),
+  });
 
   constructor(page) {
     this.#page = page;
@@ -64,7 +69,10 @@ export class ChangesView {
   }
 }
 
-function makeRow({ version, what, path, size: bytes, client, atMs }) {
+function makeRow(page, change) {
+  const { version, what, path, size: bytes, client, atMs } = change;
+  const onclick = () => undoChange(page, change);
+  const undo = element("button", { "aria-label": `Undo version ${version}`, onclick }, "Undo");
   const when = element("time", { title: exactTime(atMs) });
   const who = client ?? "Somebody";
   const row = element(
@@ -89,6 +97,11 @@ function makeRow({ version, what, path, size: bytes, client, atMs }) {
     element("div", { role: "gridcell", class: "size" }, what === "write" || what === "append" ? size(bytes) : ""),
     element("div", { role: "gridcell", class: "version" }, `version ${version}`),
     element("div", { role: "gridcell", class: "changed" }, when),
+    element("div", { role: "gridcell", class: "action" }, undo),
   );
-  return { row, update: () => setText(when, ago(atMs)) };
+  const update = () => {
+    setText(when, ago(atMs));
+    undo.hidden = !mayUndo(page, change);
+  };
+  return { row, update };
 }

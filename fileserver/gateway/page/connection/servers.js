@@ -10,7 +10,7 @@ const PROBE_TIMEOUT_MS = 3000;
 const SEARCH_AGAIN_MS = 1000;
 const BUSY_TRIES = 5;
 const BUSY_MS_MAX = 5000;
-const ROUTES_WITH_KEYS = /^(files|revert|versions)\b/;
+const ROUTES_WITH_KEYS = /^(files|revert|transaction|undo|versions)\b/;
 const KEY_REFUSAL = "Idempotency-Key can't be honoured";
 
 /** No server can be reached. */
@@ -123,7 +123,7 @@ export class Servers extends EventTarget {
         return { ok, status, headers: answer.headers, body: await (ok ? answer[as]() : answer.text()) };
       }, signal);
       if (key !== null && response.status === 400 && response.body.includes(KEY_REFUSAL)) {
-        key = null; // A revert in several transactions can't have one.
+        key = null; // A revert or an undo in several transactions can't have one.
         continue;
       }
       if (response.ok || accept.includes(response.status)) return response;

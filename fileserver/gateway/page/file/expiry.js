@@ -41,7 +41,7 @@ export function withExpiryNotes(text, { withoutExpiry, expiring = 0, expired = 0
   if (withoutExpiry > 0) notes.push(`${plural(withoutExpiry, "file")} came back with no expiry.`);
   if (expiring > 0) notes.push(`${plural(expiring, "file")} will expire.`);
   if (expired > 0) notes.push(`Skipped ${plural(expired, "expired file")}.`);
-  if (blocked > 0) notes.push(`A lock is in the way of ${plural(blocked, "file")}. Delete it, and revert again.`);
+  if (blocked > 0) notes.push(`A lock is in the way of ${plural(blocked, "file")}. Delete it, and try again.`);
   return notes.length === 0 ? text : `${text}. ${notes.join(" ")}`;
 }
 

@@ -7,6 +7,7 @@ import { attempt } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, date, exactTime, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
+import { mayUndo, undoChange } from "../past/undo.js";
 import { comparison } from "./comparison.js";
 import { notifyRestored } from "./expiry.js";
 import { protectionBadges } from "./fate.js";
@@ -15,6 +16,7 @@ import { picture } from "./picture.js";
 
 /** A busy file can have hundreds of thousands of versions. */
 const SHOWN_AT_ONCE = 200;
+const RESTORE_HINT = "Discards everybody's later changes to this file";
 
 export const WHAT = { write: "wrote", append: "appended", delete: "deleted", expire: "expired" };
 
@@ -130,6 +132,8 @@ export class Versions {
     if (this.#closed.signal.aborted || this.#chosen !== version) return;
     const isPresent = this.#file?.version === version;
     const canRestore = after !== null && !after.gone && !isPresent && this.#page.rights.mayChange(this.#path);
+    const subject = { ...change, path: this.#path };
+    const canUndo = change.atMs !== null && mayUndo(this.#page, subject);
     const when = change.atMs === null ? "Written before the history begins" : exactTime(change.atMs);
     fill(
       this.#detail,
@@ -137,10 +141,11 @@ export class Versions {
         "header",
         {},
         element("p", {}, when, isPresent && element("span", { class: "tag" }, "present version")),
+        canUndo && element("button", { onclick: () => undoChange(this.#page, subject) }, "Undo this change"),
         canRestore &&
           element(
             "button",
-            { class: "main", onclick: () => this.#restore(change) },
+            { class: "main", title: RESTORE_HINT, onclick: () => this.#restore(change) },
             icon("history"),
             "Restore this version",
           ),

@@ -5,11 +5,12 @@ import { notifyRestored } from "../file/expiry.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { size } from "../parts/format.js";
+import { isRecorded, notifyUndone, periodOf, undoAction } from "../past/undo.js";
 import { asFolder, folderOf, shownPath, whyInvalidPath } from "./paths.js";
 import { confirmDeletion, pathField } from "./questions.js";
 import { Conflict } from "./requests.js";
 
-/** Up to this size, a deleted file stays in the page's memory, so that it can be brought back. */
+/** A larger file may not stay in the history for long. */
 const UNDO_BYTES_MAX = 32 << 20;
 
 /** Ask for the path of a new file, and open it for editing. */
@@ -53,24 +54,24 @@ export async function createFolder({ files }, parent) {
 
 /** Delete a file if it still has the version of its entry, and offer to bring it back. */
 export async function deleteFile(page, { path, version, size: bytes }) {
-  const { files, kept, settings } = page;
-  const isLarge = bytes > UNDO_BYTES_MAX;
-  const warning = `It has ${size(bytes)}, so it may be impossible to bring it back.`;
-  if (isLarge && !(await confirmDeletion(`Delete ${shownPath(path)}?`, warning))) return;
+  const { cluster, files, history, kept, settings } = page;
+  const name = shownPath(path);
+  const isLarge = bytes > Math.min(UNDO_BYTES_MAX, (cluster.state?.history_bytes ?? Infinity) / 2);
+  const why = history.keepsHistory ? `It has ${size(bytes)}` : "This cluster keeps no history";
+  const warning = `${why}, so it may be impossible to bring the file back.`;
+  if ((isLarge || !history.keepsHistory) && !(await confirmDeletion(`Delete ${name}?`, warning))) return;
   await attempt(async () => {
-    const canUndo = !isLarge && !(await kept.isLock(path, version));
-    const before = canUndo ? await files.read(path) : null;
-    if (before !== null && before.version !== version) throw new Conflict(before.version);
-    const mode = await files.remove(path, version);
+    const canUndo = (await isRecorded(page, path)) && !(await kept.isLock(path, version));
+    const removal = await files.remove([{ path, version }]);
+    if (removal.changed.length > 0) throw new Conflict(version);
     settings.dropDraft(path);
     if (currentAddress().path === path) location.hash = folderAddress(folderOf(path));
-    const undo = () =>
-      attempt(async () => {
-        // If the cluster has no history, only this page still has the content.
-        const reverted = await kept.revert(path, version, null);
-        if (reverted === null) await files.write(path, before.bytes, null, mode);
-        notifyRestored(page, path, `Restored ${shownPath(path)}`, reverted ?? { isBackPermanent: true });
-      });
-    notify(`Deleted ${shownPath(path)}`, { action: before && { text: "Undo", run: undo } });
+    const periods = canUndo && removal.version !== null ? [periodOf(removal.version, [path])] : [];
+    const report = (total) => {
+      if (total.undone === 0) return notifyUndone("", total);
+      const expiry = { hasExpiry: total.expiring > 0, isBackPermanent: total.withoutExpiry > 0 };
+      notifyRestored(page, path, `Restored ${name}`, expiry);
+    };
+    notify(`Deleted ${name}`, { action: undoAction(page, periods, report) });
   });
 }

@@ -1,20 +1,21 @@
 /** Deleting and restoring many files at once. Files that somebody else changes meanwhile are left as they are. */
 
 import { currentAddress, folderAddress, pastAddress } from "../addresses.js";
-import { withExpiryNotes } from "../file/expiry.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
-import { ago, plural, size } from "../parts/format.js";
-import { forEach } from "./parallel.js";
+import { ago, count, plural, size } from "../parts/format.js";
+import { complain, isRecorded, notifyUndone, periodOf, undoAction, undoDeletions } from "../past/undo.js";
 import { parentOf, shownPath } from "./paths.js";
 import { confirmDeletion, someOf } from "./questions.js";
 
 /** Files that the same person deletes within this time of each other are offered together. */
 const TOGETHER_MS = 60_000;
+/** An undo takes back this many files atomically. */
+const DELETED_AT_ONCE = 500;
 
 /** Delete files, and folders with everything in them, after a question. */
 export async function deleteEntries(page, entries) {
-  const { files, history } = page;
+  const { files } = page;
   const all = await attempt(() => filesOf(files, entries));
   if (all === undefined) return;
   const folder = entries.length === 1 ? entries[0].path : null;
@@ -23,10 +24,39 @@ export async function deleteEntries(page, entries) {
   const text = `${plural(countFiles(all), "file")} with ${size(bytes)} will be deleted.`;
   if (!(await confirmDeletion(title, folder ? null : someOf(entries.map(({ path }) => path)), text))) return;
   if (currentAddress().path === folder) location.hash = folderAddress(parentOf(folder));
-  const { done, left } = await forEach(all, "Deleted", (file) => files.remove(file.path, file.version));
-  const action = history.keepsHistory && done.length > 0 && { text: "Undo", run: () => restore(page, done) };
+  const canUndo = await attempt(() => isRecorded(page, entries[0].path));
+  const { done, changed, periods } = await removeAll(files, all);
+  const markers = done.length - countFiles(done);
+  const report = (total) => notifyUndone(`Restored ${plural(Math.max(0, total.undone - markers), "file")}`, total);
+  const action = undoAction(page, canUndo ? periods : [], report);
   notify(`Deleted ${plural(countFiles(done), "file")}${folder ? ` in ${shownPath(folder)}` : ""}`, { action });
-  complain("Not deleted, because somebody has just changed them", left);
+  complain("Not deleted, because somebody has just changed them", changed);
+}
+
+/** Delete files in batches up to the first error. Return those that are `done`, the `changed` paths, and `periods`. */
+async function removeAll(files, all) {
+  const [done, changed, periods] = [[], [], []];
+  const pathsOf = (entries) => entries.map(({ path }) => path);
+  const remove = async (batch) => {
+    try {
+      const removal = await files.remove(batch);
+      done.push(...removal.deleted);
+      changed.push(...pathsOf(removal.changed));
+      if (removal.version !== null) periods.push(periodOf(removal.version, pathsOf(removal.deleted)));
+    } catch (error) {
+      // The batch may be too much work for one transaction, or the user may only be allowed to delete a part of it.
+      if (batch.length === 1 || ![400, 403, 409, 413].includes(error.status)) throw error;
+      await remove(batch.slice(0, batch.length >> 1));
+      await remove(batch.slice(batch.length >> 1));
+    }
+  };
+  await attempt(async () => {
+    for (let start = 0; start < all.length; start += DELETED_AT_ONCE) {
+      if (start > 0) notify(`Deleted ${count(done.length)} of ${count(all.length)}…`);
+      await remove(all.slice(start, start + DELETED_AT_ONCE));
+    }
+  });
+  return { done, changed, periods };
 }
 
 /** Return the files among some entries and below them, each once. */
@@ -74,58 +104,30 @@ export async function restoreDeleted(page, folder) {
     ],
     buttons: [{ name: "restore", text: "Restore", kind: "main" }],
   });
-  if (pressed) await restore(page, deletions[choice.selectedIndex].files);
+  if (!pressed) return;
+  const { client, files } = deletions[choice.selectedIndex];
+  const shared = { prefix: folder, since: files.at(-1).since, until: files[0].until, by: client ?? "-" };
+  await attempt(() => undoDeletions(page, files, shared));
 }
 
-/** Bring back the given versions of files, unless they exist. A version is null if the log doesn't have it. */
-export async function restore({ files, kept }, deleted) {
-  const restored = [];
-  const locks = [];
-  const lost = [];
-  const { left } = await forEach(deleted, "Restored", async (file) => {
-    const version = file.version ?? (await files.replacedVersion(file.path)) ?? (await lastKept(kept, file.path));
-    if (version === null) return lost.push(file);
-    if (await kept.isLock(file.path, version)) return locks.push(file);
-    const reverted = await kept.revert(file.path, version, null);
-    if (reverted === null) return lost.push(file);
-    restored.push({ ...file, ...reverted });
-  });
-  complain("Not restored, because they were locks", locks);
-  complain("Not restored, because there are new files with these names", left);
-  complain("Not restored, because the history no longer has their content", lost);
-  if (restored.length === 0) return;
-  const withoutExpiry = countFiles(restored.filter(({ isBackPermanent }) => isBackPermanent));
-  const expiring = countFiles(restored.filter(({ hasExpiry }) => hasExpiry));
-  notify(withExpiryNotes(`Restored ${plural(countFiles(restored), "file")}`, { withoutExpiry, expiring }));
-}
-
-async function lastKept(kept, path) {
-  return (await kept.versions(path, 2)).find(({ what }) => what === "write")?.version ?? null;
-}
-
-/** Return the files whose last change was to delete them, newest first: `{client, atMs, files: [{path, version}]}`. */
+/** Return the files whose last change was to delete them, newest first: `{client, atMs, files}`. */
 function deletionsIn(changes) {
   const last = new Map();
   for (const change of changes.toReversed()) {
-    const before = last.get(change.path);
-    // S3 can delete a file that doesn't exist, so one deletion may follow another.
-    const version = (["delete", "expire"].includes(before?.what) ? before.previous : before?.version) ?? null;
+    // S3 can delete a file that doesn't exist, which changes nothing.
+    if (change.what === "delete" && ["delete", "expire"].includes(last.get(change.path)?.what)) continue;
     last.delete(change.path); // So that it moves to the end.
-    last.set(change.path, { ...change, previous: version });
+    last.set(change.path, change);
   }
   const deletions = [];
-  for (const { path, what, client, atMs, previous } of [...last.values()].reverse()) {
+  for (const { path, what, client, atMs, version } of [...last.values()].reverse()) {
     if (what !== "delete") continue;
     const newest = deletions.at(-1);
-    const file = { path, version: previous };
+    const file = { path, since: version, until: version };
     if (newest?.client === client && newest.sinceMs - atMs < TOGETHER_MS) {
       newest.files.push(file);
       newest.sinceMs = atMs;
     } else deletions.push({ client, atMs, sinceMs: atMs, files: [file] });
   }
   return deletions;
-}
-
-function complain(why, files) {
-  if (files.length > 0) notify(`${why}: ${someOf(files.map(({ path }) => path))}`, { isProblem: true });
 }

@@ -5,6 +5,7 @@ import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
+import { isRecorded, notifyUndone, periodOf, undoAction } from "../past/undo.js";
 import { confirmLeavingSettings } from "./left_behind.js";
 import { forEach } from "./parallel.js";
 import { asFolder, baseName, naturalOrder, parentOf, shownPath, whyInvalidPath } from "./paths.js";
@@ -73,19 +74,29 @@ function whyImpossible({ path, isFolder, to }) {
 /** Move entries to their paths `to`, report the moved ones with `describe`, and return whether there were any. */
 async function execute(page, moves, describe) {
   if (!(await attempt(() => confirmLeavingSettings(page.files, moves)))) return false;
-  const { done, left } = await forEach(moves, "Moved", (each) => moveOne(page, each, false));
+  const periods = [];
+  const moveOne = async (each, canReplace) => {
+    const version = await page.files.move(each.path, each.to, canReplace);
+    periods.unshift(version === null ? null : periodOf(version, [each.path, each.to]));
+    follow(page, each);
+  };
+  const { done, left } = await forEach(moves, "Moved", (each) => moveOne(each, false));
   const isReplacing = left.length > 0 && (await askToReplace(left.map(({ to }) => to))) === "replace";
-  const replaced = isReplacing ? (await forEach(left, "Moved", (each) => moveOne(page, each, true))).done : [];
-  if (done.length + replaced.length === 0) return false;
-  // Moving back would neither restore replaced files nor separate merged folders.
-  const back = done.map((each) => ({ ...each, path: each.to, to: each.path }));
-  const undo = () => execute(page, back, (some) => `Moved ${plural(some.length, "item")} back`);
-  notify(describe([...done, ...replaced]), { action: replaced.length === 0 && { text: "Undo", run: undo } });
+  if (isReplacing) done.push(...(await forEach(left, "Moved", (each) => moveOne(each, true))).done);
+  if (done.length === 0) return false;
+  const report = (total) => {
+    const isBack = ({ path, to }) => !total.skipped.some((each) => each.startsWith(to) || each.startsWith(path));
+    const back = total.undone > 0 ? done.filter(isBack) : [];
+    for (const each of back) follow(page, { ...each, path: each.to, to: each.path });
+    notifyUndone(back.length > 0 ? `Moved ${plural(back.length, "item")} back` : "Moved some files back", total);
+  };
+  const canUndo = !periods.includes(null) && (await attempt(() => isRecorded(page, periods[0].prefix)));
+  notify(describe(done), { action: undoAction(page, canUndo ? periods : [], report) });
   return true;
 }
 
-async function moveOne({ files, settings }, { path, isFolder, to }, canReplace) {
-  await files.move(path, to, canReplace);
+/** If the page shows a file or folder that has moved, show it at its new path. */
+function follow({ settings }, { path, isFolder, to }) {
   const shown = currentAddress();
   if (!["file", "files"].includes(shown.kind) || !(isFolder ? shown.path.startsWith(path) : shown.path === path))
     return;

@@ -21,6 +21,7 @@ const COMPARED_BYTES = 8 << 20;
  */
 
 const LISTED_AT_ONCE = 10_000;
+const RECENT_VERSIONS = 20;
 
 /** The file has changed, or was created or deleted, since the user saw it. */
 export class Conflict extends Error {
@@ -117,16 +118,16 @@ export class Files {
 
   /**
    * Write a file if it still has the given version, and return the new one. Null: if there is no such file.
+   * A file that exists keeps its expiry, mode and other attributes.
    *
    * @param {BodyInit} content
-   * @param {string|null} mode what `remove` has returned; a file that exists keeps its expiry, mode and other attributes
    * @throws {Conflict}
    */
-  async write(path, content, version, mode = null) {
+  async write(path, content, version) {
     const headers = this.writeHeaders(version);
     const answer = await this.#servers.request(fileTarget(path), {
       method: "PUT",
-      headers: { ...headers, "Keep-Attributes": "true", ...(mode && { "File-Mode": mode }) },
+      headers: { ...headers, "Keep-Attributes": "true" },
       body: new Blob([content]), // A string would get the type text/plain, which the server keeps.
       accept: [404, 412],
     });
@@ -160,29 +161,71 @@ export class Files {
     return answer.ok ? answer.body : null;
   }
 
-  /** Delete a file if it still has this version, and return its mode or null. @throws {Conflict} */
-  async remove(path, version) {
-    const answer = await this.#servers.request(fileTarget(path), {
-      method: "DELETE",
-      headers: this.headers(version),
-      accept: [404, 412],
-    });
-    if (answer.status === 412) throw new Conflict(versionOf(answer));
-    return answer.headers.get("File-Mode");
+  /**
+   * Delete files in one transaction, if they still have the versions of their entries.
+   *
+   * @returns the entries that are `deleted`, those that somebody has `changed`, and the transaction's `version` or null
+   */
+  async remove(entries) {
+    const changed = [];
+    for (let deleted = entries; deleted.length > 0;) {
+      const steps = deleted.map(({ path, version }) => ({ do: "delete", path, version }));
+      const { ok, body } = await this.#servers.request("transaction", {
+        method: "POST",
+        headers: this.clientName(),
+        body: JSON.stringify({ steps }),
+        as: "json",
+        accept: [412],
+      });
+      if (ok) return { deleted, changed, version: body.version };
+      const { path, version, detail } = JSON.parse(body);
+      const failed = deleted.find((entry) => entry.path === path);
+      if (failed === undefined) throw new Error(detail);
+      if (version > 0) changed.push(failed);
+      deleted = deleted.filter((entry) => entry !== failed);
+    }
+    return { deleted: [], changed, version: null };
   }
 
-  /** Give a file another path, or a folder if both end in "/". @throws {Conflict} something has that path already */
+  /**
+   * Give a file another path, or a folder if both end in "/".
+   *
+   * @returns a version of the transaction; null if that isn't known
+   * @throws {Conflict} something has that path already
+   */
   async move(from, to, canReplace) {
+    const witness = from.endsWith("/") ? await this.#first(from) : undefined;
     const answer = await this.#servers.request(fileTarget(from), {
       method: "MOVE",
       headers: { ...this.clientName(), Destination: `/${fileTarget(to)}`, Overwrite: canReplace ? "T" : "F" },
       accept: [404, 412],
     });
-    if (answer.ok) return;
+    if (answer.ok && witness === undefined) return versionOf(answer);
+    if (answer.ok) {
+      const count = Number(answer.headers.get("File-Count"));
+      return this.#findMove(witness, to + witness.path.slice(from.length), count).catch(() => null);
+    }
     // A first try may have succeeded although its answer got lost.
     const [source, target] = await Promise.all([this.exists(from), this.exists(to)]);
     if (source) throw new Conflict(versionOf(answer));
     if (!target) throw new Error(`${from} no longer exists.`);
+    return null;
+  }
+
+  /**
+   * Return the version with which the move of a folder has brought one of its files to `to`, or null.
+   *
+   * The response has only the `count` of files. A move writes them all, and then deletes their old paths in that order.
+   */
+  async #findMove(file, to, count) {
+    const versionsOf = async (path) => {
+      const target = fileTarget(path, { limit: RECENT_VERSIONS }, "versions");
+      const { body } = await this.#servers.request(target, { as: "json" });
+      return body.versions.filter(({ version }) => version > file.version);
+    };
+    const [departures, arrivals] = await Promise.all([versionsOf(file.path), versionsOf(to)]);
+    const departure = departures.findLast(({ deleted }) => deleted);
+    return arrivals.find(({ version, deleted }) => !deleted && version + count === departure?.version)?.version ?? null;
   }
 
   /** Return the `settings` that would stop applying to a folder's files if it moved, and whether that `is_complete`. */

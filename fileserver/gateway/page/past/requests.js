@@ -1,6 +1,8 @@
 /** Requests about kept versions, earlier states, and the rules that keep them. */
 
+import { Refused } from "../connection/servers.js";
 import { fateOf } from "../file/fate.js";
+import { someOf } from "../files/questions.js";
 import { Conflict, fileTarget, queryOf } from "../files/requests.js";
 
 /**
@@ -11,6 +13,15 @@ import { Conflict, fileTarget, queryOf } from "../files/requests.js";
  * @property {number|null} versions null for any number
  * @property {{version: number, date: string|null}|null} known_since
  * @property {number|null} kept_versions with `kept_bytes`, null if the question was about a longer prefix
+ */
+
+/**
+ * @typedef {object} Period the changes that an undo takes back, as parameters of `POST /undo`
+ * @property {string} prefix a file, or a folder with its slash
+ * @property {number|string} since
+ * @property {number|string|null} until
+ * @property {string} [by]
+ * @property {boolean} [only_deletes]
  */
 
 /** During an upgrade, a server may not know these routes, or the cluster may not have rules yet. */
@@ -24,6 +35,25 @@ export class Unknown extends Error {
     super("The state at that time is no longer completely known.");
     const { version, date } = JSON.parse(body).known_since;
     this.since = { version, atMs: Date.parse(date) || null };
+  }
+}
+
+/** An undo would overwrite later changes of the files in `paths`. `done` is what a large one has changed already. */
+export class InTheWay extends Error {
+  constructor(problem) {
+    super(problem.detail);
+    this.paths = problem.paths;
+    this.done = undoResultOf(problem);
+  }
+}
+
+/** An undo is impossible, because the cluster no longer knows what came before. */
+export class Forgotten extends Error {
+  constructor({ unknown: { files, prefixes } = { files: [], prefixes: [] } }) {
+    const what = files.length > 0 ? `the earlier state of ${someOf(files)}` : "the earlier state";
+    super(`This can't be undone, because neither a retention rule nor the history has ${what}.`);
+    /** Whether whole folders are unknown, so that a smaller one may be known. */
+    this.isAboutFolders = prefixes.length > 0;
   }
 }
 
@@ -90,6 +120,13 @@ export class Kept {
     const { ok, body } = await this.#servers.request(target, { as: "json", accept: TOO_OLD });
     const found = ok ? body.versions[0] : undefined;
     return found?.version === version && found.attributes?.[LOCK_ATTRIBUTE] === "1";
+  }
+
+  /** Return whether a file is known to have existed just before one of its changes. */
+  async existedBefore(path, version) {
+    const target = fileTarget(path, { before: version, limit: 1 }, "versions");
+    const { ok, body } = await this.#servers.request(target, { as: "json", accept: TOO_OLD });
+    return ok && body.versions.length > 0 && !body.versions[0].deleted;
   }
 
   /** Yield the deleted files below a folder in parts: `{path, version, size, atMs}`, with their last kept versions. */
@@ -161,14 +198,30 @@ export class Kept {
   /**
    * Revert a folder to a version.
    *
-   * @returns the instant `before`, and how many files have `changed`, are back `withoutExpiry`, are `expiring`, or
-   *   stay `expired` or `blocked` by a lock
+   * @returns the periods that undo it as `inverses`, and how many files have `changed`, are back `withoutExpiry`,
+   *   are `expiring`, or stay `expired` or `blocked` by a lock
    */
   async revertFolder(prefix, at, skipsUnknown) {
     const query = queryOf({ prefix, at, skip_unknown: skipsUnknown || null });
     const { body } = await this.#change("POST", `revert${query}`, { as: "json" });
-    const { changed, blocked = 0, expired = 0, expiring = 0, without_expiry: withoutExpiry = 0 } = body;
-    return { changed, blocked, expired, expiring, withoutExpiry, before: body.undo_at ?? body.before.version };
+    return { changed: body.changed, ...sharedResultOf(body) };
+  }
+
+  /**
+   * Take back the changes of a period.
+   *
+   * @param {Period} period
+   * @returns how many files are `undone`, the `skipped` paths, and the rest as for `revertFolder`
+   * @throws {InTheWay} unless `skipsChanged`
+   * @throws {Forgotten}
+   */
+  async undo(period, skipsChanged) {
+    const query = queryOf({ ...period, skip_changed: skipsChanged || null });
+    const { ok, status, body } = await this.#change("POST", `undo${query}`, { as: "json", accept: [409, 410] });
+    if (ok) return undoResultOf(body);
+    const problem = JSON.parse(body);
+    if (status === 410) throw new Forgotten(problem);
+    throw problem.paths ? new InTheWay(problem) : new Refused(status, problem.detail);
   }
 
   #change(method, target, options = {}) {
@@ -179,6 +232,14 @@ export class Kept {
 /** Return the rule that keeps versions of a file, or of all that is in a folder; undefined if there is none. */
 export function ruleFor(path, rules) {
   return rules.findLast(({ prefix, state }) => state !== "ended" && path.startsWith(prefix));
+}
+
+function undoResultOf(body) {
+  return { undone: body.undone, skipped: body.skipped ?? [], ...sharedResultOf(body) };
+}
+
+function sharedResultOf({ blocked = 0, expired = 0, expiring = 0, without_expiry: withoutExpiry = 0, undo = [] }) {
+  return { blocked, expired, expiring, withoutExpiry, inverses: undo };
 }
 
 function entryOf({ path, version, size, ...rest }, date) {

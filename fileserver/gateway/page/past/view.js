@@ -1,9 +1,8 @@
 /** The past of a folder: its deleted files, or its state at an earlier time, and the way back to either. */
 
 import { fileAddress, folderAddress, pastAddress } from "../addresses.js";
-import { withExpiryNotes } from "../file/expiry.js";
+import { notifyRestored, withExpiryNotes } from "../file/expiry.js";
 import { protectionBadges } from "../file/fate.js";
-import { restore } from "../files/bulk.js";
 import { download } from "../files/downloads.js";
 import { keyOf } from "../files/listing.js";
 import { naturalOrder, parentOf, shownPath } from "../files/paths.js";
@@ -15,8 +14,15 @@ import { icon, iconButton } from "../parts/icons.js";
 import { LongList } from "../parts/long_list.js";
 import { Unknown } from "./requests.js";
 import { changeRule, describeRules, loadRules } from "./rule.js";
+import { notifyUndone, undoAction, undoDeletions } from "./undo.js";
 
 const NAMED_MAX = 5;
+/** S3 can delete a file that doesn't exist, so several deletions may follow a version. */
+const MARKER_VERSIONS = 100;
+
+const DISCARDS =
+  "This discards everybody's later changes, and deletes newer files. " +
+  "To take back only one mistake, use Undo under Changes, or in the file's history.";
 
 /** Name the files whose state isn't known. */
 function describeUnknown({ files, prefixes }) {
@@ -141,10 +147,34 @@ export class PastView {
   async #restoreAll(entries) {
     const pressed = await ask({
       title: `Restore ${plural(entries.length, "deleted file")}?`,
-      content: [element("p", {}, "This includes files that were moved away. Files that exist again stay as they are.")],
+      content: [
+        element("p", {}, "This includes files that were moved away. Files that exist again stay as they are."),
+        element("p", { class: "hint" }, "Files that have expired don't come back, but you can restore each of them."),
+      ],
       buttons: [{ name: "restore", text: "Restore", kind: "main" }],
     });
-    if (pressed) await restore(this.#page, entries);
+    if (!pressed) return;
+    // Each file has a period of its own, since a common one would reach beyond what the rule has kept of some.
+    const files = [];
+    for (const entry of entries) files.push(await this.#deletionOf(entry));
+    await undoDeletions(this.#page, files);
+  }
+
+  /** Return the period of a deletion. A folder's marker needs its exact end, because its path selects the folder. */
+  async #deletionOf({ path, version }) {
+    if (!path.endsWith("/")) return { path, since: version + 1, until: null };
+    const later = (await this.#page.kept.versions(path, MARKER_VERSIONS)).filter((each) => each.version > version);
+    const deletion = later.at(-1)?.version ?? version;
+    return { path, since: deletion, until: deletion };
+  }
+
+  /** Bring back one kept version, as the file's history does. That also works for a file that has expired. */
+  async #restore({ path, version }) {
+    const { kept } = this.#page;
+    if (await kept.isLock(path, version)) throw new Error("A lock can't be restored.");
+    const reverted = await kept.revert(path, version, null);
+    if (reverted === null) throw new Error("The content of this version is no longer kept.");
+    notifyRestored(this.#page, path, `Restored ${shownPath(path)}`, reverted);
   }
 
   async #showState(rule, signal) {
@@ -185,7 +215,8 @@ export class PastView {
     const pressed = await ask({
       title: `Revert ${shownPath(folder) || "all files"}?`,
       content: [
-        element("p", {}, `All files, also in subfolders, become what they were at ${when}. Newer files are deleted.`),
+        element("p", {}, `All files, also in subfolders, become what they were at ${when}.`),
+        element("p", {}, DISCARDS),
         ...(unknown ? [element("p", {}, `${describeUnknown(unknown)} These files stay as they are.`)] : []),
         element("p", { class: "hint" }, hint),
       ],
@@ -193,15 +224,11 @@ export class PastView {
     });
     if (!pressed) return;
     const result = await kept.revertFolder(folder, version, Boolean(unknown));
-    const { changed, before } = result;
-    const undo = () =>
-      attempt(async () => {
-        const undone = await kept.revertFolder(folder, before, Boolean(unknown));
-        notify(withExpiryNotes("The revert is undone", undone));
-      });
+    const { changed, inverses } = result;
+    const action = undoAction(this.#page, inverses, (total) => notifyUndone("The revert is undone", total));
     const unchanged = result.blocked > 0 ? "Nothing was changed" : "The folder is like that already";
     if (changed === 0) notify(withExpiryNotes(unchanged, result));
-    else notify(withExpiryNotes(`Reverted ${plural(changed, "file")}`, result), { action: { text: "Undo", run: undo } });
+    else notify(withExpiryNotes(`Reverted ${plural(changed, "file")}`, result), { action });
     location.hash = folderAddress(folder);
   }
 
@@ -239,7 +266,7 @@ export class PastView {
     const link = element("a", { tabindex: "-1", class: "name", href, title: shownPath(path) }, name);
     const button = this.#at
       ? iconButton("download", `Download ${name}`, () => download(this.#page, [entry], { isExact: true }))
-      : iconButton("history", `Restore ${name}`, () => this.#act(() => restore(this.#page, [entry])));
+      : iconButton("history", `Restore ${name}`, () => this.#act(() => this.#restore(entry)));
     // The list would take Enter for opening its active row.
     button.addEventListener("keydown", (event) => event.key === "Enter" && event.stopPropagation());
     const row = element(

@@ -166,6 +166,7 @@ _CLUSTER: Final[Json] = {
     "id": {**_WHOLE, "description": "the server that answers"},
     "max_file_bytes": _WHOLE,
     "keeps_history": _BOOLEAN,
+    "history_bytes": _WHOLE,
 }
 _INVERSES: Final[Json] = {
     "type": "array",

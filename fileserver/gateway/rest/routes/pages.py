@@ -103,6 +103,7 @@ class ClusterStates:
             "id": self._server_id,
             "max_file_bytes": self._config.max_file_bytes,
             "keeps_history": self._config.history_bytes > 0,
+            "history_bytes": self._config.history_bytes,
             "servers": await asyncio.shield(self._question),
         }
         return json_response(content, "no-store")

@@ -1,0 +1,180 @@
+/** Every Undo button and "Restore deleted files" end here, in `POST /undo`. That never overwrites a later change. */
+
+import { withExpiryNotes } from "../file/expiry.js";
+import { forEach } from "../files/parallel.js";
+import { folderOf, parentOf, shownPath } from "../files/paths.js";
+import { someOf } from "../files/questions.js";
+import { ask, attempt, notify } from "../parts/dialogs.js";
+import { element } from "../parts/elements.js";
+import { plural } from "../parts/format.js";
+import { Forgotten, InTheWay, ruleFor } from "./requests.js";
+
+const COUNTS = ["undone", "expired", "blocked", "withoutExpiry", "expiring"];
+
+/** Return the period of one transaction, limited to the smallest folder that has all of these paths. */
+export function periodOf(version, paths) {
+  let prefix = folderOf(paths[0]);
+  while (!paths.every((path) => path.startsWith(prefix))) prefix = parentOf(prefix);
+  return { prefix: paths.length === 1 ? paths[0] : prefix, since: version, until: version };
+}
+
+/** Return whether the cluster records the changes of a file or folder. */
+export async function isRecorded({ history, kept }, path) {
+  return history.keepsHistory || ruleFor(path, (await kept.rules(path)).rules)?.state === "keeping";
+}
+
+/** Return a notice's button that undoes some periods in turn, and passes the total to `report`; null for none. */
+export function undoAction(page, periods, report) {
+  const run = () =>
+    attempt(async () => {
+      const total = await undoAll(page, periods);
+      if (total !== null) report(total);
+    });
+  return periods.length > 0 ? { text: "Undo", run } : null;
+}
+
+/** Say what an undo has done, and what it has left alone. */
+export function notifyUndone(text, total, action = null) {
+  const done = total.undone > 0 ? text : "Nothing was changed";
+  const skipped = total.skipped.length > 0 ? `. Skipped ${someOf(total.skipped)}` : "";
+  notify(withExpiryNotes(done + skipped, total), { action });
+}
+
+/** Undo periods in turn. Ask once about files that are in the way. Return the total, or null if nothing was wanted. */
+async function undoAll({ kept }, periods) {
+  const results = [];
+  let skipsChanged = false;
+  for (const period of periods) {
+    if (results.length > 0) notify(`Undid the changes to ${plural(totalOf(results).undone, "file")} so far…`);
+    try {
+      results.push(await kept.undo(period, skipsChanged));
+    } catch (error) {
+      if (!(error instanceof InTheWay)) throw error;
+      results.push(error.done);
+      const { undone } = totalOf(results);
+      skipsChanged = await askToSkip(error.paths, undone);
+      if (!skipsChanged) {
+        if (undone > 0) notify(`Stopped after undoing the changes to ${plural(undone, "file")}`);
+        return null;
+      }
+      results.push(await kept.undo(period, true));
+    }
+  }
+  return totalOf(results);
+}
+
+function totalOf(results) {
+  const sums = COUNTS.map((key) => [key, results.reduce((sum, each) => sum + each[key], 0)]);
+  const skipped = [...new Set(results.flatMap((each) => each.skipped))];
+  return { ...Object.fromEntries(sums), skipped, inverses: results.toReversed().flatMap((each) => each.inverses) };
+}
+
+async function askToSkip(paths, undone) {
+  const isOne = paths.length === 1;
+  const state = undone > 0 ? `The changes to ${plural(undone, "other file")} are undone.` : "Nothing was changed yet.";
+  const pressed = await ask({
+    title: `${plural(paths.length, "file")} ${isOne ? "is" : "are"} in the way`,
+    content: [
+      element("p", {}, someOf(paths)),
+      element("p", {}, `Undoing ${isOne ? "it" : "them"} would lose a later change, or the only copy of a moved file.`),
+      element("p", { class: "hint" }, state),
+    ],
+    buttons: [{ name: "skip", text: `Skip ${isOne ? "it" : "them"} and undo the rest`, kind: "main" }],
+  });
+  return pressed !== null;
+}
+
+/** Return whether the history offers to undo a change. An expiry is nobody's mistake. */
+export function mayUndo({ rights }, { path, what }) {
+  return what !== "expire" && rights.mayChange(path);
+}
+
+/** Undo a change from the history with its whole transaction. The page can't see all of that, so it always asks. */
+export function undoChange(page, change) {
+  return attempt(async () => {
+    if (!(await confirmUndo(page, change))) return;
+    // The other half of a rename can be anywhere. But beyond the history, only the folders under a rule are known.
+    for (const prefix of prefixesOf(change.path)) {
+      try {
+        const total = await undoAll(page, [{ prefix, since: change.version, until: change.version }]);
+        if (total !== null) reportChange(page, change, prefix, total);
+        return;
+      } catch (error) {
+        if (!(error instanceof Forgotten && error.isAboutFolders) || prefix === change.path) throw error;
+      }
+    }
+  });
+}
+
+/** Return the folders that a file is in, from the top one down, and then the file. */
+function prefixesOf(path) {
+  return path === "" ? [""] : [...prefixesOf(parentOf(path)), path];
+}
+
+async function confirmUndo(page, { path, version, what }) {
+  const name = shownPath(path);
+  const deletes = what !== "delete" && !(await page.kept.existedBefore(path, version));
+  let effect = `${name} returns to its state just before this change.`;
+  if (what === "delete") effect = `${name} comes back.`;
+  if (deletes) effect = `This deletes ${name}, unless it existed before this change.`;
+  const others =
+    "Files that were changed in the same step, as in a rename, return to their earlier state too. " +
+    "Any that this step created are deleted. Later changes are never overwritten.";
+  const pressed = await ask({
+    title: `Undo version ${version}?`,
+    content: [element("p", {}, effect), element("p", { class: "hint" }, others)],
+    buttons: [{ name: "undo", text: deletes ? "Undo and delete" : "Undo", kind: deletes ? "danger" : "main" }],
+  });
+  return pressed !== null;
+}
+
+function reportChange(page, { version }, prefix, total) {
+  const limit = prefix === "" ? "" : `. Changes outside ${shownPath(prefix)} are no longer known`;
+  const action = undoAction(page, total.inverses, (again) => notifyUndone(`Version ${version} applies again`, again));
+  notifyUndone(`Undid version ${version} in ${plural(total.undone, "file")}${limit}`, total, action);
+}
+
+/**
+ * Undo the deletions of files, unless they exist again.
+ *
+ * @param {{path: string, since: number, until: number|null}[]} files each with a period that has just that deletion
+ * @param {Period|null} shared a period with all of these deletions, which usually saves a request for each file
+ */
+export async function undoDeletions({ kept }, files, shared = null) {
+  const results = [];
+  const lost = [];
+  const undelete = (period) => kept.undo({ ...period, only_deletes: true }, true);
+  let remaining = files;
+  try {
+    if (shared !== null) {
+      results.push(await undelete(shared));
+      // A file that was deleted twice in that period is in the way of its own first deletion.
+      const skipped = new Set(results[0].skipped);
+      remaining = files.filter(({ path }) => skipped.has(path));
+    }
+  } catch (error) {
+    if (!(error instanceof Forgotten || error.status === 400)) throw error; // Some are unknown, or they are too many.
+  }
+  const taken = [];
+  const { left } = await forEach(remaining, "Restored", async ({ path, since, until }) => {
+    try {
+      const result = await undelete({ prefix: path, since, until });
+      results.push(result);
+      if (result.skipped.includes(path)) taken.push(path);
+    } catch (error) {
+      if (!(error instanceof Forgotten)) throw error;
+      lost.push(path);
+    }
+  });
+  const locked = left.map(({ path }) => path);
+  complain("Not restored, because there are new files with these names", taken);
+  complain("Not restored, because a program has locked them", locked);
+  complain("Not restored, because the history no longer has their content", lost);
+  const total = { ...totalOf(results), skipped: [] };
+  notifyUndone(`Restored ${plural(total.undone, "file")}`, total);
+}
+
+/** Name the files that an action has left alone, if there are any. */
+export function complain(why, paths) {
+  if (paths.length > 0) notify(`${why}: ${someOf(paths)}`, { isProblem: true });
+}

@@ -1,0 +1,184 @@
+"""The page's Undo buttons take back certain changes, and leave everybody else's alone."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import Browser, Locator, Page, Route, expect
+
+from fileserver import testing
+from fileserver.client import Client
+from tests.support.browser import PATIENCE_SECONDS, PHONE, button
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[testing.Cluster]:
+    with testing.cluster(history_bytes=1 << 20) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def client(server: testing.Cluster) -> Iterator[Client]:
+    """Has the same name as the page, so that only versions tell their changes apart."""
+    with Client(server.servers, name="127.0.0.1") as client:
+        yield client
+
+
+@pytest.fixture
+def page(browser: Browser, server: testing.Cluster) -> Iterator[Page]:
+    errors: list[str] = []
+    with browser.new_page(base_url=server.url()) as page:
+        page.set_default_timeout(PATIENCE_SECONDS * 1000)
+        page.on("pageerror", lambda error: errors.append(str(error)))
+        yield page
+    assert not errors
+
+
+def notices(page: Page) -> Locator:
+    return page.locator("#notices")
+
+
+def answer(page: Page, name: str) -> None:
+    button(page.get_by_role("dialog"), name).click()
+
+
+def texts(client: Client, folder: str) -> dict[str, str]:
+    return {each.path.removeprefix(folder): client.read(each.path).text for each in client.list(folder)}
+
+
+def test_a_change_in_the_feed_is_undone_with_both_halves_of_its_rename(page: Page, client: Client) -> None:
+    written = client.write("here/a", "content")
+    client.rename("here/a", "there/b")
+    client.write("there/later", "stays")
+    page.set_viewport_size(PHONE)
+    page.goto("/#/changes")
+    row = page.get_by_role("row", name="deleted here/a")
+    expect(row.get_by_text(f"version {written + 2}")).to_be_visible()
+    row.get_by_role("button").click()
+    answer(page, "Undo")
+    expect(notices(page)).to_contain_text(f"Undid version {written + 2} in 2 files")
+    assert (texts(client, "here/"), texts(client, "there/")) == ({"a": "content"}, {"later": "stays"})
+    button(notices(page), "Undo").click()
+    expect(notices(page)).to_contain_text("applies again")
+    assert (texts(client, "here/"), texts(client, "there/")) == ({}, {"b": "content", "later": "stays"})
+
+
+def test_the_history_asks_before_an_undo_deletes_a_file(page: Page, client: Client) -> None:
+    version = client.write("created", "x")
+    page.goto("/#/file/created?history")
+    expect(page.get_by_role("list", name="Versions")).to_contain_text(f"version {version}")
+    button(page, "Undo this change").click()
+    expect(page.get_by_role("dialog")).to_contain_text("This deletes created")
+    answer(page, "Cancel")
+    assert client.exists("created")
+    button(page, "Undo this change").click()
+    answer(page, "Undo and delete")
+    expect(notices(page)).to_contain_text(f"Undid version {version}")
+    assert not client.exists("created")
+
+
+def test_files_in_the_way_are_named_and_can_be_skipped(page: Page, client: Client) -> None:
+    for text in ("good", "bad"):
+        with client.transaction() as transaction:
+            transaction.write("pair/a", text)
+            transaction.write("pair/b", text)
+    client.write("pair/b", "later")
+    page.goto("/#/file/pair/a?history")
+    for choice in ("Cancel", "Skip it and undo the rest"):
+        assert texts(client, "pair/") == {"a": "bad", "b": "later"}
+        button(page, "Undo this change").click()
+        answer(page, "Undo")
+        expect(page.get_by_role("dialog", name="1 file is in the way")).to_contain_text("pair/b")
+        answer(page, choice)
+    expect(notices(page)).to_contain_text("Skipped pair/b")
+    assert texts(client, "pair/") == {"a": "good", "b": "later"}
+
+
+def test_undoing_a_deletion_in_batches_leaves_the_changes_between_them_alone(page: Page, client: Client) -> None:
+    for part in "ab":
+        with client.transaction() as transaction:
+            for number in range(251):
+                transaction.write(f"many/{part}{number}", "x")
+    batches = []
+
+    def interfere(route: Route) -> None:
+        batches.append(route)
+        if len(batches) == 2:
+            client.delete("many/b99")
+            client.write("many/upload", "new")
+        route.continue_()
+
+    page.route("**/transaction", interfere)
+    page.goto("/#/files/many/")
+    button(page, "Delete this folder").click()
+    answer(page, "Delete")
+    button(notices(page), "Undo").click()
+    expect(notices(page)).to_contain_text("Restored 501 files")
+    assert (len(client.list("many/")), client.exists("many/b99"), client.exists("many/upload")) == (502, False, True)
+
+
+def test_undoing_a_move_leaves_newer_files_where_they_are(page: Page, client: Client) -> None:
+    for name in "ab":
+        client.write(f"work/old/{name}", name)
+    page.goto("/#/files/work/old/")
+    button(page, "Rename this folder").click()
+    page.get_by_label("New name").fill("new")
+    answer(page, "Rename")
+    expect(notices(page)).to_contain_text("Renamed old to new")
+    client.write("work/new/upload", "later")
+    button(notices(page), "Undo").click()
+    expect(page).to_have_url(re.compile("work/old/$"))
+    assert texts(client, "work/") == {"old/a": "a", "old/b": "b", "new/upload": "later"}
+
+
+def test_undoing_a_revert_keeps_later_work(page: Page, client: Client) -> None:
+    client.keep("shop/")
+    good = client.write("shop/prices", "old")
+    client.write("shop/prices", "new")
+    page.goto(f"/#/past/shop/?{good}")
+    button(page, "Revert the folder to this").click()
+    expect(page.get_by_role("dialog")).to_contain_text("discards everybody's later changes")
+    answer(page, "Revert")
+    expect(notices(page)).to_contain_text("Reverted 1 file")
+    client.write("shop/order", "3 apples")
+    button(notices(page), "Undo").click()
+    expect(notices(page)).to_contain_text("The revert is undone")
+    assert texts(client, "shop/") == {"prices": "new", "order": "3 apples"}
+
+
+def test_a_file_that_was_deleted_twice_comes_back_as_it_was_last(page: Page, client: Client) -> None:
+    client.write("twice/stays", "x")
+    for name, text in (("other", "only"), ("a", "first"), ("a", "second"), ("last", "only")):
+        client.write(f"twice/{name}", text)
+        client.delete(f"twice/{name}")
+    page.goto("/#/files/twice/")
+    page.get_by_title("Restore deleted files").click()
+    answer(page, "Restore")
+    expect(notices(page)).to_contain_text("Restored 3 files")
+    assert texts(client, "twice/") == {"stays": "x", "other": "only", "a": "second", "last": "only"}
+
+
+def test_a_change_that_only_a_rule_has_kept_is_undone(page: Page, client: Client) -> None:
+    client.keep("ancient/")
+    for text in ("good", "bad"):
+        client.write("ancient/a", text)
+    for _ in range(12):
+        with client.transaction() as transaction:
+            for number in range(250):
+                transaction.write(f"filler/{number}", bytes(1000))
+    page.goto("/#/file/ancient/a?history")
+    button(page, "Undo this change").click()
+    answer(page, "Undo")
+    expect(notices(page)).to_contain_text("Changes outside ancient/ are no longer known")
+    assert client.read("ancient/a").text == "good"
+
+
+def test_a_deletion_that_the_history_is_too_small_for_is_confirmed(page: Page, client: Client) -> None:
+    client.write("large", bytes(2 << 20))
+    page.goto("/#/file/large")
+    for _ in range(2):  # The page has handled one answer by the time it asks again.
+        page.wait_for_event("response", lambda response: response.url.endswith("/cluster"))
+    button(page, "Delete").click()
+    expect(page.get_by_role("dialog")).to_contain_text("it may be impossible to bring the file back")
