@@ -24,6 +24,7 @@ _HEARTBEAT_WAIT_SECONDS = 0.7
 """Long enough for a standby to report to its source, with the interval in ``limits``."""
 _UNDO_ATTEMPTS = 31
 """An undo is conditional, so it can lose against each of the writes that a running copy has yet to send."""
+_NO_RECORD = "has no record of who changed it"
 _CHANGES = (
     "write",
     "append",
@@ -113,12 +114,20 @@ def start_standby(world, folder, deletes):
     is_swapped = deletes and _is_swapped(world, folder)
     own = [name for name in source.tree.names() if name.startswith(folder)]
     is_untouched = world.notes.get("stopped standby") == _standby_state(world, folder)
-    process, output = world.start_fs(*_copy(world, folder), "--follow", "--json", *["--delete"] * deletes)
-    world.notes["standby"] = Standby(process, output, folder, deletes, world.user, held_locks(world, world.there))
-    world.unchecked = world.there
     has_extra = any(it.startswith(folder) for it in target.names() - {*own})
-    # Other steps use both clusters, so only an untouched standby of the same source is sure to resume.
-    has_caught_up = _catch_up(world, may_refuse=deletes and has_extra, may_have_diverged=not is_untouched)
+
+    def follow():
+        process, output = world.start_fs(*_copy(world, folder), "--follow", "--json", *["--delete"] * deletes)
+        world.notes["standby"] = Standby(process, output, folder, deletes, world.user, held_locks(world, world.there))
+        world.unchecked = world.there
+        # Other steps use both clusters, so only an untouched standby of the same source is sure to resume.
+        return _catch_up(world, may_refuse=deletes and has_extra, may_have_diverged=not is_untouched)
+
+    has_caught_up = follow()
+    if not has_caught_up and _NO_RECORD in world.last.errors:  # Earlier examples have overflowed the history.
+        world.fs(*_copy(world, folder), "--delete")
+        has_caught_up = follow()
+        require(has_caught_up or _NO_RECORD not in world.last.errors or _is_swapped(world, folder), "a pass is no help")
     require(not (has_caught_up and is_swapped), "the standby has deleted files that never came from this source")
 
 
