@@ -54,6 +54,7 @@ FOLDERS = {name: stage.folder for name, stage in stages.STAGES.items() if name n
     "simulation": "tests/stage5_evidence/simulation",
     "lab": "tests/project/lab",
 }
+PRODUCT_TEST = "tests/product/test_product.py"
 SCENARIO_SEEDS = 100
 SEEDS = int(os.environ.get("SIMULATED_SEEDS", "300"))
 SAMPLED_SEEDS = 8
@@ -126,8 +127,10 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
     if "product" in wanted:
         workers = 1 if os.environ.get("PRODUCT_SECONDS") else options.workers  # A timed search is a single test.
         # One bug usually fails in many situations, and shortening each failure takes a minute.
-        product = ("tests/product/test_product.py", "--dist=worksteal", "--exitfirst", *pytest_options)
-        steps.append(Step("pytest: the whole product", pytest_command(workers, *product)))
+        product = [PRODUCT_TEST, "--dist=worksteal", "--exitfirst"]
+        if "sample" in wanted:  # CI has just run the quick tests.
+            product += ["-m", "not quick"]
+        steps.append(Step("pytest: the whole product", pytest_command(workers, *product, *pytest_options)))
     if "platforms" in wanted:
         steps.append(Step("pytest: other platforms", pytest("tests/platforms")))
     elif "sample" in wanted:
@@ -135,7 +138,9 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
         imitation = pytest_command(1, *files, *pytest_options)
         steps.append(Step("pytest: the imitation of macOS", imitation))
     if "thorough" in wanted or "sample" in wanted:
-        steps += thorough_steps(options.workers, pytest_options, None if "thorough" in wanted else number_of_commit())
+        sample = None if "thorough" in wanted else number_of_commit()
+        already_run = [PRODUCT_TEST] if "product" in wanted else []
+        steps += thorough_steps(options.workers, pytest_options, sample, already_run)
     if paths := [FOLDERS.get(each, each) for each in options.what if each not in STEPS]:
         steps.append(Step("pytest", pytest(*paths)))
     if "evidence" in wanted or "sample" in wanted:
@@ -143,13 +148,15 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
     return steps
 
 
-def thorough_steps(workers: int, pytest_options: list[str], sample: int | None) -> list[Step]:
-    """Return the steps of ``bin/test thorough``, or of a sample.
+def thorough_steps(
+    workers: int, pytest_options: list[str], sample: int | None, already_run: Sequence[str] = ()
+) -> list[Step]:
+    """Return the steps of ``bin/test thorough``, or of a sample, without the files that another step has run.
 
     Only some tests run with coverage, because that slows them down. They have all their examples even in a sample, so
     that the coverage depends less on luck.
     """
-    pytest = partial(pytest_command, workers, "--tier=all")
+    pytest = partial(pytest_command, workers, "--tier=all", *(f"--ignore={path}" for path in already_run))
     variables, part = (THOROUGH, []) if sample is None else ({}, [f"--sample={sample % tiers.SAMPLES}"])
     if pytest_options:  # They may select a few tests, whose coverage says nothing.
         return [Step("pytest", pytest("-m", "not evidence", *part, *pytest_options), variables)]

@@ -10,7 +10,7 @@ from collections import Counter
 import pytest
 
 from tests import tiers
-from tests.runner import ROOT, evidence_steps, parse, steps_for, thorough_steps
+from tests.runner import PRODUCT_TEST, ROOT, evidence_steps, parse, steps_for, thorough_steps
 from tests.support import forks
 
 pytestmark = pytest.mark.full
@@ -96,6 +96,11 @@ def chosen_by(run, steps):
     return [name for selection in selections for name in chosen(run, *selection)]
 
 
+def steps_of_ci():
+    commands = re.findall(r"(?m)^bin/test (.*) \|\| status=1$", (ROOT / ".ci/run").read_text())
+    return [step for command in commands for step in steps_for(*parse(command.split()))]
+
+
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
@@ -155,11 +160,17 @@ def test_each_sample_has_the_covered_tests_and_one_of_them_has_a_slow_test(run):
 @pytest.mark.parametrize("commit", [0, 1])
 def test_ci_runs_the_whole_full_tier_for_every_commit(run, monkeypatch, commit):
     monkeypatch.setattr("tests.runner.number_of_commit", lambda: commit)
-    commands = re.findall(r"(?m)^bin/test (.*) \|\| status=1$", (ROOT / ".ci/run").read_text())
-    steps = [step for command in commands for step in steps_for(*parse(command.split()))]
     # The small checkout lacks the files that some steps name.
-    by_marker = [step for step in steps if not any(word.endswith(".py") for word in step.command)]
+    by_marker = [step for step in steps_of_ci() if not any(word.startswith("tests/") for word in step.command)]
     assert {*FULL} <= {*chosen_by(run, by_marker)}
+
+
+def test_ci_runs_each_situation_of_the_product_once(run, tmp_path):
+    (tmp_path / PRODUCT_TEST).parent.mkdir()
+    text = "import pytest\ndef test_usual_situation(): pass\n@pytest.mark.full\ndef test_rare_situation(): pass"
+    (tmp_path / PRODUCT_TEST).write_text(text)
+    steps = [step for step in steps_of_ci() if "macOS" not in step.title]
+    assert [name for name in chosen_by(run, steps) if "situation" in name] == ["usual_situation", "rare_situation"]
 
 
 def test_a_seed_stands_for_one_order(run):
