@@ -25,6 +25,9 @@ SAMPLES = 16
 """The samples into which the tiers after ``FULL`` are divided."""
 WORKERS = 4
 """More than the two processors of a small machine, because many tests wait for servers."""
+_RARE_MARKERS = frozenset({"computing", "alone"})
+"""Steps select these markers, which few files have. ``covered`` isn't among them, since imports add to the coverage."""
+_MARKER = r"\bmark\.(\w+)"
 _TESTS = Path(__file__).resolve().parent
 
 
@@ -99,17 +102,27 @@ def tier_of(item: pytest.Item) -> int:
 @cache
 def _first_tier_in(config: pytest.Config, file: Path) -> int:
     """Return the first tier that a file may have tests of, judging by its text."""
-    text, marker = file.read_text(), r"\bmark\.(\w+)"
-    of_file = re.findall(marker, "".join(re.findall(r"(?ms)^pytestmark = .*?^\S", text)))
+    text = file.read_text()
+    of_file = re.findall(_MARKER, "".join(re.findall(r"(?ms)^pytestmark = .*?^\S", text)))
     of_folders = ([mark.name for mark in _marks_of_folder(config, each)] for each in file.parents)
-    mentioned = (TIERS.get(name, EVIDENCE) for name in re.findall(marker, text))
+    mentioned = (TIERS.get(name, EVIDENCE) for name in re.findall(_MARKER, text))
     return min([_nearest_tier([of_file, *of_folders]), *mentioned])
 
 
+@cache
+def _markers_in(config: pytest.Config, file: Path) -> set[str]:
+    """Return the markers that a file's tests may have, judging by its text."""
+    of_folders = (mark.name for each in file.parents for mark in _marks_of_folder(config, each))
+    return {*re.findall(_MARKER, file.read_text()), *of_folders}
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Don't import files that have only later tiers, on which each worker would spend seconds."""
+    """Don't import files that have only later tiers or lack the wanted marker. Each worker would spend seconds."""
     if not collection_path.match("test_*.py") or _repeated(config):
         return None
+    wanted = config.option.markexpr
+    if wanted in _RARE_MARKERS and wanted not in _markers_in(config, collection_path):
+        return True
     return _first_tier_in(config, collection_path) > limit_of(config) or None
 
 
@@ -128,6 +141,16 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Iterator[None]:
         for mark in _marks_of_folder(collector.config, collector.path):
             collector.add_marker(mark)
     return report
+
+
+@pytest.hookimpl(specname="pytest_collection_modifyitems", tryfirst=True)
+def pytest_refuse_hidden_markers(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Check all tests, before ``-m`` deselects any, for markers that `pytest_ignore_collect` would miss."""
+    for item in items:
+        for mark in item.iter_markers():
+            if mark.name in _RARE_MARKERS and mark.name not in _markers_in(config, item.path):
+                advice = f"write its marker as pytest.mark.{mark.name}"
+                raise pytest.UsageError(f"{item.nodeid} would be left out of its step: {advice}")
 
 
 @pytest.hookimpl(trylast=True)

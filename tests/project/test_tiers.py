@@ -129,10 +129,17 @@ def test_a_failure_of_any_tier_is_repeated(run, tmp_path):
     assert chosen(run, "--lf") == ["broken"]
 
 
-def test_a_marker_that_the_text_does_not_show_is_refused(run, tmp_path):
-    text = "import pytest\n@getattr(pytest.mark, 'quick')\ndef test_hidden(): pass"
+@pytest.mark.parametrize("marker", ["quick", "alone"])
+def test_a_marker_that_the_text_does_not_show_is_refused(run, tmp_path, marker):
+    text = f"import pytest\n@getattr(pytest.mark, '{marker}')\ndef test_hidden(): pass"
     (tmp_path / "tests/stage4_cluster/test_hidden.py").write_text(text)
-    run("--collect-only", "--tier=all", status=pytest.ExitCode.USAGE_ERROR)
+    run("--collect-only", "--tier=all", "-m", "not alone", status=pytest.ExitCode.USAGE_ERROR)
+
+
+def test_a_run_for_a_rare_marker_imports_only_the_files_that_have_it(run, tmp_path):
+    (tmp_path / "tests/project/test_broken.py").write_text("raise ImportError")
+    (tmp_path / "tests/stage4_cluster/deeper/conftest.py").write_text("import pytest\npytestmark = pytest.mark.alone")
+    assert chosen(run, "--tier=all", "-m", "alone") == ["marked_folder", "chosen", "alone"]
 
 
 def test_pytest_in_a_folder_runs_all_of_that_folder(run):
