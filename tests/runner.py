@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import resource
 import signal
 import subprocess
 import sys
@@ -85,6 +86,8 @@ class Outcome(NamedTuple):
     status: int | None
     """None if the step was killed."""
     seconds: float
+    cpu_seconds: float
+    """Without the processes that nobody has waited for, such as the gateway of a killed server."""
     report: bytes
     """Pytest's results in JUnit's format, or empty."""
 
@@ -238,6 +241,8 @@ def run_all(steps: list[Step], seconds_max: float, last_lines: Sequence[str] = (
     """Run the steps, each for a limited time, print a summary, and return 0 if all of them passed, else 1."""
     # A step in the background may get hardly any processor time before this, so its limit only begins here.
     foreground_has_ended = Event()
+    # A step's CPU time is added to this total at the moment when the step ends.
+    cpu_totals = [cpu_seconds_of_children()]
 
     def run(step: Step, output: IO[str] | None = None) -> Outcome:
         environment = {**step.variables, **os.environ}
@@ -248,10 +253,12 @@ def run_all(steps: list[Step], seconds_max: float, last_lines: Sequence[str] = (
             command = [*LOW_PRIORITY * yields, sys.executable, "-m", *step.command, *reporting]
             after = foreground_has_ended if step.is_in_background else None
             status = run_with_limit(command, seconds_max, after=after, env=environment, stdout=output, stderr=output)
-            return Outcome(step.title, status, time.monotonic() - started_at, report.read())
+            cpu_totals.append(cpu_seconds_of_children())
+            cpu_seconds = cpu_totals[-1] - cpu_totals[-2]
+            return Outcome(step.title, status, time.monotonic() - started_at, cpu_seconds, report.read())
 
     if len(steps) == 1 and steps[0].command[0] == "pytest":  # Pytest's own summary says it all.
-        _, status, seconds, _ = run(steps[0])
+        _, status, seconds, _, _ = run(steps[0])
         if status is None:
             print(f"\nFAILED  pytest (killed after {seconds:.0f} s)")
         return 0 if status == 0 else 1
@@ -276,15 +283,21 @@ def run_all(steps: list[Step], seconds_max: float, last_lines: Sequence[str] = (
             output.seek(0)
             print(output.read(), end="")
     print("\n=== summary")
-    for title, status, seconds, report in outcomes:
-        why = f"killed after {seconds:.0f} s" if status is None else f"{seconds:.0f} s"
+    for title, status, seconds, cpu_seconds, report in outcomes:
+        why = f"killed after {seconds:.0f} s" if status is None else f"{seconds:.0f} s, CPU time {cpu_seconds:.0f} s"
         print(f"{'passed' if status == 0 else 'FAILED'}  {title} ({why})", *failures_in(report), sep="\n          ")
     reasons = [reason for each in outcomes for reason in skip_reasons_in(each.report)]
     if reasons:
         print("\n=== skipped tests", *skips.summarize(reasons), sep="\n")
     if last_lines:
         print("", *last_lines, sep="\n")
-    return 1 if any(status != 0 for _, status, _, _ in outcomes) else 0
+    return 1 if any(each.status != 0 for each in outcomes) else 0
+
+
+def cpu_seconds_of_children() -> float:
+    """Return the CPU time of the child processes that have ended, including that of their own children."""
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
 
 
 def failures_in(report: bytes) -> list[str]:

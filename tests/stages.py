@@ -27,6 +27,9 @@ STAGES = {
     "project": Stage("tests/project", "the checkout and its documents"),
 }
 """In the order in which they run. The product test takes a minute, so it mustn't come last."""
+_SLOW_FILE_SECONDS = 20
+"""The summary lists the slowest of the files that take this long."""
+_SLOW_FILES_MAX = 15
 _COMMANDS = {
     tiers.QUICK: "bin/test         the most valuable tests of every stage, in three minutes",
     tiers.FULL: "bin/test full    lint, types and all tests but the slowest, in about 15 minutes",
@@ -60,6 +63,7 @@ class _Report:
         self._config = config
         self._titles = [*(stage.title for stage in STAGES.values()), "other tests"]
         self._outcomes: defaultdict[int, Counter[str]] = defaultdict(Counter)
+        self._seconds_by_file: defaultdict[str, float] = defaultdict(float)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_logstart(self, nodeid: str) -> None:
@@ -72,16 +76,23 @@ class _Report:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         outcome, _, _ = self._config.hook.pytest_report_teststatus(report=report, config=self._config)
         self._outcomes[_number_of(report.nodeid)][outcome] += bool(outcome)  # A setup or teardown that passes has none.
+        self._seconds_by_file[report.nodeid.partition("::")[0]] += report.duration
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> Iterator[None]:
         """Write the summary after pytest's own details."""
         result = yield
+        slow_files = [(it, path) for path, it in self._seconds_by_file.items() if it >= _SLOW_FILE_SECONDS]
+        if slow_files:
+            terminalreporter.section("slowest files")
+            for seconds, path in sorted(slow_files, reverse=True)[:_SLOW_FILES_MAX]:
+                terminalreporter.line(f"{seconds:5.0f} s  {path}")
         if self._outcomes:
             terminalreporter.section("stages")
             for stage, outcomes in sorted(self._outcomes.items()):
                 counts = ", ".join(f"{outcome}: {count}" for outcome, count in outcomes.most_common() if count)
-                terminalreporter.line(f"{self._titles[stage]:<42}{counts}")
+                seconds = sum(it for path, it in self._seconds_by_file.items() if _number_of(path) == stage)
+                terminalreporter.line(f"{self._titles[stage]:<42}{seconds:5.0f} s  {counts}")
             if (limit := tiers.limit_of(self._config)) <= tiers.QUICK:  # After longer runs, bin/test says it.
                 terminalreporter.line("\n".join(["", *what_else(limit)]))
         return result

@@ -190,7 +190,7 @@ def test_a_run_names_its_stages_and_says_what_else_there_is(run, tmp_path):
     (tmp_path / "tests/project/test_broken.py").write_text("def test_broken(): assert False")
     progress, _, summary = run("-n0", status=1).partition(" stages ")
     assert re.findall(r"(?m)^(stage \d|the checkout)", progress) == ["stage 1", "stage 4", "the checkout"]
-    assert re.search(r"stage 1.* passed: 2\nstage 4.* passed: 1\nthe checkout.* failed: 1, passed: 1\n", summary)
+    assert re.search(r"stage 1.* \d+ s  passed: 2\nstage 4.* passed: 1\nthe checkout.* failed: 1, passed: 1\n", summary)
     assert "bin/test full" in summary
 
 
