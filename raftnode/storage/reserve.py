@@ -132,7 +132,7 @@ class Reserve:
     """The reserve of one directory. May be used from any thread."""
 
     def __init__(self, filesystem: FileSystem, directory: Path) -> None:
-        """Start without knowing the files of an earlier run. `top_up` finds them."""
+        """Start without knowing the files of an earlier run. `repair` finds them."""
         self._filesystem = filesystem
         self._directory = directory
         self._sizes = dict.fromkeys(NAMES, 0)
@@ -283,16 +283,11 @@ class Reserve:
             self._sizes[name] = filesystem.size(handle)
             filesystem.close(handle)
 
-    def is_among(self, names: Collection[str]) -> bool:
-        """Return whether a listing of the directory has all files. An outdated one only causes a needless `repair`."""
+    def repair(self) -> bool:
+        """Do what `top_up` does, without assuming that the files for inodes are still there. Raises OSError."""
         with self._lock:
-            return all(name in names for name in NAMES if self._sizes[name]) and self.inodes.are_among(names)
-
-    def repair(self) -> None:
-        """Replace what somebody has deleted or truncated, before uploads take that space. Raises OSError."""
-        with self._lock:
-            self.inodes.forget()
-            self.top_up()
+            self.inodes.recount()
+            return self.top_up()
 
     def has_room_beside(self) -> bool:
         """Return whether `RESERVE_BYTES` are free, by taking them for a moment. Raises OSError."""

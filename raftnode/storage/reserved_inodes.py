@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection
+from itertools import count
 from pathlib import Path
 from typing import Final
 
@@ -26,17 +26,9 @@ class ReservedInodes:
     _directory: Path
     wanted: int = attrs.field(default=0, init=False)
     held: int = attrs.field(default=0, init=False)
-    _knows_earlier_files: bool = attrs.field(default=False, init=False)
 
     def top_up(self) -> None:
         """Create the missing files. Raises OSError."""
-        if not self.wanted:
-            return
-        if not self._knows_earlier_files:
-            names = {*self._filesystem.list_directory(self._directory)}
-            while self._path(self.held + 1).name in names:
-                self.held += 1
-            self._knows_earlier_files = True
         if self.held >= self.wanted:
             return
         target = self.wanted + self.wanted // _HEADROOM_FRACTION
@@ -45,14 +37,10 @@ class ReservedInodes:
                 self._filesystem.close(self._filesystem.open(self._path(self.held + 1), OpenMode.CREATE))
             self.held += 1
 
-    def are_among(self, names: Collection[str]) -> bool:
-        """Return whether a listing of the directory has all the files."""
-        return all(f"{PREFIX}{number}" in names for number in range(1, self.held + 1))
-
-    def forget(self) -> None:
-        """Make the next `top_up` count the files again."""
-        self.held = 0
-        self._knows_earlier_files = False
+    def recount(self) -> None:
+        """Count the files up to the first that is missing. Raises OSError."""
+        names = {*self._filesystem.list_directory(self._directory)}
+        self.held = next(held for held in count() if f"{PREFIX}{held + 1}" not in names)
 
     def trim(self) -> None:
         """Free a large surplus."""

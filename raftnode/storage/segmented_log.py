@@ -137,7 +137,7 @@ class SegmentedLog:
         self._failed_saves = 0
         self._closed = False
         with contextlib.suppress(OSError):
-            self._is_reserve_short = not self.reserve.top_up()
+            self._is_reserve_short = not self.reserve.repair()
 
     @classmethod
     def create(

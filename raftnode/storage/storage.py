@@ -242,14 +242,13 @@ class Storage:
         return {file.path: file for file in files}
 
     def check_names(self) -> list[Path]:
-        """Replace a deleted reserve, and return the missing `files`, which may have been removed just now."""
+        """Repair the reserve, and return the missing `files`, which may have been removed just now."""
         paths = self.files()
         missing = []
         with contextlib.suppress(OSError):  # The process may lack resources.
             names = set(self.filesystem.list_directory(self.directory))
             missing = [path for path in paths if path.name not in names]
-            if not self.reserve.is_among(names):
-                self.reserve.repair()
+            self.reserve.repair()
         return missing
 
     def _missing(self, paths: Collection[Path]) -> list[Path]:

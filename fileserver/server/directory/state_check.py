@@ -101,7 +101,7 @@ def scrub(directory: Path) -> list[Damage]:
 
 
 def scrub_with_reserve(storage: Storage) -> list[Damage]:
-    """Do what `scrub` does, and refill a reserve that somebody has truncated, which no listing shows."""
+    """Do what `scrub` does, and refill a reserve that somebody has deleted or truncated."""
     with suppress(OSError):  # Writing the log reports a failing disk.
         storage.reserve.repair()
     return scrub(storage.directory)
