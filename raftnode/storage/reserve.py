@@ -26,8 +26,6 @@ The content doesn't matter, and needs no flush: allocating it takes the space, a
 from __future__ import annotations
 
 import contextlib
-import errno
-import sys
 import threading
 from collections.abc import Callable, Collection, Iterator
 from functools import partial
@@ -246,9 +244,9 @@ class Reserve:
             self._wanted = self._compute_wanted()
             for name, size_bytes in self._essentials().items():
                 if self._sizes[name] < size_bytes:
-                    _has_resources_for(partial(self._top_up, name, size_bytes))
-            successes = [_has_resources_for(partial(self._top_up, name)) for name in NAMES]
-            successes.append(_has_resources_for(self.inodes.top_up))
+                    _has_resources_for(partial(self._extend, name, size_bytes, size_bytes))
+            steps = [partial(self._extend, name, self._wanted[name], self._target_bytes(name)) for name in NAMES]
+            successes = [*map(_has_resources_for, steps), _has_resources_for(self.inodes.top_up)]
             return all(successes) or self.is_whole
 
     def _essentials(self) -> dict[str, int]:
@@ -265,8 +263,9 @@ class Reserve:
             RESERVE_NAME: self._snapshot_bytes,
         }
 
-    def _top_up(self, name: str, limit_bytes: int = sys.maxsize) -> None:
-        if not self._wanted[name]:
+    def _extend(self, name: str, wanted_bytes: int, target_bytes: int) -> None:
+        """Grow a file to the target if it is smaller than wanted. Raises OSError."""
+        if not wanted_bytes:
             return
         filesystem = self._filesystem
         try:
@@ -277,8 +276,8 @@ class Reserve:
         try:
             if filesystem.size(handle) > self._sizes[name]:  # The file is from an earlier run.
                 _fill_holes(filesystem, handle)
-            if filesystem.size(handle) < self._wanted[name]:
-                _grow(filesystem, handle, min(self._target_bytes(name), limit_bytes))
+            if filesystem.size(handle) < wanted_bytes:
+                _grow(filesystem, handle, target_bytes)
         finally:
             self._sizes[name] = filesystem.size(handle)
             filesystem.close(handle)
@@ -291,21 +290,12 @@ class Reserve:
 
     def has_room_beside(self) -> bool:
         """Return whether `RESERVE_BYTES` are free, by taking them for a moment. Raises OSError."""
-        filesystem = self._filesystem
         with self._lock:
-            try:
-                with opened(filesystem, self._directory / RESERVE_NAME, OpenMode.WRITE) as handle:
-                    size_bytes = filesystem.size(handle)
-                    try:
-                        if RESERVE_BYTES:
-                            filesystem.take_space(handle, size_bytes, size_bytes + RESERVE_BYTES)
-                    finally:
-                        filesystem.truncate(handle, size_bytes)
-            except OSError as error:
-                if error.errno not in {errno.ENOENT, *FULL_ERRORS, *TEMPORARY_ERRORS}:
-                    raise
-                return False
-        return True
+            size_bytes = self._sizes[RESERVE_NAME]
+            probed_bytes = size_bytes + RESERVE_BYTES
+            has_room = _has_resources_for(partial(self._extend, RESERVE_NAME, probed_bytes, probed_bytes))
+            self._release(RESERVE_NAME, RESERVE_BYTES, kept_bytes=size_bytes)
+            return has_room
 
     def absorb(self, path: Path) -> None:
         """Remove a file, and keep as much of its space as the reserve lacks. Raises OSError."""
@@ -397,7 +387,7 @@ class Reserve:
                 missing_bytes = size_bytes - self._sizes[RESERVE_NAME]
                 if missing_bytes > 0 and self._release(name, missing_bytes, kept_bytes=kept_bytes):
                     with contextlib.suppress(OSError):  # Writing the snapshot reports a failing disk.
-                        self._top_up(RESERVE_NAME)
+                        self._extend(RESERVE_NAME, size_bytes, self._target_bytes(RESERVE_NAME))
 
     def _kept_for_log(self) -> dict[str, int]:
         smaller, larger = sorted(_SEGMENT_NAMES, key=self._sizes.__getitem__)
