@@ -188,8 +188,10 @@ class SnapshotKeeper:
         """The applied log, with a minimum for each change, since one short entry can delete or expire thousands."""
         return self._applied_bytes + self._count_changes() * CHANGE_BYTES
 
-    def measure_state_with(self, measure: Callable[[], StateTotals]) -> None:
-        """Size the reserve by the application's totals too. Call this before applying the log."""
+    def measure_state_with(self, measure: Callable[[], StateTotals], count_changes: Callable[[], int]) -> None:
+        """Use the application's totals and its counter of changes too. Call this before applying the log."""
+        self._count_changes = count_changes
+        self._covered_changes = count_changes()
         self._sizer.measure = measure
         self._sizer.covered = measure()
         self._size_reserve()
@@ -231,18 +233,12 @@ class SnapshotKeeper:
             return False
         latest = self._raft.snapshot
         entries = self._replica.applied_index - (0 if latest is None else latest.last_included_index)
-        changes = self._count_changes() - self._covered_changes
-        counted_bytes = entries * ENTRY_BYTES + changes * CHANGE_BYTES
+        counted_bytes = entries * ENTRY_BYTES + self.count_uncovered_changes() * CHANGE_BYTES
         return counted_bytes >= due_bytes and counted_bytes >= COUNTED_BYTES_MIN
 
     def count_uncovered_changes(self) -> int:
         """Count the changes that a start would have to replay."""
         return self._count_changes() - self._covered_changes
-
-    def count_changes_with(self, count_changes: Callable[[], int]) -> None:
-        """Limit the changes between snapshots by the application's counter. Call this before applying the log."""
-        self._count_changes = count_changes
-        self._covered_changes = count_changes()
 
     @property
     def is_outpaced(self) -> bool:

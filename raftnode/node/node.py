@@ -263,13 +263,12 @@ class Node:
             return self._transport.send_in_background(to, *codec.encode_in_parts(message, clock_us, flags))
         return self._transport.send(to, codec.encode(message, clock_us, flags))
 
-    def count_changes_with(self, count_changes: Callable[[], int]) -> None:
-        """Make snapshots after many changes too, since a short entry can contain thousands."""
-        self._snapshots.count_changes_with(count_changes)
+    def measure_state_with(self, measure: Callable[[], StateTotals], count_changes: Callable[[], int]) -> None:
+        """Size the reserve and schedule snapshots by the application's figures too.
 
-    def measure_state_with(self, measure: Callable[[], StateTotals]) -> None:
-        """Hold disk space for a state that grows faster than the log, as it does with copies and compressed entries."""
-        self._snapshots.measure_state_with(measure)
+        The log understates them: entries may copy data or be compressed, and a short one can have thousands of changes.
+        """
+        self._snapshots.measure_state_with(measure, count_changes)
 
     def would_snapshot_free_space(self) -> bool:
         """Return whether a snapshot would free enough disk space to be worth writing."""

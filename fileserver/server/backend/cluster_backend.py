@@ -114,9 +114,8 @@ class ClusterBackend:
         self._queries: Final = PendingQueries(node, store, self._clock, self.answer_times)
         self._next_check_bytes = 0
         self._clock_waiters: Final = ClockWaiters()
-        node.count_changes_with(store.count_changes)
         unsealed_bytes_max = sealing_begins_bytes(node, blobs.options.memory_bytes)
-        node.measure_state_with(partial(read_totals, store, blobs.writer, unsealed_bytes_max))
+        node.measure_state_with(partial(read_totals, store, blobs.writer, unsealed_bytes_max), store.count_changes)
 
     # For the owner
 

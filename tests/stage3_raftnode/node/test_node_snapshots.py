@@ -12,6 +12,7 @@ from trio.testing import MockClock
 
 from fileserver.lab.simulation.cluster.simulated_disk import Call
 from raftnode.disk_tasks import snapshot_keeper
+from raftnode.disk_tasks.reserve_sizer import StateTotals
 from raftnode.disk_tasks.snapshot_keeper import LOG_GROWTH_MAX, NO_ROOM_PAUSE_US
 from raftnode.sessions.replica import Replica
 from statemachine.interface.options import Options
@@ -544,7 +545,7 @@ async def test_the_cost_of_snapshots_per_write_does_not_grow_with_the_state(auto
 async def test_many_small_entries_or_changes_lead_to_a_snapshot(autojump_clock, entries, changes_per_entry) -> None:
     async with open_cluster(1, snapshot_log_bytes=1 << 20) as cluster:
         server = await cluster.wait_leader()
-        server.node.count_changes_with(lambda: changes_per_entry * server.node.replica.applied_index)
+        server.node.measure_state_with(StateTotals, lambda: changes_per_entry * server.node.replica.applied_index)
         await append_one_by_one(server, entries, b"x")
         await cluster.settle()
         assert [event for event, _ in server.said].count("snapshot made") == 1
