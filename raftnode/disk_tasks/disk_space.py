@@ -183,11 +183,6 @@ class DiskSpace:
         return _Flags.REFUSES_CHANGES in self._refusal()
 
     @property
-    def takes_deletes(self) -> bool:
-        """Whether changes that free space are exempt from `refuses_changes`."""
-        return _Flags.TAKES_DELETES in self._refusal()
-
-    @property
     def pauses_changes(self) -> bool:
         """Whether new changes have to wait until a snapshot has freed the log's space."""
         since_us = self._paused_since_us if self.refuses_changes else None
@@ -196,7 +191,7 @@ class DiskSpace:
     @property
     def refuses_deletes(self) -> bool:
         """Whether even the reserve is used up, and no snapshot has helped."""
-        return self.refuses_changes and not self.takes_deletes and not self.pauses_changes
+        return self.refuses_changes and _Flags.TAKES_DELETES not in self._refusal() and not self.pauses_changes
 
     def _refusal(self) -> _Flags:
         """Return what the leader says about changes and deletes; during an election, what the last leader said."""

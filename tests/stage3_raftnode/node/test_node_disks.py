@@ -279,9 +279,10 @@ async def test_the_refusal_outlasts_an_election(autojump_clock: MockClock) -> No
         await old.cut_power()
         for _ in range(3000):
             await trio.sleep(0.001)
-            assert all(
-                server.node.refuses_changes and server.node.disk_space.takes_deletes for server in cluster.running
-            )
+            for disk_space in (server.node.disk_space for server in cluster.running):
+                assert disk_space.refuses_changes
+                assert not disk_space.refuses_deletes
+                assert not disk_space.pauses_changes
         assert any(server.is_leader for server in cluster.running)
         for server in full:
             server.disk.space_bytes = None
