@@ -133,7 +133,6 @@ class SnapshotKeeper:
     _resize_at_bytes: int = attrs.field(default=0, init=False)
     """At which `_counted_bytes` to size the reserve again."""
     _due_growth_bytes: int = attrs.field(init=False)
-    _snapshot_bytes: int = attrs.field(default=0, init=False)
     _unfreed_log_bytes: int = attrs.field(default=0, init=False)
     """How much log the last early snapshot has left, because there was no room for a new segment."""
     _due_log_bytes: int = attrs.field(init=False)
@@ -163,13 +162,11 @@ class SnapshotKeeper:
         self._wanted = self._runtime.signal()
         self._received = self._runtime.signal()
         self._sizer = ReserveSizer(self._storage)
-        latest = self._storage.snapshots.latest
-        self._set_due(0 if latest is None else latest.size_bytes)
+        self._set_due(self._storage.reserve.saved_snapshot_bytes)
         self._size_reserve()
 
     def _set_due(self, snapshot_bytes: int) -> None:
         """Determine how much log leads to the next snapshot."""
-        self._snapshot_bytes = snapshot_bytes
         wanted_bytes = min(LOG_GROWTH * snapshot_bytes, LOG_GROWTH_MAX * self._log_bytes_max)
         if self._log_bytes_max >= TINY_LOG_BYTES:
             wanted_bytes = max(wanted_bytes, snapshot_bytes // AMPLIFICATION_MAX)
@@ -361,7 +358,7 @@ class SnapshotKeeper:
         """Replace the log and the previous snapshots, whose space refills the reserve. Raises DiskFull, DiskFailed."""
         storage = self._storage
         await self._drop_covered()
-        await self._runtime.run_blocking(storage.reserve.favour_snapshot, self._snapshot_bytes)
+        await self._runtime.run_blocking(storage.reserve.favour_snapshot)
         is_worth_retiring = storage.last_segment_bytes >= self._early_log_bytes // 2
         has_retired = is_worth_retiring and await self._retire_log()
         last_index = self._raft.log.last_index
@@ -465,10 +462,8 @@ class SnapshotKeeper:
 
     def _followers_to_keep_for(self) -> list[ServerId]:
         """Return the followers that get what they need, however old it is."""
-        snapshot = self._raft.snapshot
         usual_bytes = 2 * self._due_log_bytes  # It reaches back to the previous snapshot.
-        snapshot_bytes = 0 if snapshot is None else snapshot.size
-        bytes_max = usual_bytes + FOLLOWERS_LOG * snapshot_bytes
+        bytes_max = usual_bytes + FOLLOWERS_LOG * self._storage.reserve.saved_snapshot_bytes
         if self._storage.shortage() or self._storage.inner_log_bytes > bytes_max:
             return []
         return self._raft.answering

@@ -380,14 +380,14 @@ class Reserve:
             has_freed_inode = self.inodes.release()
             return self.release_for_snapshot(size_bytes) or has_freed_inode
 
-    def favour_snapshot(self, size_bytes: int) -> None:
-        """Move space from the segments to a snapshot of this size, before the log uses it up."""
+    def favour_snapshot(self) -> None:
+        """Move space from the segments until a snapshot like the newest fits, before the log uses it up."""
         with self._lock:
             for name, kept_bytes in self._kept_for_log().items():
-                missing_bytes = size_bytes - self._sizes[RESERVE_NAME]
+                missing_bytes = self.saved_snapshot_bytes - self._sizes[RESERVE_NAME]
                 if missing_bytes > 0 and self._release(name, missing_bytes, kept_bytes=kept_bytes):
                     with contextlib.suppress(OSError):  # Writing the snapshot reports a failing disk.
-                        self._extend(RESERVE_NAME, size_bytes, self._target_bytes(RESERVE_NAME))
+                        self._extend(RESERVE_NAME, self.saved_snapshot_bytes, self._target_bytes(RESERVE_NAME))
 
     def _kept_for_log(self) -> dict[str, int]:
         smaller, larger = sorted(_SEGMENT_NAMES, key=self._sizes.__getitem__)
