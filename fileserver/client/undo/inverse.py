@@ -8,7 +8,7 @@ from collections.abc import Collection, Sequence
 from fileserver.client.history.past import AnySession
 from fileserver.client.undo.planning import Mistake, preview
 from fileserver.model.files import Name
-from fileserver.model.keeping.undo import Verdict
+from fileserver.model.keeping.undo import UndoVerdict
 from fileserver.model.queries import PreviewUndo
 from fileserver.protocol.fields import NOBODY
 
@@ -30,7 +30,7 @@ async def inverses_of(session: AnySession, name: Name, transactions: Sequence[in
             inverses = [Mistake(name, each, each) for each in reversed(transactions)]
     else:
         inverses = [Mistake(name, first, last)]
-    is_unknown = bool(scope.unknown_prefixes) or any(each.verdict is Verdict.UNKNOWN for each in reversals)
+    is_unknown = bool(scope.unknown_prefixes) or any(each.verdict is UndoVerdict.UNKNOWN for each in reversals)
     return [] if is_unknown else inverses
 
 

@@ -24,7 +24,7 @@ from fileserver.client.session import Download, expect, files_in, status_in
 from fileserver.model.answers import UndoPage
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Unknown
-from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, Verdict
+from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, UndoVerdict
 from fileserver.model.locks.file_locks import database_of
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import GetStatus, ListFiles, PreviewUndo, ReadRange
@@ -79,15 +79,15 @@ class UndoPlan:
         for source in reversal.sources:
             self._moved_to[source].append(reversal)
         match reversal.verdict:
-            case Verdict.READY:
+            case UndoVerdict.READY:
                 self.ready[name] = reversal
                 self._companions[database_of(name)].append(name)
-            case Verdict.CHANGED:
+            case UndoVerdict.CHANGED:
                 author = f" by {_text(reversal.changed_by)}" if reversal.changed_by else ""
                 self.in_the_way[name] = f"it was changed again{author}"
-            case Verdict.EXPIRED:
+            case UndoVerdict.EXPIRED:
                 self.expired.append(name)
-            case Verdict.LOCKED:
+            case UndoVerdict.LOCKED:
                 self.blocked.append(name)
 
     def sources(self) -> list[Name]:
@@ -164,16 +164,16 @@ async def plan_undo(
 
     plan = UndoPlan(authors_in_period=scope.authors)
     plan.unknown = Unknown(
-        tuple(each.name for each in reversals if each.verdict is Verdict.UNKNOWN),
+        tuple(each.name for each in reversals if each.verdict is UndoVerdict.UNKNOWN),
         tuple(each for each in scope.unknown_prefixes if not is_excluded(each[: each.rfind(b"/") + 1])),
     )
     if plan.unknown and not skips_unknown:
         raise _unknown_past(query.name, plan.unknown, scope)
     returning = set()
     for each in reversals:
-        is_same = each.verdict is Verdict.SAME or (each.may_be_same and await _has_same_bytes(session, each))
-        plan.add(each._replace(verdict=Verdict.SAME) if is_same else each)
-        if is_same or each.verdict is Verdict.READY:
+        is_same = each.verdict is UndoVerdict.SAME or (each.may_be_same and await _has_same_bytes(session, each))
+        plan.add(each._replace(verdict=UndoVerdict.SAME) if is_same else each)
+        if is_same or each.verdict is UndoVerdict.READY:
             returning.add(each.name)
     plan.spare_dependents([*plan.in_the_way, *(each for each in plan.sources() if each not in returning)])
     await _avoid_clashes(session, plan)

@@ -12,7 +12,7 @@ UNKNOWN_SOURCE: Final = b""
 NAMED_AUTHORS_MAX: Final = 10
 
 
-class Verdict(IntEnum):
+class UndoVerdict(IntEnum):
     """Whether a file can return to its earlier state. The line protocol contains the numbers."""
 
     READY = 0
@@ -32,7 +32,7 @@ class Reversal(NamedTuple):
     """How to take back the changes of one file."""
 
     name: Name
-    verdict: Verdict = Verdict.READY
+    verdict: UndoVerdict = UndoVerdict.READY
     since: int = 0
     """The first version of the transaction with the first change to take back."""
     changes: int = 0
@@ -49,7 +49,7 @@ class Reversal(NamedTuple):
     may_be_same: bool = False
     """Whether the two versions differ at most in content that the server would have to read from disk."""
     changed_by: bytes = b""
-    """For `Verdict.CHANGED`: the author of the later change, if known."""
+    """For `UndoVerdict.CHANGED`: the author of the later change, if known."""
     drops_ttl: bool = False
     """Whether the file has expired, but only got its deadline in the period."""
     may_lose_expiry: bool = False

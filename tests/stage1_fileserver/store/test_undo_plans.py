@@ -5,7 +5,7 @@ import pytest
 from fileserver.model.access.users import Author
 from fileserver.model.commands import DeleteVersion, MarkDeleted, Patch, Purge, SetAttributes, Write
 from fileserver.model.files import VERSION_MAX
-from fileserver.model.keeping.undo import NAMED_AUTHORS_MAX, UNKNOWN_SOURCE, Verdict
+from fileserver.model.keeping.undo import NAMED_AUTHORS_MAX, UNKNOWN_SOURCE, UndoVerdict
 from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.queries import PreviewUndo
 from fileserver.model.versions import KEPT_DEADLINES_SINCE, SUPPORTED_VERSION
@@ -34,7 +34,7 @@ from tests.support.store.commands import (
 from tests.support.store.retention import TODAY_US, keep, large
 
 HOUR_US = 3600 * SECOND_US
-READY, SAME, CHANGED, UNKNOWN, EXPIRED, LOCKED = Verdict
+READY, SAME, CHANGED, UNKNOWN, EXPIRED, LOCKED = UndoVerdict
 
 
 def ruled_store(cluster_version=SUPPORTED_VERSION, **limits):

@@ -11,7 +11,7 @@ from fileserver.model.events import Event, EventKind
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import UNRECORDED, Instant
 from fileserver.model.locks.lock_marks import is_lock
-from fileserver.store.queries.undo.period import Period, Step
+from fileserver.store.queries.undo.period import FileStep, Period
 from fileserver.store.state import State
 from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import History
@@ -56,7 +56,7 @@ class HistorySteps:
     _renames: dict[int, int] = attrs.Factory(dict)
     """For the transaction that begins with `_renames_in`: the change that took each lineage from its file."""
 
-    def __iter__(self) -> Iterator[tuple[Name, Step] | None]:
+    def __iter__(self) -> Iterator[tuple[Name, FileStep] | None]:
         history = self._state.history
         period = self._period
         versions = range(period.first_version, period.now + 1)
@@ -88,7 +88,7 @@ class HistorySteps:
         is_known = history.first_version <= max(self._period.first_version, 1)
         return is_known or self._is_before_period(history.first_version)
 
-    def _step(self, event: Event) -> Step:
+    def _step(self, event: Event) -> FileStep:
         history = self._state.history
         written = self._written.get(event.name) or self._current(event.name)
         if written.version != event.version:
@@ -102,9 +102,11 @@ class HistorySteps:
             before = LOST_VERSION
         began = instant_of(history, event, written.modified_us)
         if event.kind in (EventKind.DELETE, EventKind.EXPIRE) or written.is_lock:
-            return Step(began, event.client, before, 0, is_expiry=event.kind is EventKind.EXPIRE, change=event.version)
+            return FileStep(
+                began, event.client, before, 0, is_expiry=event.kind is EventKind.EXPIRE, change=event.version
+            )
         source = self._source_of(event, began.version)
-        return Step(began, event.client, before, event.version, source=source, change=event.version)
+        return FileStep(began, event.client, before, event.version, source=source, change=event.version)
 
     def _current(self, name: Name) -> _Written:
         file = self._state.table.get(name)

@@ -11,7 +11,7 @@ from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Instant
 from fileserver.model.keeping.tombstones import EXPIRED_MARK
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE
-from fileserver.store.queries.undo.period import Period, Step
+from fileserver.store.queries.undo.period import FileStep, Period
 from fileserver.store.state import State
 from fileserver.store.tables.kept.leaf import Leaf
 from fileserver.store.tables.kept.row import KEPT, RENAMED_AWAY, RENAMED_OVER, TOMBSTONE, Row
@@ -49,7 +49,7 @@ class RowSteps:
     is_unbroken: bool = True
     """After the iteration: whether the rows lead back to before the period without any gap."""
 
-    def __iter__(self) -> Iterator[Step]:
+    def __iter__(self) -> Iterator[FileStep]:
         later = None
         for row in self._index.rows_of(self._name, reverse=True):
             if later is not None and row.until == later.since:
@@ -60,7 +60,7 @@ class RowSteps:
                     yield self._step(None, later)
                 if row.until:  # A lock has replaced the row, or the next row has been removed.
                     self.is_unbroken = False
-                    yield Step(Instant(row.until, row.until_us), b"", _version_in(row), 0)
+                    yield FileStep(Instant(row.until, row.until_us), b"", _version_in(row), 0)
             if row.version != row.id:  # The row may have become current again, after others were removed.
                 self.is_unbroken = False
             if self._period.begins_after(row.began):
@@ -70,13 +70,13 @@ class RowSteps:
         if later is not None:
             yield self._step(None, later)
 
-    def _step(self, replaced: Row | None, row: Row) -> Step:
+    def _step(self, replaced: Row | None, row: Row) -> FileStep:
         before = _version_in(replaced)
         if not row.flags & TOMBSTONE:
-            return Step(row.began, row.client, before, row.version, source=self._source_of(replaced, row))
+            return FileStep(row.began, row.client, before, row.version, source=self._source_of(replaced, row))
         # The tombstone of a rename gets the mark too, once the file has expired under its new name.
         is_rename = replaced is not None and replaced.rename in (RENAMED_AWAY, RENAMED_OVER)
-        return Step(row.began, row.client, before, 0, is_expiry=EXPIRED_MARK in row.attributes and not is_rename)
+        return FileStep(row.began, row.client, before, 0, is_expiry=EXPIRED_MARK in row.attributes and not is_rename)
 
     def _source_of(self, replaced: Row | None, row: Row) -> Name | None:
         """Return the name from which a row's file has moved, if it has."""

@@ -11,7 +11,7 @@ from fileserver.model.keeping.kept import Gap, Instant
 from fileserver.model.queries import PreviewUndo
 
 
-class Step(NamedTuple):
+class FileStep(NamedTuple):
     """One change of one file. Locks aren't data, so a lock counts as no file."""
 
     began: Instant
@@ -62,7 +62,7 @@ class Period:
         """Return whether a transaction lies within the period, and has the right author."""
         return self.query.by in (None, author) and self.contains(began)
 
-    def selects(self, step: Step) -> bool:
+    def selects(self, step: FileStep) -> bool:
         """Return whether a change is to be taken back."""
         if step.is_expiry and (self.query.by is not None or self.query.only_deletes):
             return False

@@ -19,12 +19,12 @@ from typing import Final
 from fileserver.model.access.users import is_within
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Gap
-from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, Verdict
+from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, UndoVerdict
 from fileserver.model.queries import PreviewUndo
 from fileserver.store.queries.past import Past
 from fileserver.store.queries.undo import from_rows
 from fileserver.store.queries.undo.from_history import HistorySteps
-from fileserver.store.queries.undo.period import Period, Step
+from fileserver.store.queries.undo.period import FileStep, Period
 from fileserver.store.queries.undo.timeline import Timeline, with_author
 from fileserver.store.queries.undo.verdicts import judge
 from fileserver.store.state import State
@@ -74,7 +74,7 @@ class Planner:
         if recent is None:  # Versions may have been removed during the search.
             named_gaps, nameless_gaps = self._gaps()
             for name in dict.fromkeys(name for name, _ in named_gaps if name not in names):
-                yield Reversal(name, Verdict.UNKNOWN)
+                yield Reversal(name, UndoVerdict.UNKNOWN)
         unknown_prefixes = dict.fromkeys(prefix for prefix, _ in nameless_gaps) if recent is None else ()
         known_since = self._known_since([gap for _, gap in (*named_gaps, *nameless_gaps)])
         self.scope = UndoScope(self._period.first_version, known_since, tuple(unknown_prefixes), self._authors)
@@ -133,7 +133,7 @@ class Planner:
         gaps = self._state.kept.rules.gaps_of(name, is_prefix=False)
         if gaps is None or (not steps.is_unbroken and any(map(self._period.is_obscured_by, gaps))):
             if recent is None:
-                return Reversal(name, Verdict.UNKNOWN)
+                return Reversal(name, UndoVerdict.UNKNOWN)
             timeline = recent.get(name) or Timeline()
         if timeline.first is None:
             return None
@@ -143,7 +143,7 @@ class Planner:
             return reversal._replace(sources=tuple(sources))
         return reversal
 
-    def _add(self, step: Step, timeline: Timeline) -> None:
+    def _add(self, step: FileStep, timeline: Timeline) -> None:
         timeline.add_earlier(step, self._period)
         is_change = (step.before or step.after) and not step.is_expiry
         if is_change and step.author not in self._authors and self._period.contains(step.began):

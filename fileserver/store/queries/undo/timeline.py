@@ -8,7 +8,7 @@ import attrs
 
 from fileserver.model.files import Name
 from fileserver.model.keeping.undo import NAMED_AUTHORS_MAX, UNKNOWN_SOURCE
-from fileserver.store.queries.undo.period import Period, Step
+from fileserver.store.queries.undo.period import FileStep, Period
 
 SOURCES_MAX: Final = 8
 
@@ -17,22 +17,22 @@ SOURCES_MAX: Final = 8
 class Timeline:
     """What has happened to a file since a period began. Its steps are added newest first."""
 
-    newest: Step | None = None
-    first: Step | None = None
+    newest: FileStep | None = None
+    first: FileStep | None = None
     """The oldest change to take back."""
-    conflict: Step | None = None
+    conflict: FileStep | None = None
     """The first change after `first` that has to stay. Expiries don't count."""
-    removal: Step | None = None
+    removal: FileStep | None = None
     """The first deletion or expiry from `first` on."""
-    last_rename: Step | None = None
+    last_rename: FileStep | None = None
     """The newest change to take back that has moved a file here."""
     changes: int = 0
     authors: tuple[bytes, ...] = ()
     sources: tuple[Name, ...] = ()
-    _oldest_to_stay: Step | None = None
-    _oldest_removal: Step | None = None
+    _oldest_to_stay: FileStep | None = None
+    _oldest_removal: FileStep | None = None
 
-    def add_earlier(self, step: Step, period: Period) -> None:
+    def add_earlier(self, step: FileStep, period: Period) -> None:
         """Add the change before the previous one."""
         if not step.before and not step.after:  # The work of a lock, or S3's delete marker for a missing file.
             return
@@ -45,7 +45,7 @@ class Timeline:
         elif not step.is_expiry:
             self._oldest_to_stay = step
 
-    def _take_back(self, step: Step) -> None:
+    def _take_back(self, step: FileStep) -> None:
         self.first = step
         self.conflict = self._oldest_to_stay
         self.removal = self._oldest_removal

@@ -10,11 +10,11 @@ from fileserver.model.files import Attributes, File, Name
 from fileserver.model.keeping.kept import FOREVER, UNRECORDED
 from fileserver.model.keeping.tombstones import EXPIRED_MARK
 from fileserver.model.keeping.ttls import Chosen, was_permanent
-from fileserver.model.keeping.undo import Reversal, Verdict
+from fileserver.model.keeping.undo import Reversal, UndoVerdict
 from fileserver.model.locks.lock_marks import is_lock
 from fileserver.store.content.medium import is_equal
 from fileserver.store.queries.undo.from_history import instant_of
-from fileserver.store.queries.undo.period import Period, Step
+from fileserver.store.queries.undo.period import FileStep, Period
 from fileserver.store.queries.undo.timeline import Timeline
 from fileserver.store.state import State
 from fileserver.store.tables.history import search
@@ -40,24 +40,24 @@ def judge(state: State, name: Name, timeline: Timeline, period: Period) -> Rever
     )
     earlier = _find_earlier(state, name, first)
     if first.before and earlier is None:
-        return reversal._replace(verdict=Verdict.UNKNOWN)
+        return reversal._replace(verdict=UndoVerdict.UNKNOWN)
     if earlier is not None and earlier.row is not None and is_lock(earlier.file, earlier.row.ttl_seconds):
         earlier = None  # Old releases have kept locks.
     current = state.table.get(name)
     if current is not None and is_lock(current):
-        return reversal._replace(verdict=Verdict.SAME if earlier is None else Verdict.LOCKED)
+        return reversal._replace(verdict=UndoVerdict.SAME if earlier is None else UndoVerdict.LOCKED)
     if current is not None:
         is_only_copy = _is_only_copy(state, current, timeline, period)
         reversal = reversal._replace(current=current.version, is_only_copy=is_only_copy)
     if _has_conflict(timeline, current):
         changed_by = timeline.conflict.author if timeline.conflict else b""
-        reversal = reversal._replace(verdict=Verdict.CHANGED, changed_by=changed_by)
+        reversal = reversal._replace(verdict=UndoVerdict.CHANGED, changed_by=changed_by)
     if earlier is None:
-        return reversal._replace(verdict=Verdict.SAME) if current is None else reversal
+        return reversal._replace(verdict=UndoVerdict.SAME) if current is None else reversal
     return _bringing_back(state, reversal, earlier, current, timeline, period)
 
 
-def _find_earlier(state: State, name: Name, first: Step) -> _Earlier | None:
+def _find_earlier(state: State, name: Name, first: FileStep) -> _Earlier | None:
     version = first.before
     if version in (0, LOST_VERSION):
         return None
@@ -92,10 +92,10 @@ def _bringing_back(
     had_deadline = _had_deadline(earlier, timeline, period)
     if current is not None:
         reversal = _compared(state, reversal, earlier, current)
-        if reversal.verdict is Verdict.SAME:
+        if reversal.verdict is UndoVerdict.SAME:
             return reversal
     if _stays_expired(state, name, earlier, timeline, had_deadline):
-        return reversal._replace(verdict=Verdict.EXPIRED)
+        return reversal._replace(verdict=UndoVerdict.EXPIRED)
     if current is not None:
         if current.deadline_us:
             return reversal._replace(may_gain_expiry=not had_deadline)
@@ -111,7 +111,7 @@ def _compared(state: State, reversal: Reversal, earlier: _Earlier, current: File
     old = earlier.file
     attributes = _restorable(old.attributes)
     has_same_attributes = attributes == _restorable(current.attributes)
-    if not has_same_attributes and earlier.row is None and reversal.verdict is Verdict.CHANGED:
+    if not has_same_attributes and earlier.row is None and reversal.verdict is UndoVerdict.CHANGED:
         # An earlier undo through the gateway has preserved the owner and the mode.
         preserved = after_overwrite(reversal.name, current.attributes, old.attributes)
         has_same_attributes = _restorable(preserved) == _restorable(current.attributes)
@@ -119,7 +119,7 @@ def _compared(state: State, reversal: Reversal, earlier: _Earlier, current: File
         return reversal
     content = old.content if earlier.row is None else state.kept.file_of(earlier.row).content
     if is_equal(content, current.content):
-        return reversal._replace(verdict=Verdict.SAME)
+        return reversal._replace(verdict=UndoVerdict.SAME)
     is_in_memory = type(content) is bytes and type(current.content) is bytes
     return reversal._replace(may_be_same=not is_in_memory)
 
