@@ -95,8 +95,9 @@ def test_growth_behind_the_gateway_is_found() -> None:
     [
         "N=2600; N* lifecycle b{n}/ <rules>; s3 GET /",
         "N=10000; keep 1 0 0; write d/0 <1>; N* write d/{n} <1>; http POST /revert?prefix=d/&at=1",
+        "N=10000; keep 1 0 0; write d/0 <1>; N* write d/{n} <1>; http POST /undo?prefix=d/&since=2",
     ],
-    ids=["lifecycle rules", "folder revert"],
+    ids=["lifecycle rules", "folder revert", "undo"],
 )
 def test_what_the_search_once_found_does_not_stall_the_gateway(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     monkeypatch.setattr(meter, "EXPERIMENT_SECONDS", 60)  # Only lines count here, however slow the machine is.
