@@ -54,7 +54,7 @@ from fileserver.store.formats.snapshot_chunks import IN_PIECES, IN_PLAIN, SHARED
 from fileserver.store.state import State
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.lineages import Lineage, LineageTable
-from fileserver.store.tables.history.replaced import Replaced, unpack_attributes
+from fileserver.store.tables.history.replaced import LOST_VERSION, Replaced, unpack_attributes
 from fileserver.store.tables.history.slots import OneChange, Slot, WriteRun
 
 _BOUNDS_PER_CHUNK: Final = 4096
@@ -94,7 +94,7 @@ class _Group(NamedTuple):
 
 
 def history_chunks(
-    history: History, current_versions: Container[int], writer: PieceWriter, *, has_pages: bool
+    history: History, current_versions: Container[int], writer: PieceWriter, *, has_pages: bool, has_lost_versions: bool
 ) -> Iterator[bytes]:
     """Encode a history. The changes with ``current_versions`` share their contents with files."""
     lineages = history.lineages
@@ -117,7 +117,7 @@ def history_chunks(
         yield cbor2.dumps((chunks.IN_LINEAGES, *chain.from_iterable(some)))
     yield from _lineage_chunks(lineages, writer, has_pages=has_pages)
     yield from _slot_chunks(history, current_versions)
-    yield from _replaced_chunks(history, writer)
+    yield from _replaced_chunks(history, writer, has_lost_versions=has_lost_versions)
 
 
 def _lineage_chunks(lineages: LineageTable, writer: PieceWriter, *, has_pages: bool) -> Iterator[bytes]:
@@ -211,11 +211,11 @@ def _encode_slot(
     return fields, size_bytes, ropes
 
 
-def _replaced_chunks(history: History, writer: PieceWriter) -> Iterator[bytes]:
+def _replaced_chunks(history: History, writer: PieceWriter, *, has_lost_versions: bool) -> Iterator[bytes]:
     groups: list[Sequence[Any]] = []
     ropes: list[Rope] = []
     chunk_bytes = 0
-    for (first, versions, fields, dates, attributes), size_bytes in _replaced_groups(history):
+    for (first, versions, fields, dates, attributes), size_bytes in _replaced_groups(history, has_lost_versions):
         if chunk_bytes and chunk_bytes + size_bytes > PIECE_BYTES:
             # The chunk may be empty, so that a long search doesn't block the server.
             yield from _after_ropes(ropes, cbor2.dumps((chunks.REPLACED, *groups)))
@@ -233,7 +233,7 @@ def _replaced_chunks(history: History, writer: PieceWriter) -> Iterator[bytes]:
         yield from _after_ropes(ropes, cbor2.dumps((chunks.REPLACED, *groups)))
 
 
-def _replaced_groups(history: History) -> Iterator[tuple[_Group, int]]:
+def _replaced_groups(history: History, has_lost_versions: bool) -> Iterator[tuple[_Group, int]]:
     """Yield what each slot has replaced, with its size. This works by column, because every write passes through."""
     start = history.first_with_content
     in_runs: list[Content | None] = []  # By change, since asking the history for each takes most of a snapshot's time.
@@ -245,6 +245,8 @@ def _replaced_groups(history: History) -> Iterator[tuple[_Group, int]]:
         else:
             in_runs += [None] * len(changes)
         versions, contents, dates, attributes = history.replaced.columns(changes)
+        if not has_lost_versions and LOST_VERSION in versions:
+            versions = [0 if each == LOST_VERSION else each for each in versions]
         fields: list[Any] = [_NO_CONTENT if each is None else each for each in contents]
         for at, version in enumerate(versions):
             may_be_shared = start <= version < changes.stop and contents[at]

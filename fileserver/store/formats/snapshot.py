@@ -38,7 +38,12 @@ from fileserver.model.formats.released.rule_lines import parse_rule_lines
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
 from fileserver.model.schema import UnknownField
-from fileserver.model.versions import PACKED_FILES_SINCE, ROPE_PARTS_SINCE, SNAPSHOT_COLUMNS_SINCE
+from fileserver.model.versions import (
+    LOST_VERSIONS_SAVED_SINCE,
+    PACKED_FILES_SINCE,
+    ROPE_PARTS_SINCE,
+    SNAPSHOT_COLUMNS_SINCE,
+)
 from fileserver.store.formats import record_chunks
 from fileserver.store.formats import snapshot_chunks as chunks
 from fileserver.store.formats.attribute_columns import ColumnReader, column_chunks
@@ -123,6 +128,7 @@ class StoreSnapshot:
         self._layouts = [*state.table.layouts.values()] if self._purged_blobs else []
         self._next_blob = state.sealer.next_number
         self._has_columns = state.cluster_version >= SNAPSHOT_COLUMNS_SINCE
+        self._has_lost_versions = state.cluster_version >= LOST_VERSIONS_SAVED_SINCE
         self._writer = PieceWriter(with_rope_parts=state.cluster_version >= ROPE_PARTS_SINCE)
         self._chunks = self._all_chunks()
 
@@ -182,7 +188,13 @@ class StoreSnapshot:
         if self._pages is not None:
             yield from self._pages.finish()
         yield from self._kept.chunks(self._writer)
-        yield from history_chunks(self._history, current_versions, self._writer, has_pages=self._pages is not None)
+        yield from history_chunks(
+            self._history,
+            current_versions,
+            self._writer,
+            has_pages=self._pages is not None,
+            has_lost_versions=self._has_lost_versions,
+        )
         yield from self._purge_chunks(to_rewrite)
         yield cbor2.dumps((chunks.END,))
 

@@ -8,7 +8,7 @@ from fileserver.model.files import VERSION_MAX
 from fileserver.model.keeping.undo import NAMED_AUTHORS_MAX, UNKNOWN_SOURCE, UndoVerdict
 from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.queries import PreviewUndo
-from fileserver.model.versions import KEPT_DEADLINES_SINCE, SUPPORTED_VERSION
+from fileserver.model.versions import KEPT_DEADLINES_SINCE, LOST_VERSIONS_SAVED_SINCE, SUPPORTED_VERSION
 from fileserver.store.queries.undo import planner
 from fileserver.store.queries.undo.planner import Planner
 from fileserver.store.queries.undo.timeline import SOURCES_MAX
@@ -418,3 +418,11 @@ def test_the_search_skips_the_files_that_have_not_changed():
         return len([*planner_for(store, others + 1).plan()])
 
     assert steps_among(20_000) - steps_among(2000) < 30
+
+
+def test_snapshots_of_a_released_cluster_version_do_not_record_lost_versions():
+    version = LOST_VERSIONS_SAVED_SINCE - 1
+    store = new_store(History(limit_bytes=1000), version)
+    run(store, write(b"s/a", b"x" * 2000), write(b"s/a", b"small"))
+    assert verdicts(store, 2) == {b"s/a": UNKNOWN}
+    assert restored(store.snapshot(), version).history.replaced[2].version == 0
