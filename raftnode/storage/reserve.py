@@ -107,10 +107,14 @@ def _small_bytes() -> int:
 def _grow(filesystem: FileSystem, handle: int, target_bytes: int) -> None:
     """Extend a file in ever smaller steps, since the free space that is reported ignores quotas. Raises OSError."""
     step_bytes = target_bytes
-    while (size_bytes := filesystem.size(handle)) < target_bytes:
+    size_bytes = filesystem.size(handle)
+    while size_bytes < target_bytes:
+        end = min(size_bytes + step_bytes, target_bytes)
         try:
-            filesystem.take_space(handle, size_bytes, min(size_bytes + step_bytes, target_bytes))
+            filesystem.take_space(handle, size_bytes, end)
+            size_bytes = end
         except OSError as error:
+            size_bytes = filesystem.size(handle)  # Part of the step may have succeeded.
             step_bytes = min(step_bytes, target_bytes - size_bytes) // 2
             if error.errno not in FULL_ERRORS or step_bytes < _BLOCK_BYTES // 2:
                 raise
