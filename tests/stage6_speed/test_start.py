@@ -53,7 +53,8 @@ def check(code: str, arguments: list[str], environment: dict[str, str], modules_
     done = subprocess.run(command, env=os.environ | environment, capture_output=True, check=True, timeout=120)
     counts, modules = json.loads(done.stderr)
     assert SLOW.intersection(modules) == set()
-    ours = sorted(each for each in modules if each.partition(".")[0] in OURS)
+    packages = {each.rpartition(".")[0] for each in modules}  # Grouping modules into folders loads no more code.
+    ours = sorted(each for each in {*modules} - packages if each.partition(".")[0] in OURS)
     assert len(ours) <= modules_max, " ".join(ours)
     assert 0 < counts["classes"] <= 25, "attrs has generated the methods of too many classes"
     assert 0 < counts["patterns"] <= 30, "too many regular expressions were compiled"
@@ -62,12 +63,12 @@ def check(code: str, arguments: list[str], environment: dict[str, str], modules_
 @pytest.mark.parametrize(
     ("line", "modules_max"),
     [
-        ("read kept", 112),
-        ("write new content", 112),
-        ("cas first 0 content", 112),
-        ("delete doomed", 112),
-        ("stat kept", 115),
-        ("list", 115),
+        ("read kept", 91),
+        ("write new content", 91),
+        ("cas first 0 content", 91),
+        ("delete doomed", 91),
+        ("stat kept", 94),
+        ("list", 94),
     ],
 )
 def test_an_everyday_command_loads_little(server, line, modules_max, tmp_path, monkeypatch):
@@ -84,7 +85,7 @@ def test_finding_the_cluster_of_a_local_server_does_not_load_the_server() -> Non
 
 
 def test_the_client_loads_little() -> None:
-    check("import fileserver.client", [], {}, 81)
+    check("import fileserver.client", [], {}, 67)
 
 
 @pytest.mark.parametrize("package", [client, config])
