@@ -54,7 +54,7 @@ class Seen(Watcher):
 
 
 def run(faults: str, seed: int = 5, seconds: int = 30, more: str = "") -> tuple[Simulation, Seen]:
-    scenario = settings.changed(settings.draw(seed), settings.parse(f"{CALM} faults={faults} {more}"))
+    scenario = settings.changed(settings.draw(seed), settings.parse(CALM) | settings.parse(f"faults={faults} {more}"))
     seen = Seen()
     simulation = Simulation(seed, scenario.options, scenario.load, seen)
     simulation.run(seconds * SECOND_US)
@@ -159,16 +159,20 @@ def test_clocks_drift_and_jump_within_their_bounds() -> None:
 
 
 def test_full_disks_are_noticed_and_emptied() -> None:
-    """Without snapshots: those would set segments free, which can be used again on a full disk."""
+    """Without snapshots: those would set segments free, which can be used again on a full disk.
+
+    Changes are refused only while a majority is full, so there are few servers and many faults.
+    """
+    conditions = "servers=3 fault-pause-us=500000 think-us=100000 snapshot-log-bytes=1000000 segment-bytes=1000"
     told, refused = 0, 0
-    for seed in range(1, 3):
-        simulation, seen = run(
-            "full-disk", seed=seed, more="think-us=100000 snapshot-log-bytes=1000000 segment-bytes=1000"
-        )
+    for seed in range(1, 11):
+        simulation, seen = run("full-disk", seed=seed, more=conditions)
         assert sum(server.disk.space_bytes is not None for server in simulation.servers.values()) == 0
         told += seen.logs["the"]  # "the disk is full"
         replies = [record.reply for record in simulation.environment.history if record.reply is not None]
         refused += sum(b"no room on the disk" in reply.line for reply in replies)
+        if min(told, refused) > 20:
+            break
     assert told > 20
     assert refused > 20
 
