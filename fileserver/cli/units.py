@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import re
-from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -15,20 +14,6 @@ if TYPE_CHECKING:
     from fractions import Fraction
 
 _NUMBER: Final = r"[0-9]{1,20}(?:\.[0-9]{1,20})?"
-_MILLISECONDS: Final = {
-    unit: milliseconds
-    for units, milliseconds in {
-        "ms": 1,
-        "s sec secs second seconds": 1000,
-        "m min mins minute minutes": 60_000,
-        "h hr hrs hour hours": 3_600_000,
-        "d day days": 86_400_000,
-        "w week weeks": 604_800_000,
-    }.items()
-    for unit in units.split()
-}
-_TERM: Final = rf"({_NUMBER}) ?(?!M(?![A-Za-z]))((?ai:{'|'.join(_MILLISECONDS)}))(?![A-Za-z]) ?"
-"""A number with its unit in any case, except for ``M``, which other programs take for a month."""
 _COUNT: Final = rf"({_NUMBER})([kKM])"
 _SIZE: Final = rf"(?ai)({_NUMBER}) ?(?:([KMGTP])(iB?|B)?|B)?"
 _PREFIXES: Final = "KMGTP"
@@ -41,14 +26,10 @@ def _exactly(number: str | int) -> Fraction:
     return Fraction(number)
 
 
-def seconds_in(text: str) -> Fraction | None:
-    """Return a duration in seconds; None unless it has units."""
-    if not text or re.sub(_TERM, "", text):
-        return None
-    terms = [(_exactly(number), _MILLISECONDS[unit.lower()]) for number, unit in re.findall(_TERM, text)]
-    if any(left <= right for (_, left), (_, right) in pairwise(terms)):  # In restic's 1m15d, m is a month.
-        return None
-    return sum((number * unit for number, unit in terms), _exactly(0)) / 1000
+def _seconds_in(text: str) -> Fraction | None:
+    from fileserver.client.history import durations  # noqa: PLC0415 - it takes time, and few need it
+
+    return durations.seconds_in(text)
 
 
 class Days(click.ParamType[float]):
@@ -61,7 +42,7 @@ class Days(click.ParamType[float]):
         text = str(value)
         if re.fullmatch(f"{_NUMBER} ?m ?", text):
             self.fail(f"{text!r} could be months or minutes: write days, or min for minutes.", param, ctx)
-        if (seconds := seconds_in(text)) is not None:
+        if (seconds := _seconds_in(text)) is not None:
             return float(seconds / 86_400)
         try:
             return FiniteRange().convert(value, param, ctx)
@@ -76,7 +57,7 @@ class Duration(FiniteRange):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         """Return the seconds; see click."""
-        if isinstance(value, str) and (seconds := seconds_in(value)) is not None:
+        if isinstance(value, str) and (seconds := _seconds_in(value)) is not None:
             value = float(seconds)
         return super().convert(value, param, ctx)
 
@@ -89,7 +70,7 @@ class WholeDuration(click.IntRange):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """Return the seconds; see click."""
         if isinstance(value, str):
-            seconds = seconds_in(f"{value}s" if re.fullmatch(_NUMBER, value) else value)
+            seconds = _seconds_in(f"{value}s" if re.fullmatch(_NUMBER, value) else value)
             if seconds is None or seconds.denominator != 1:
                 self.fail(f"{value!r} is not a whole number of seconds, or a duration {_EXAMPLES}.", param, ctx)
             value = int(seconds)

@@ -13,29 +13,26 @@ import click
 
 from fileserver.cli.common import warn
 from fileserver.cli.fs_commands.spelling import shown
-from fileserver.cli.units import seconds_in
 from fileserver.client import Client, FileInfo, Instant, NoSuchFileError, UnknownPastError
 from fileserver.client.arguments import check_when
 from fileserver.client.history.past import skipping_notes
-from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.keeping.kept import Unknown
 
 _FORMS: Final = (
     "a version, a date such as '2026-05-04 09:00', 2026-05-04T07:00:00Z or @1777878000, or an age such as 90s, 2h or 7d"
 )
-_AGES: Final = {"now": "0s", "yesterday": "1d"}
 
 
 def parse_when(text: str) -> int | datetime:
     """Return a version, or a date with its time zone. Raises ValueError, which explains the problem."""
     from fileserver.client.history.dates import parse_date  # noqa: PLC0415 - it takes time, and few need it
+    from fileserver.client.history.durations import parse_age  # noqa: PLC0415
 
     if re.fullmatch("0|[1-9][0-9]{0,18}", text):  # No version is printed as 0900.
         return int(text)
-    age = _AGES.get(text.lower(), text.removesuffix(" ago"))
-    seconds = seconds_in(age)
-    if seconds is not None:
-        return check_when(timedelta(seconds=min(float(seconds), MAX_EXPTIME_SECONDS)))
+    age = parse_age(text)
+    if age is not None:
+        return check_when(age)
     if text.isdigit() or (date := parse_date(text)) is None:
         raise ValueError(f"{text!r} is not {_FORMS}")
     return date

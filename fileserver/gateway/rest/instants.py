@@ -14,13 +14,14 @@ import attrs
 from fileserver.client.arguments import When
 from fileserver.client.errors import GoneError, UnknownPastError
 from fileserver.client.history.dates import parse_date
+from fileserver.client.history.durations import parse_age
 from fileserver.client.history.stale_dates import refuse_stale_date
 from fileserver.client.session import expect, rule_set_in, status_in
 from fileserver.gateway.rest.arguments import flag, number
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.answers import FoundInstant
-from fileserver.model.files import DATE_US_MAX, MAX_EXPTIME_SECONDS, Name
+from fileserver.model.files import DATE_US_MAX, Name
 from fileserver.model.keeping.kept import Instant, Partly, RuleState, Unknown
 from fileserver.model.names import path_of
 from fileserver.model.queries import FindInstant, GetStatus, ListRules
@@ -29,8 +30,6 @@ from fileserver.protocol.details import format_date
 _LOST_PLUS: Final = re.compile(r"(\d:\d\d(?:\.\d+)?) (?=\d\d:\d\d$)")
 """A plus sign that the client hasn't percent-encoded arrives as a space."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_UNIT_SECONDS: Final = {"w": 604_800, "d": 86_400, "h": 3600, "m": 60, "s": 1}
-_AGE: Final = re.compile("".join(rf"(?:([0-9]{{1,12}}(?:\.[0-9]{{1,6}})?){unit})?" for unit in _UNIT_SECONDS))
 
 
 def describe(instant: Instant) -> dict[str, Any]:
@@ -62,10 +61,8 @@ def when_in(given: Mapping[str, bytes], name: str) -> When:
     text = given[name].decode("utf-8", "replace")
     if re.fullmatch("0|[1-9][0-9]{0,17}", text):  # 0900 would be a time of day.
         return int(text)
-    if text and (age := _AGE.fullmatch(text)):
-        terms = zip(age.groups("0"), _UNIT_SECONDS.values(), strict=True)
-        seconds = sum(float(count) * unit for count, unit in terms)
-        return timedelta(seconds=min(seconds, MAX_EXPTIME_SECONDS))
+    if (age := parse_age(text)) is not None:
+        return age
     if date := _parse_date(given[name]):
         return date
     why = f"{name} must be a version, a date with a time zone such as 2026-05-04T09:00:00Z, or an age such as 2h"
