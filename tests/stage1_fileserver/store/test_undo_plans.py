@@ -177,6 +177,14 @@ def test_a_period_beyond_the_history_is_unknown():
     assert verdicts(store, 2, b"s/a") == {b"s/a": UNKNOWN}
 
 
+def test_a_period_that_begins_in_a_partly_forgotten_transaction_is_unknown():
+    store = new_store(History(limit_bytes=2000, changes_min=10))
+    run(store, together(*(write(b"s/%d" % number, b"x" * 20) for number in range(400))))
+    assert 2 < store.history.first_version < 400
+    scope = scope_of(store, 2)
+    assert (scope.first_version, scope.unknown_prefixes) == (1, (b"s/",))
+
+
 def test_a_search_by_date_stops_at_the_first_chunk_that_is_too_old():
     store = new_store()
     run(store, *[write(b"elsewhere")] * (2 * CHUNK_CHANGES), date_us=TODAY_US)

@@ -87,7 +87,7 @@ class Planner:
         """Return the first version of the transaction with which the period begins."""
         history = self._state.history
         version = self._query.since
-        if history.limit_bytes and version >= history.first_version:
+        if history.limit_bytes and history.transactions.end_of(version) >= history.first_version:
             return history.transactions.start_of(version)
         first = version
         for count, leaf in enumerate(self._leaves(), 1):
