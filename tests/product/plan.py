@@ -20,7 +20,7 @@ QUANTITIES = {"size", "offset", "number", "by", "count", "place", "delay_ms", "f
 """Arguments whose values take turns. If a step is varied, each value of any other argument gets a meeting."""
 _ROUTES = ("way", "command", "how", "action")
 """Arguments that choose between different code. Each of their values has to be reached."""
-_CHOICES_MAX = {"age": 2}
+_CHOICES_MAX = {"age": 2, "period": 2}
 """Older instants lie before the prelude, so only random examples use them."""
 _MEETINGS_PER_EXAMPLE = 25
 

@@ -202,6 +202,8 @@ BROAD_BUGS = {
         "store/tables/kept/version_table.py", "set_rule", "rule = rule._replace(age_us=0, versions=0)"),
     "reverts-delete-nothing": BroadBug("ordinary-file", "past",
         _REVERTS, "revert_all", "changes.delete = lambda _name: None"),
+    "undo-overwrites-later-changes": BroadBug("undo-ordinary-file", "undoing",
+        "store/queries/undo/verdicts.py", "_has_conflict", "return False"),
     "purges-spare-the-history": BroadBug("ordinary-file", "past",
         "store/commands/kept_handlers.py", "_erase", "return"),
     "quotas-admit-everything": BroadBug("full-quota", "files",

@@ -23,8 +23,8 @@ class Prelude(NamedTuple):
     """Whether the calls have had their effect."""
 
 
-def _knows_past(world: World) -> bool:
-    return world.model.knows(world.model.instant(1))
+def _knows_past(world: World, changes_ago: int = 1) -> bool:
+    return world.model.knows(world.model.instant(changes_ago))
 
 
 def _has_no_rule(world: World) -> bool:
@@ -35,6 +35,9 @@ def _for_files(name: str) -> dict[str, list[Prelude]]:
     keep, back_up, switch = call("keep_everything"), call("back_up_to_file"), call("switch_over")
     nightly = call("back_up_into_directory", keep=2)
     past = Prelude("with a past", before=[keep, write(name)], holds=_knows_past)
+    mistake = Prelude(
+        "after a mistake", before=[keep, write(name), write(name)], holds=lambda world: _knows_past(world, 2)
+    )
     deletion = Prelude("after a deletion", before=[keep], after=[delete(name)], holds=_knows_past)
     local_file = Prelude("with a local file", before=[call("write_locally", name=name)])
     no_local_file = Prelude("without a local file", before=[call("clear_locally"), call("write_locally", name="a/d/e")])
@@ -43,6 +46,8 @@ def _for_files(name: str) -> dict[str, list[Prelude]]:
         **{step: [past] for step in STEPS if "age" in STEPS[step].choices},
         "revert_file": [past, deletion],
         "revert_folder": [past, deletion],
+        "undo_file": [mistake],
+        "undo_folder": [mistake],
         "revert_through_http": [past],
         "read_versions": [past],
         "delete_version": [past],

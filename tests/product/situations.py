@@ -16,7 +16,7 @@ NEIGHBOURS = ("a/d/e", "a/db-wal", "ab", ELSEWHERE)
 
 _INDIFFERENT = {"work_as_anna", "provision_anna", "open_to_anyone", "set_quota", "change_rule", "follow_recipe"}
 """These steps take a path, but the state of its file makes no difference."""
-_SPECIAL_SUBJECTS = {"clocks", "former_locks", "governance", "packing", "protection", "retries"}
+_SPECIAL_SUBJECTS = {"clocks", "former_locks", "governance", "packing", "protection", "retries", "undoing"}
 """The steps of these subjects run only in the situations that name them."""
 _WHOLE_FOLDER = {"back_up_into_directory", "insert_row", "check_mirror", "check_followed_directory"}
 FILE_STEPS = (
@@ -340,4 +340,18 @@ SITUATIONS = {
     "mishaps": _in_use(CLUSTER_STEPS & _steps_of("mishaps")),
     "changes-of-members": _in_use(CLUSTER_STEPS & _steps_of("members")),
     "disasters": _in_use(CLUSTER_STEPS - _CHEAP - _steps_of("servers", "mishaps", "members") - _BLOCKADES - _FAILOVERS),
+}
+
+_UNDONE_IN = (
+    *("ordinary-file", "deleted-file", "expiring-counter", "expired-file", "large-file", "private-file-with-tags"),
+    *("held-lock", "open-database", "name-of-a-file-and-a-folder", "full-quota", "locked-rule", "object-lock"),
+    *("user-who-may-write", "user-who-may-only-read", "user-of-another-folder"),
+)
+"""The situations that are repeated for undo, which needs a longer past than other steps."""
+_UNDO_VARIED_IN = {"ordinary-file", "deleted-file", "user-who-may-write"}
+SITUATIONS |= {
+    f"undo-{title}": SITUATIONS[title]._replace(
+        steps=_steps_of("undoing"), varied=_steps_of("undoing") if title in _UNDO_VARIED_IN else (), impossible=()
+    )
+    for title in _UNDONE_IN
 }

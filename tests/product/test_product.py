@@ -65,7 +65,7 @@ def check(search: Search, seed: int, find_failure: Callable[[], Failure | None])
 @pytest.mark.skipif(SECONDS > 0, reason="PRODUCT_SECONDS asks for random examples only")
 @pytest.mark.parametrize("title", [each if each in QUICK_SITUATIONS else slow(each) for each in SITUATIONS])
 def test_each_step_keeps_its_promises_in_the_situation(world, seed, title):
-    if title == "open-database":
+    if title.endswith("open-database"):
         require_mounts()
     meetings = [each for each in meetings_in(title, seed) if not FOCUS or STEPS[each.call.step].subject in FOCUS]
     if os.geteuid() != 0:  # Only root can mount a small disk.

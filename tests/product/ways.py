@@ -164,6 +164,10 @@ class Blocking(Way):
     def revert_all(self, folder, version):
         self.call("revert_all", folder, int(version))
 
+    def undo_changes(self, path, since, until, by, *switches):
+        options = dict.fromkeys(switches, True)
+        self.call("undo", path, int(since), until=int(until) if until else None, by=by or None, **options)
+
     def take_turns(self, path, count):
         """Let tasks queue for a lock, one after the other. Return a line for each start and end of a turn."""
         lines = []
@@ -400,6 +404,10 @@ class Http(Gateway):
 
     def revert_all(self, folder, version):
         self._ask("POST", f"/revert?prefix={quote(folder)}&at={version}")
+
+    def undo_changes(self, path, since, until, by, *switches):
+        given = {"prefix": path, "since": since, "until": until, "by": by} | dict.fromkeys(switches, 1)
+        self._ask("POST", "/undo?" + "&".join(f"{key}={quote(str(value))}" for key, value in given.items() if value))
 
 
 class S3(Gateway):

@@ -77,7 +77,7 @@ def get_earlier_folder(world, folder, age, deletes, pattern):
     )
 
 
-def _reverted(model, name, old):
+def reverted(model, name, old):
     """An existing file keeps its expiry. A deleted one gets that of the version, if a rule has recorded it."""
     if name in model.tree.files:
         expires = model.tree.files[name].expires
@@ -101,7 +101,7 @@ def file_revert(model, name, old, may_fail):
         if old.content != model.tree.files[name].content:
             return Intent(obstacle=f"{name} was a lock")
         may_fail = True
-    return Intent({name: _reverted(model, name, old)}, may_fail=may_fail, may_exceed_quota=True)
+    return Intent({name: reverted(model, name, old)}, may_fail=may_fail, may_exceed_quota=True)
 
 
 @step("revert", name=NAMES, age=AGES, is_recursive=(False, True))
@@ -144,7 +144,7 @@ def check_revert(world, folder, age, pattern, run):
     for name, file in old.under(folder).items():
         if file.is_lock or now.has_lock(name):
             continue
-        changes[name] = _reverted(model, name, file)
+        changes[name] = reverted(model, name, file)
         expired = model.file_before_expiry(name, then)
         if not file.expires and not _is_touched(model, name, file):
             continue  # No later deadline keeps a permanent file from coming back.
