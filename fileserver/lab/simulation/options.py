@@ -87,6 +87,8 @@ class Load:
     """The number of programs that compete for a lock. Every third one does that as version 0.2.0 did."""
     updaters: int = 0
     """The number of programs that update, increment, touch and revert expiring files with the product's client."""
+    undoers: int = 0
+    """The number of programs that undo the recent changes of all others. No seed draws any."""
     services: int = 0
     """The number of programs that announce themselves, campaign, and write in fenced transactions."""
     racers: int = 0

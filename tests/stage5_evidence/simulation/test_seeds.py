@@ -104,6 +104,22 @@ def test_services_outlast_faults(conditions: str) -> None:
     assert run(Trial(seed=1, duration_us=15 * SECOND_US, values=values)).failure is None
 
 
+UNDOERS = "undoers=2 clients=3 lockers=2 shared=0.1 folders=0.3 transactions=0.2 expires=0.2 faults=kill,partition"
+
+
+@pytest.mark.parametrize("conditions", ["keepers=0", "keepers=1", "keepers=1 released-only=yes"])
+def test_undos_spare_the_changes_of_others(conditions: str) -> None:
+    values = USUAL | settings.parse(f"{UNDOERS} history-bytes=1000000 {conditions}")
+    assert run(Trial(seed=1, duration_us=10 * SECOND_US, values=values)).failure is None
+
+
+@pytest.mark.parametrize("seed", first(2, range(1_000, 1_006)))
+def test_undos_among_the_clients_and_faults_of_a_seed(seed: int) -> None:
+    values = settings.parse("undoers=1 fills-disks=no bad-links=none")
+    outcome = run(Trial(seed=seed, duration_us=20 * SECOND_US, values=values))
+    assert outcome.failure is None, f"bin/simulate {outcome.trial}"
+
+
 MARKS = "marks=0.5 keepers=2 publishers=1 lockers=2 clients=3 shared=0.1 folders=0.2 faults=rolling-restart"
 
 

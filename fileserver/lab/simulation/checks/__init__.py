@@ -21,6 +21,8 @@ Throughout a run, the simulator checks that:
   a folder nor a lifecycle rule displaces a holder.
 * With the option ``updaters``, the client's updates, increments, conditional touches and reverts leave the content and
   the exact deadline that they promise, while they race with each other and with expiry.
+* With the option ``undoers``, the client's undo changes only files with a selected change, gives each its state before
+  the first of those, overwrites no other change, destroys no renamed file, and misses nothing.
 * With the option ``services``, a fenced transaction commits only during its term, an announcement comes back and spares
   its successor, and a campaign outlasts lost terms and outages.
 * With the option ``keyed``, a change with an idempotency key is applied once, and each repetition gets its result.

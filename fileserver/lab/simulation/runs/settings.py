@@ -302,6 +302,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("followers", _Part.LOAD, "followers", _Whole(0, 1_000)),
         Setting("lockers", _Part.LOAD, "lockers", _Whole(0, 1_000)),
         Setting("updaters", _Part.LOAD, "updaters", _Whole(0, 1_000)),
+        Setting("undoers", _Part.LOAD, "undoers", _Whole(0, 1_000)),
         Setting("services", _Part.LOAD, "services", _Whole(0, 1_000)),
         Setting("racers", _Part.LOAD, "racers", _Whole(0, 1_000)),
         Setting("keyed", _Part.LOAD, "keyed", _Whole(0, 100)),

@@ -39,6 +39,7 @@ CALM: Mapping[str, Value] = {
     "standbys": 0,
     "lockers": 0,
     "updaters": 0,
+    "undoers": 0,
     "services": 0,
     "keyed": 0,
     "memcached": 0,
