@@ -20,6 +20,7 @@ passes an interface, and leaves the code on both sides alone:
 * ``meetings``: reverts and lifecycle rules among locks and mounts; these patch the product
 * ``marks``: data that is taken for a lock; these patch the product
 * ``services``: fenced transactions, announcements and campaigns; these patch the product
+* ``undoing``: which changes an undo takes back, and which it spares; these patch the product
 * ``replies``: what clients are answered, and the server's clock
 
 A bug's docstring says what it would mean for users; ``known_from`` names a system that had it. Run them with

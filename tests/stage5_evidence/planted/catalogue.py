@@ -38,6 +38,7 @@ from tests.stage5_evidence.planted import (
     sealing,
     services,
     standby,
+    undoing,
     uploads,
 )
 from tests.stage5_evidence.planted.buggy_server import BuggyServer, name_of
@@ -79,6 +80,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
         standby,
         services,
         keys,
+        undoing,
     )
     for bug in vars(module).values()
     if isinstance(bug, type) and issubclass(bug, BuggyServer) and bug.__module__ == module.__name__
