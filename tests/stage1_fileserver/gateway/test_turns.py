@@ -13,6 +13,7 @@ from fileserver.model.files import FOLDER, File
 from fileserver.model.keeping.kept import Instant
 from fileserver.model.keeping.ttls import Chosen
 from fileserver.model.queries import GetStatus, ListFiles
+from fileserver.model.versions import PREVIOUS_VERSION
 from tests.stage6_speed.counting import lines_run
 
 FILE = File(1, 0, 0, b"")
@@ -42,7 +43,7 @@ def test_a_revert_spends_little_on_unchanged_files() -> None:
 
         async def call(request):
             if isinstance(request, GetStatus):
-                return Status({"cluster_version": 8})
+                return Status({"cluster_version": PREVIOUS_VERSION})
             return [page] if isinstance(request, ListFiles) else FoundInstant(Instant(1, 1))
 
         comparison = compare(SimpleNamespace(call=call), b"a/", Chosen(1), Exclusions(["*.tmp"]), skips_unknown=False)

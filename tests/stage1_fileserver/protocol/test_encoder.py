@@ -47,6 +47,7 @@ _VALUES: dict[fields.Field, st.SearchStrategy[Any]] = {
     fields.UPLOAD: st.sampled_from([b"a", b"0-_Z", b"x" * 64]),
     **dict.fromkeys((fields.EXPTIME, fields.QUOTA_LIMIT), st.integers(0, MAX_EXPTIME_SECONDS)),
     fields.USER_OR_ALL: _NAMES | st.just(b""),
+    fields.AUTHOR_OR_ALL: _NAMES | st.sampled_from([None, b"", b"*"]),
     fields.VERSION_OR_ANY: _NUMBERS | st.just(commands.ANY_VERSION),
     fields.VERSION_OR_NOW: _NUMBERS | st.none(),
     fields.NUMBYTES: st.binary(max_size=20),
