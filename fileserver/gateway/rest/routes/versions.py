@@ -202,7 +202,8 @@ def _describe_revert(instant: Instant, before: Instant, count: int, plan: Plan) 
         result["expired"] = len(plan.expired)
     if plan.blocked:
         result["blocked"] = len(plan.blocked)
-        result["detail"] = f"a lock is in the way of {describe_files(plan.blocked)}: delete the lock, and revert again"
+        advice = "wait for its release, or delete the lock if its holder has stopped, and revert again"
+        result["detail"] = f"a lock is in the way of {describe_files(plan.blocked)}: {advice}"
     if plan.permanent:
         result["without_expiry"] = len(plan.permanent)
     if plan.expiring:
