@@ -60,6 +60,8 @@ class Reversal(NamedTuple):
     """The names from which the changes have moved files to this one."""
     is_only_copy: bool = False
     """Whether the present content came from one of the `sources`, and is older than the changes."""
+    is_interleaved: bool = False
+    """Whether a change that has to stay lies between two to take back. A rename may have carried it elsewhere."""
 
 
 class UndoScope(NamedTuple):

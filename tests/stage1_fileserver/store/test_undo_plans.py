@@ -270,6 +270,42 @@ def test_a_file_with_unbroken_rows_is_known_in_spite_of_a_younger_rule():
     assert scope_of(store, 2).unknown_prefixes == (b"s/",)
 
 
+def test_an_incomplete_history_still_knows_some_files():
+    store = new_store(History(limit_bytes=20_000, changes_min=10))
+    run(store, write(b"s/old", b"1"), write(b"s/changed", b"1"))
+    push_out_of_history(store)
+    run(store, delete(b"s/old"), delete(b"s/changed"), write(b"s/new"))
+    assert verdicts(store, 2) == {b"s/old": READY, b"s/changed": UNKNOWN, b"s/new": UNKNOWN}
+    assert verdicts(store, 2, only_deletes=True) == {b"s/old": READY, b"s/changed": READY, b"s/new": UNKNOWN}
+
+
+def test_a_file_that_the_limit_of_versions_has_taken_for_a_temporary_one_is_found():
+    store = new_store()
+    run(store, keep(versions=1), write(b"s/a", b"1"), write(b"s/b", b"2"), rename(b"s/a", b"s/b"))
+    run(store, write(b"s/b", b"3"), write(b"s/b", b"4"))
+    assert verdicts(store, 3, b"s/a") == {b"s/a": READY}
+
+
+def test_a_change_without_a_recorded_author_is_unknown():
+    store = ruled_store()
+    run(store, write(b"s/a"), as_user(b"eve", lock(b"s/a")), as_user(b"eve", write(b"s/a", b"bad")))
+    assert verdicts(store, 2, by=b"eve") == {b"s/a": UNKNOWN}
+    assert verdicts(store, 2) == {b"s/a": READY}
+
+
+def test_a_change_between_two_selected_ones_is_flagged(store):
+    for name in b"s/a", b"s/b":
+        run(store, as_user(b"eve", write(name)), write(name, b"stays"))
+    run(store, as_user(b"eve", delete(b"s/a")))
+    assert [name for name, each in plan(store, 1, by=b"eve").items() if each.is_interleaved] == [b"s/a"]
+
+
+def test_only_the_last_deletion_of_a_journal_counts(store):
+    run(store, *[write(b"s/db-journal"), delete(b"s/db-journal")] * 2)
+    reversal = plan(store, 1, only_deletes=True)[b"s/db-journal"]
+    assert (reversal.verdict, reversal.earlier) == (READY, 3)
+
+
 # Locks and expiry
 
 
@@ -306,6 +342,12 @@ def test_a_file_comes_back_as_permanent_if_a_touch_in_the_period_has_made_it_exp
     assert plan(store, 2)[b"s/a"].drops_ttl
     assert plan(store, TODAY_US + 1, since_is_date=True)[b"s/a"].drops_ttl
     assert verdicts(store, 4) == verdicts(store, TODAY_US + 2 * SECOND_US, since_is_date=True) == {b"s/a": EXPIRED}
+
+
+def test_a_deadline_that_a_touch_in_the_period_has_set_is_reported():
+    store = ruled_store()
+    run(store, write(b"s/a"), write(b"s/b", b"", 50), touch(b"s/a", 50), delete(b"s/a"), delete(b"s/b"))
+    assert {name: each.may_gain_expiry for name, each in plan(store, 3).items()} == {b"s/a": True, b"s/b": False}
 
 
 def test_a_change_of_expiry_is_reported(store):
@@ -402,7 +444,7 @@ def test_a_history_that_is_trimmed_during_the_search_is_incomplete(pauses):
     for _ in range(pauses):
         next(steps)
     push_out_of_history(store)
-    assert not any(steps)
+    assert {each.verdict for each in steps if each} == {UNKNOWN}
     assert search.scope.unknown_prefixes == (b"s/",)
 
 

@@ -53,8 +53,8 @@ class HistorySteps:
     """After the iteration: whether the history has reached back to the beginning of the period."""
     _written: dict[Name, _Written] = attrs.Factory(dict)
     _renames_in: int = 0
-    _renames: dict[int, int] = attrs.Factory(dict)
-    """For the transaction that begins with `_renames_in`: the change that took each lineage from its file."""
+    _renames: dict[int, list[int]] = attrs.Factory(dict)
+    """For the transaction that begins with `_renames_in`: the changes that took each lineage from a file."""
 
     def __iter__(self) -> Iterator[tuple[Name, FileStep] | None]:
         history = self._state.history
@@ -121,8 +121,10 @@ class HistorySteps:
         if self._renames_in != first_version:
             transaction = range(first_version, history.transactions.end_of(first_version) + 1)
             in_lineages = history.replaced.in_lineages
-            self._renames = {in_lineages[each][0]: each for each in transaction if each in in_lineages}
+            self._renames = {}
+            for change in filter(in_lineages.__contains__, transaction):
+                self._renames.setdefault(in_lineages[change][0], []).append(change)
             self._renames_in = first_version
-        change = self._renames.get(lineage, 0)
-        source = history.change(change).name if change >= history.first_version else event.name
-        return None if source == event.name else source
+        changes = filter(history.first_version.__le__, self._renames.get(lineage, ()))
+        former_names = (history.change(change).name for change in changes)
+        return next((name for name in former_names if name != event.name), None)

@@ -48,6 +48,8 @@ class RowSteps:
     _period: Period
     is_unbroken: bool = True
     """After the iteration: whether the rows lead back to before the period without any gap."""
+    lacks_author: bool = False
+    """After the iteration: whether the period has a change whose author no row records."""
 
     def __iter__(self) -> Iterator[FileStep]:
         later = None
@@ -60,7 +62,9 @@ class RowSteps:
                     yield self._step(None, later)
                 if row.until:  # A lock has replaced the row, or the next row has been removed.
                     self.is_unbroken = False
-                    yield FileStep(Instant(row.until, row.until_us), b"", _version_in(row), 0)
+                    ended = Instant(row.until, row.until_us)
+                    self.lacks_author |= bool(_version_in(row)) and self._period.contains(ended)
+                    yield FileStep(ended, b"", _version_in(row), 0)
             if row.version != row.id:  # The row may have become current again, after others were removed.
                 self.is_unbroken = False
             if self._period.begins_after(row.began):

@@ -20,6 +20,7 @@ from fileserver.model.access.users import is_within
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Gap
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, UndoVerdict
+from fileserver.model.locks.file_locks import database_of
 from fileserver.model.queries import PreviewUndo
 from fileserver.store.queries.past import Past
 from fileserver.store.queries.undo import from_rows
@@ -49,6 +50,9 @@ class Planner:
         self._index: Final = state.kept.index.copy()
         self._period = Period(query, 0, state.version)
         self._authors: tuple[bytes, ...] = ()
+        self._recent: dict[Name, Timeline] | None = None
+        """The changes that the history has, once it has been searched."""
+        self._is_history_complete = False
         self.scope = UndoScope()
         """What holds for all files, once `plan` has finished."""
 
@@ -65,17 +69,17 @@ class Planner:
             if not count % _LEAVES_AT_ONCE:
                 yield None
         named_gaps, nameless_gaps = self._gaps()
-        recent: dict[Name, Timeline] | None = None
-        if named_gaps or nameless_gaps:
-            recent = yield from self._recent_timelines()
-            names |= dict.fromkeys(recent if recent is not None else (name for name, _ in named_gaps))
+        if named_gaps or nameless_gaps or self._limits_versions():
+            names |= dict.fromkeys((yield from self._recent_timelines()))
+            names |= dict.fromkeys(name for name, _ in named_gaps)
         for name in names:
-            yield (yield from self._reversal_of(name, recent))
-        if recent is None:  # Versions may have been removed during the search.
-            named_gaps, nameless_gaps = self._gaps()
+            yield (yield from self._reversal_of(name))
+        unknown_prefixes: dict[Name, None] = {}
+        if not self._is_history_complete:
+            named_gaps, nameless_gaps = self._gaps()  # Versions may have been removed during the search.
             for name in dict.fromkeys(name for name, _ in named_gaps if name not in names):
                 yield Reversal(name, UndoVerdict.UNKNOWN)
-        unknown_prefixes = dict.fromkeys(prefix for prefix, _ in nameless_gaps) if recent is None else ()
+            unknown_prefixes = dict.fromkeys(prefix for prefix, _ in nameless_gaps)
         known_since = self._known_since([gap for _, gap in (*named_gaps, *nameless_gaps)])
         self.scope = UndoScope(self._period.first_version, known_since, tuple(unknown_prefixes), self._authors)
 
@@ -106,42 +110,73 @@ class Planner:
         is_relevant = self._period.is_obscured_by
         return [each for each in named if is_relevant(each[1])], [each for each in nameless if is_relevant(each[1])]
 
-    def _recent_timelines(self) -> Generator[None, None, dict[Name, Timeline] | None]:
-        """Return the changes that the history has; None if it doesn't cover the period."""
+    def _limits_versions(self) -> bool:
+        """Return whether a rule may have removed temporary files, which leave no gap."""
+        rules = self._state.kept.rules
+        found = (rule for prefix in self._prefixes for rule in (*rules.covering(prefix), *rules.within(prefix)))
+        return any(rule.versions for rule in found)
+
+    def _recent_timelines(self) -> Generator[None, None, dict[Name, Timeline]]:
+        """Return the changes that the history has, and search it if that hasn't been done."""
+        if self._recent is not None:
+            return self._recent
         timelines: dict[Name, Timeline] = {}
+        is_complete = True
         for prefix in self._prefixes:
             steps = HistorySteps(self._state, name_range(prefix, is_prefix=self._query.is_prefix), self._period)
             for count, found in enumerate(steps, 1):
                 if found is not None:
                     name, step = found
                     if name not in timelines:
-                        timelines[name] = Timeline()
+                        timelines[name] = self._new_timeline(name)
                     self._add(step, timelines[name])
                 if found is None or not count % _STEPS_AT_ONCE:
                     yield None
-            if not steps.is_complete:
-                return None
+            is_complete &= steps.is_complete
+        self._recent = timelines
+        self._is_history_complete = is_complete
         return timelines
 
-    def _reversal_of(self, name: Name, recent: dict[Name, Timeline] | None) -> Generator[None, None, Reversal | None]:
-        timeline = Timeline()
+    def _new_timeline(self, name: Name) -> Timeline:
+        """SQLite deletes its companion files as a matter of routine, so only their last deletion can be a mistake."""
+        return Timeline(takes_last_only=self._query.only_deletes and database_of(name) != name)
+
+    def _reversal_of(self, name: Name) -> Generator[None, None, Reversal | None]:
+        timeline = yield from self._timeline_of(name)
+        if timeline is None:
+            return Reversal(name, UndoVerdict.UNKNOWN)
+        if timeline.first is None:
+            return None
+        reversal = judge(self._state, name, timeline, self._period)
+        if all(is_within(each, self._readable) for each in reversal.sources):
+            return reversal
+        sources = tuple(each if is_within(each, self._readable) else UNKNOWN_SOURCE for each in reversal.sources)
+        return reversal._replace(sources=sources, is_only_copy=bool(reversal.current))
+
+    def _timeline_of(self, name: Name) -> Generator[None, None, Timeline | None]:
+        """Return the changes of a file from the source that knows them; None if neither does."""
+        timeline = self._new_timeline(name)
         steps = from_rows.RowSteps(self._state, self._index, name, self._period)
         for count, step in enumerate(steps, 1):
             self._add(step, timeline)
             if not count % _STEPS_AT_ONCE:
                 yield None
         gaps = self._state.kept.rules.gaps_of(name, is_prefix=False)
-        if gaps is None or (not steps.is_unbroken and any(map(self._period.is_obscured_by, gaps))):
-            if recent is None:
-                return Reversal(name, UndoVerdict.UNKNOWN)
-            timeline = recent.get(name) or Timeline()
-        if timeline.first is None:
-            return None
-        reversal = judge(self._state, name, timeline, self._period)
-        if reversal.sources:
-            sources = (each if is_within(each, self._readable) else UNKNOWN_SOURCE for each in reversal.sources)
-            return reversal._replace(sources=tuple(sources))
-        return reversal
+        has_gap = gaps is None or (not steps.is_unbroken and any(map(self._period.is_obscured_by, gaps)))
+        if not has_gap and not (steps.lacks_author and self._query.by is not None):
+            if timeline.first is None and self._recent is not None and self._is_history_complete:
+                return self._recent.get(name, timeline)  # It may have been removed as a temporary file.
+            return timeline
+        recent = (yield from self._recent_timelines()).get(name) or Timeline()
+        return recent if self._is_history_complete or self._suffices(recent) else None
+
+    def _suffices(self, timeline: Timeline) -> bool:
+        """Return whether what an incomplete history has of a file is enough to take back its changes."""
+        if timeline.oldest is None:
+            return False
+        if self._query.only_deletes:
+            return timeline.first is not None
+        return 0 < timeline.oldest.before < self._period.first_version
 
     def _add(self, step: FileStep, timeline: Timeline) -> None:
         timeline.add_earlier(step, self._period)
@@ -153,4 +188,6 @@ class Planner:
         """Return the first version from which on either the rows or the history have all changes."""
         history = self._state.history
         in_rows = max((gap.end.version for gap in gaps), default=0) + 1
-        return min(in_rows, history.first_with_content) if history.limit_bytes else in_rows
+        if not history.limit_bytes:
+            return in_rows
+        return min(in_rows, history.transactions.end_of(history.first_with_content - 1) + 1)

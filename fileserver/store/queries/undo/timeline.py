@@ -17,7 +17,10 @@ SOURCES_MAX: Final = 8
 class Timeline:
     """What has happened to a file since a period began. Its steps are added newest first."""
 
+    takes_last_only: bool = False
+    """Whether only the newest selected change counts."""
     newest: FileStep | None = None
+    oldest: FileStep | None = None
     first: FileStep | None = None
     """The oldest change to take back."""
     conflict: FileStep | None = None
@@ -26,6 +29,8 @@ class Timeline:
     """The first deletion or expiry from `first` on."""
     last_rename: FileStep | None = None
     """The newest change to take back that has moved a file here."""
+    is_interleaved: bool = False
+    """Whether a change that has to stay lies between two to take back."""
     changes: int = 0
     authors: tuple[bytes, ...] = ()
     sources: tuple[Name, ...] = ()
@@ -36,8 +41,11 @@ class Timeline:
         """Add the change before the previous one."""
         if not step.before and not step.after:  # The work of a lock, or S3's delete marker for a missing file.
             return
+        if self.takes_last_only and self.first is not None:
+            return
         if self.newest is None:
             self.newest = step
+        self.oldest = step
         if not step.after:
             self._oldest_removal = step
         if period.selects(step):
@@ -46,6 +54,8 @@ class Timeline:
             self._oldest_to_stay = step
 
     def _take_back(self, step: FileStep) -> None:
+        if self.first is not None and self._oldest_to_stay is not self.conflict:
+            self.is_interleaved = True
         self.first = step
         self.conflict = self._oldest_to_stay
         self.removal = self._oldest_removal

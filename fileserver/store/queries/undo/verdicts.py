@@ -7,9 +7,8 @@ from typing import NamedTuple
 from fileserver.model.attributes.metadata import after_overwrite
 from fileserver.model.attributes.metadata_table import COPY, Origin, attributes_after
 from fileserver.model.files import Attributes, File, Name
-from fileserver.model.keeping.kept import FOREVER, UNRECORDED
+from fileserver.model.keeping.kept import FOREVER, UNRECORDED, Instant
 from fileserver.model.keeping.tombstones import EXPIRED_MARK
-from fileserver.model.keeping.ttls import Chosen, was_permanent
 from fileserver.model.keeping.undo import Reversal, UndoVerdict
 from fileserver.model.locks.lock_marks import is_lock
 from fileserver.store.content.medium import is_equal
@@ -36,7 +35,12 @@ def judge(state: State, name: Name, timeline: Timeline, period: Period) -> Rever
     first = timeline.first
     assert first is not None, "the planner has checked this"
     reversal = Reversal(
-        name, since=first.began.version, changes=timeline.changes, authors=timeline.authors, sources=timeline.sources
+        name,
+        since=first.began.version,
+        changes=timeline.changes,
+        authors=timeline.authors,
+        sources=timeline.sources,
+        is_interleaved=timeline.is_interleaved,
     )
     earlier = _find_earlier(state, name, first)
     if first.before and earlier is None:
@@ -93,7 +97,7 @@ def _bringing_back(
     if current is not None:
         reversal = _compared(state, reversal, earlier, current)
         if reversal.verdict is UndoVerdict.SAME:
-            return reversal
+            return reversal._replace(may_gain_expiry=bool(current.deadline_us) and not had_deadline)
     if _stays_expired(state, name, earlier, timeline, had_deadline):
         return reversal._replace(verdict=UndoVerdict.EXPIRED)
     if current is not None:
@@ -103,6 +107,8 @@ def _bringing_back(
     reversal = reversal._replace(may_clash=_has_namesake(state, name))
     if earlier.row is None or (had_deadline is None and not state.kept.exptime_of(earlier.row)):
         return reversal._replace(may_lose_expiry=True)
+    if had_deadline is None:
+        return reversal._replace(may_gain_expiry=True)
     return reversal._replace(drops_ttl=had_deadline is False and earlier.row.ttl_seconds != FOREVER)
 
 
@@ -138,13 +144,14 @@ def _had_deadline(earlier: _Earlier, timeline: Timeline, period: Period) -> bool
         return True if earlier.file.deadline_us else None
     if row.ttl_seconds == UNRECORDED:
         return None
+    if row.ttl_seconds == FOREVER:
+        return False
+    origin = Origin(*earlier.file.origin)
+    if not origin.deadline_since or period.begins_after(Instant(origin.deadline_since, origin.deadline_set_us)):
+        return True
+    # A touch in the period has set the deadline. It has no author, so only its expiry shows that it was the mistake.
     assert timeline.first is not None, "there are changes"
-    if not timeline.first.is_expiry:
-        return row.ttl_seconds != FOREVER
-    # The mistake is then the touch, if that lies within the period.
-    if period.query.since_is_date:
-        return Origin(*earlier.file.origin).deadline_set_us < period.query.since
-    return not was_permanent(earlier.file, row.ttl_seconds, Chosen(period.first_version - 1))
+    return False if timeline.first.is_expiry else None
 
 
 def _stays_expired(state: State, name: Name, earlier: _Earlier, timeline: Timeline, had_deadline: bool | None) -> bool:
@@ -159,23 +166,26 @@ def _stays_expired(state: State, name: Name, earlier: _Earlier, timeline: Timeli
 
 
 def _is_only_copy(state: State, current: File, timeline: Timeline, period: Period) -> bool:
-    """Return whether the changes have moved a file here that they haven't created themselves."""
+    """Return whether the changes have moved a file here, other than one that they have created in the same folder."""
     rename = timeline.last_rename
     if rename is None or current.identity >= rename.began.version:
         return False
-    return not _is_created_by_changes(state, current, period)
+    name = period.query.name
+    is_save = period.query.is_prefix or (timeline.first is not None and timeline.first.before != 0)
+    created_as = _name_if_created_by_changes(state, current, period)
+    return not (is_save and created_as is not None and created_as.startswith(name[: name.rfind(b"/") + 1]))
 
 
-def _is_created_by_changes(state: State, file: File, period: Period) -> bool:
-    """Return whether a renamed file is known to be part of the mistake, like the temporary file of an atomic save."""
+def _name_if_created_by_changes(state: State, file: File, period: Period) -> Name | None:
+    """Return a renamed file's first name, if it is known to be part of the mistake like an editor's temporary file."""
     history = state.history
     if history.limit_bytes and file.identity >= history.first_version:
         event = history.change(file.identity)
-        return period.includes(instant_of(history, event), event.client)
+        return event.name if period.includes(instant_of(history, event), event.client) else None
     for _, name in state.kept.former_names.renamed.by_identity.get(file.identity, ())[:1]:
         row = state.kept.find(name, file.identity)
-        return row is not None and period.includes(row.began, row.client)
-    return False
+        return name if row is not None and period.includes(row.began, row.client) else None
+    return None
 
 
 def _has_namesake(state: State, name: Name) -> bool:
