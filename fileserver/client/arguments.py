@@ -215,7 +215,7 @@ def check_when(at: When) -> int | datetime:
     if isinstance(at, datetime):
         return at.astimezone() if at.utcoffset() is None else at
     if isinstance(at, bool) or not hasattr(at, "__index__"):
-        raise TypeError(f"at must be a version, a datetime or a timedelta, not {at!r}")
+        raise TypeError(f"an instant must be a version, a datetime or a timedelta, not {at!r}")
     return check_version(at)
 
 

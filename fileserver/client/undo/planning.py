@@ -12,12 +12,18 @@ from typing import Final, NamedTuple
 import attrs
 
 from fileserver.client.arguments import DateOfAge, When, check_when, encode_name
-from fileserver.client.errors import BadRequestError, DeniedError, GoneError, NoSuchFileError, UnknownPastError
-from fileserver.client.history.cluster_version import require_upgraded
+from fileserver.client.errors import (
+    BadRequestError,
+    DeniedError,
+    GoneError,
+    NoSuchFileError,
+    UnknownPastError,
+    UnsupportedError,
+)
 from fileserver.client.history.past import NAMED_MAX, AnySession, cluster_date_us, is_folder_name, unknown_texts
 from fileserver.client.history.stale_dates import refuse_stale_date
 from fileserver.client.reverting import Streamer, describe_files, log_expiring, log_permanent
-from fileserver.client.selection.clashes import explain_clash, find_obstacles, obstacle_for
+from fileserver.client.selection.clashes import existing, explain_clash, find_obstacles, obstacle_for
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.selection.pattern_mistakes import corrected
 from fileserver.client.session import Download, expect, files_in, status_in
@@ -60,6 +66,9 @@ class UndoPlan:
     """The files that don't come back because a held lock has their name."""
     authors_in_period: tuple[bytes, ...] = ()
     """Who made any changes in the period, whether or not they are taken back."""
+    unchanged: set[Name] = attrs.Factory(set)
+    """The files that already have their earlier state."""
+    _left_expiring: list[Name] = attrs.Factory(list)
     _moved_to: defaultdict[Name, list[Reversal]] = attrs.Factory(lambda: defaultdict(list))
     _companions: defaultdict[Name, list[Name]] = attrs.Factory(lambda: defaultdict(list))
 
@@ -71,7 +80,7 @@ class UndoPlan:
     @property
     def expiring(self) -> list[Name]:
         """The files that will expire, although they were permanent, or may have been."""
-        return [name for name, each in self.ready.items() if each.may_gain_expiry]
+        return [name for name, each in self.ready.items() if each.may_gain_expiry] + self._left_expiring
 
     def add(self, reversal: Reversal) -> None:
         """Add a file that isn't excluded."""
@@ -85,6 +94,10 @@ class UndoPlan:
             case UndoVerdict.CHANGED:
                 author = f" by {_text(reversal.changed_by)}" if reversal.changed_by else ""
                 self.in_the_way[name] = f"it was changed again{author}"
+            case UndoVerdict.SAME:
+                self.unchanged.add(name)
+                if reversal.may_gain_expiry:
+                    self._left_expiring.append(name)
             case UndoVerdict.EXPIRED:
                 self.expired.append(name)
             case UndoVerdict.LOCKED:
@@ -100,6 +113,20 @@ class UndoPlan:
             del self.ready[name]
             self.in_the_way[name] = why
         self.spare_dependents([name])
+
+    def spare_carried_changes(self, sources: Iterable[Name]) -> None:
+        """Put the files in the way to which renames may have carried a change that has to stay."""
+        pending = [*sources]
+        visited = {*pending}
+        while pending:
+            source = pending.pop()
+            for target in [*self._moved_to.get(source, ())]:
+                if target.name not in visited:
+                    visited.add(target.name)
+                    pending.append(target.name)
+                if target.current and target.name in self.ready:
+                    del self.ready[target.name]
+                    self.in_the_way[target.name] = f"it was moved here from {_text(source)}, after a change that stays"
 
     def spare_dependents(self, staying: Iterable[Name]) -> None:
         """Put the files in the way that must not change while some others stay as they are.
@@ -154,9 +181,11 @@ async def plan_undo(
     warn: Callable[[str], None] = lambda _: None,
 ) -> UndoPlan:
     """Find out how to take back a mistake. Raises ClientError, and ValueError for a mistaken pattern."""
-    await require_upgraded(session)
     query = await _query_for(session, mistake)
-    reversals, scope = await preview(session, query)
+    try:
+        reversals, scope = await preview(session, query)
+    except UnsupportedError:
+        raise UnsupportedError("an undo needs servers of release 0.11.0 or later: upgrade all of them") from None
     if not query.is_prefix and not reversals:
         await _refuse_folder(session, query)
     is_excluded = await _exclusion_test(query.name, exclusions, reversals, warn)
@@ -169,12 +198,16 @@ async def plan_undo(
     )
     if plan.unknown and not skips_unknown:
         raise _unknown_past(query.name, plan.unknown, scope)
+    if mistake.only_deletes:
+        reversals = await _without_routine_deletions(session, reversals)
     returning = set()
     for each in reversals:
         is_same = each.verdict is UndoVerdict.SAME or (each.may_be_same and await _has_same_bytes(session, each))
         plan.add(each._replace(verdict=UndoVerdict.SAME) if is_same else each)
         if is_same or each.verdict is UndoVerdict.READY:
             returning.add(each.name)
+    plan.spare_carried_changes(each.name for each in reversals if each.is_interleaved)
+    await _spare_newer_databases(session, plan)
     plan.spare_dependents([*plan.in_the_way, *(each for each in plan.sources() if each not in returning)])
     await _avoid_clashes(session, plan)
     return plan
@@ -242,16 +275,48 @@ async def _exclusion_test(
 def _unknown_past(name: Name, unknown: Unknown, scope: UndoScope) -> UnknownPastError:
     texts = unknown_texts(unknown)
     more = f" and {len(texts) - NAMED_MAX:,} more" if len(texts) > NAMED_MAX else ""
-    text = (
-        f"nothing was changed, because neither a retention rule nor the history has the earlier state of "
-        f"{', '.join(texts[:NAMED_MAX])}{more}: choose a later period, or use --skip-unknown to undo the rest"
-    )
+    advice = "choose a later period"
     if unknown.prefixes:
-        text += f"; all changes are known from version {scope.known_since} on"
+        advice = f"begin with version {scope.known_since} or later"
+    text = (
+        f"nothing was changed, because the period isn't completely known: {advice}, or use --skip-unknown to leave out "
+        f"what neither a retention rule nor the history has: {', '.join(texts[:NAMED_MAX])}{more}"
+    )
     error = UnknownPastError(text, scope.known_since, None)
     error.name = _text(name)
     error.unknown = unknown
     return error
+
+
+async def _without_routine_deletions(session: AnySession, reversals: Sequence[Reversal]) -> list[Reversal]:
+    """Leave out the companion files that SQLite has deleted itself. Bringing back a journal would undo a commit."""
+    by_name = {each.name: each for each in reversals}
+    databases = {database_of(name) for name in by_name if database_of(name) != name}
+    present = await existing(session, databases)
+
+    def is_routine(companion: Reversal) -> bool:
+        name = database_of(companion.name)
+        database = by_name.get(name)
+        if name not in databases or name == companion.name:
+            return False
+        if database is None or database.verdict is UndoVerdict.SAME:
+            return name in present
+        if companion.name.endswith(b"-journal"):
+            return companion.since < database.since
+        return companion.since < database.earlier  # An obsolete log does harm only if the database has moved on.
+
+    return [each for each in reversals if not is_routine(each)]
+
+
+async def _spare_newer_databases(session: AnySession, plan: UndoPlan) -> None:
+    """Put the companion files in the way whose database has a later change that stays."""
+    returning = [each for name, each in plan.ready.items() if each.earlier and database_of(name) not in plan.ready]
+    companions = [each for each in returning if database_of(each.name) != each.name]
+    present = await existing(session, {database_of(each.name) for each in companions} - plan.unchanged)
+    for each in companions:
+        database = database_of(each.name)
+        if database in present and present[database].version > each.since:
+            plan.leave_alone(each.name, f"its database {_text(database)} was changed again")
 
 
 async def _has_same_bytes(session: Streamer, reversal: Reversal) -> bool:

@@ -118,6 +118,13 @@ class Forecast:
     def _add_dependents(self):
         """A database and its journal are only changed together."""
         database = {"a/db", "a/db-wal"}
+        spares_journal = self._mistake.only_deletes or "a/db" not in self.earlier  # The database may have moved on.
+        if spares_journal:
+            self.doubtful |= {"a/db-wal"} & (self.earlier.keys() | self.in_the_way)
+            self.in_the_way -= {"a/db-wal"}
+        if self._mistake.only_deletes and any(name == "a/db-wal" for name, _ in self._log):
+            self.unknown.add("a/db-wal")  # Only its last deletion counts.
+            self.doubtful.add("a/db-wal")
         if database & (self.in_the_way | self.doubtful):
             self.doubtful |= database & self.earlier.keys()
 

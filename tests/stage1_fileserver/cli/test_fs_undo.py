@@ -103,6 +103,13 @@ def test_a_misspelt_user_is_told_who_made_changes(fs, since):
     assert b"scirpt changed nothing there, unlike anna, script" in done.stderr
 
 
+@pytest.mark.parametrize("path", ["/shop/", "s3://shop/", "shop/*"])
+def test_a_mistyped_folder_is_named(fs, since, path):
+    done = fs("undo", path, "--since", since)
+    assert done.returncode == 2
+    assert b"did you mean 'shop/'?" in done.stderr
+
+
 @pytest.mark.parametrize(("answer", "is_done"), [(b"n\n", False), (b"y\n", True)])
 def test_a_terminal_is_asked_before_files_are_deleted(fs, anna, since, monkeypatch, answer, is_done):
     monkeypatch.setattr(undoing, "is_terminal", lambda _: True)

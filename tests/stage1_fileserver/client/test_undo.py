@@ -229,6 +229,35 @@ def test_a_renamed_file_goes_only_once_its_former_name_is_restored(anna, top, mo
     assert contents(anna, top) == {"b": b"b", "c": b"c", "d": b"d"}
 
 
+@pytest.mark.parametrize("is_created", [False, True])
+def test_a_rename_does_not_hide_a_change_that_has_to_stay(anna, script, top, is_created):
+    if is_created:
+        since = script.write(top + "work", "1")
+    else:
+        since = anna.write(top + "inbox", "1") + 1
+        script.rename(top + "inbox", top + "work")
+    anna.append(top + "work", "2")
+    script.rename(top + "work", top + "review")
+    script.rename(top + "review", top + "done")
+    with pytest.raises(ChangedAgainError, match="after a change that stays"):
+        anna.undo(top, since, by="script")
+    anna.undo(top, since, by="script", skip_changed=True)
+    assert contents(anna, top)["done"] == b"12"
+
+
+@pytest.mark.parametrize("then", ["nothing", "rename", "set_attributes"])
+def test_a_file_from_elsewhere_stays_even_if_the_period_includes_its_creation(anna, top, then):
+    since = anna.write(top + "drafts/a", "only copy")
+    with anna.transaction() as changes:
+        changes.rename(top + "drafts/a", top + "public/a")
+        if then == "rename":
+            changes.rename(top + "public/a", top + "public/b")
+        elif then == "set_attributes":
+            changes.set_attributes(top + "public/a", {"colour": "red"})
+    with pytest.raises(ChangedAgainError, match="moved here from"):
+        anna.undo(top + "public/", since)
+
+
 def test_an_atomic_save_is_taken_back_without_its_temporary_file(anna, top):
     anna.write(top + "a", "good")
     since = anna.write(top + ".a.tmp", "bad")
@@ -255,6 +284,58 @@ def test_a_database_is_not_separated_from_its_journal(anna, script, top):
     script.write(top + "db-wal", "bad")
     anna.append(top + "db-wal", "more")
     assert anna.undo(top, since, by="script", skip_changed=True) == 0
+
+
+def commit_with_journal(client, database, content):
+    client.write(database + "-journal", "how to roll back")
+    client.write(database, content)
+    client.delete(database + "-journal")
+
+
+def test_a_journal_that_a_commit_has_deleted_never_comes_back(anna, top):
+    since = anna.write(top + "my-journal", "a diary")
+    for content in "12":
+        commit_with_journal(anna, top + "db", content)
+    anna.delete(top + "my-journal")
+    assert anna.undo(top, since, only_deletes=True) == 1
+    anna.delete_all(top)
+    assert anna.undo(top + "db", since, only_deletes=True) == 1
+    anna.delete(top + "db")
+    assert anna.undo(top, since, only_deletes=True, skip_changed=True) == 1
+    assert "db-journal" not in contents(anna, top)
+
+
+def test_a_deleted_database_comes_back_with_its_last_log(anna, top):
+    since = anna.write(top + "db-wal", "of the first session")
+    commit_with_journal(anna, top + "db", "checkpointed")
+    anna.delete(top + "db-wal")
+    anna.write(top + "db-wal", "committed")
+    anna.delete(top + "db-wal")
+    anna.delete(top + "db")
+    assert anna.undo(top, since, only_deletes=True) == 2
+    assert contents(anna, top) == {"db": b"checkpointed", "db-wal": b"committed"}
+
+
+def test_a_log_does_not_go_back_behind_its_database(anna, script, top):
+    anna.write(top + "db-wal", "old")
+    since = script.append(top + "db-wal", "bad")
+    anna.write(top + "db", "checkpointed")
+    with pytest.raises(ChangedAgainError, match="its database"):
+        anna.undo(top, since, by="script")
+
+
+def test_a_lock_does_not_hide_who_has_replaced_a_file(anna, script, top):
+    anna.write(top + "a", "good")
+    since = script.write(top + "a", "", expires_in_seconds=60, attributes={"quintet-lock": "1"})
+    script.write(top + "a", "bad")
+    assert anna.undo(top, since, by="script") == 1
+    assert contents(anna, top) == {"a": b"good"}
+
+
+def test_a_deadline_from_the_period_is_reported(anna, script, top, caplog):
+    anna.write(top + "a", "good")
+    assert anna.undo(top, script.write(top + "a", "good", expires_in_seconds=500)) == 0
+    assert "will expire" in caplog.text
 
 
 def test_locks_are_neither_deleted_nor_brought_back(anna, top, caplog):

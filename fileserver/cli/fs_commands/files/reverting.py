@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 import attrs
 import click
 
-from fileserver.cli.common import PlainNumber, fail, warn
+from fileserver.cli.common import PlainNumber, fail, interruptible, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.absence import explaining_absence
@@ -205,7 +205,8 @@ def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Opti
         differences = run(differences_in(client.session, plan))
         if len(differences) > (0 if tries_at_once else TRANSACTION_FILES):
             warn(f"{len(differences):,} files have changed: they are reverted in parts, not all at once")
-        count = progress.revert_in_parts(differences)
+        with interruptible():
+            count = progress.revert_in_parts(differences)
     report_permanent(plan.permanent, "restored")
     with suppress(ClientError):
         _report_expiring(client, folder)

@@ -11,7 +11,7 @@ from typing import Final
 
 import click
 
-from fileserver.cli.common import fail, warn
+from fileserver.cli.common import fail, interruptible, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.exclude_options import with_patterns
@@ -24,10 +24,13 @@ from fileserver.cli.fs_commands.files.revert_notes import (
     report_permanent,
     shown_name,
 )
+from fileserver.cli.fs_commands.files.targets import plain_path
 from fileserver.cli.fs_commands.instants import WHEN, report_skipped
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal
-from fileserver.client import ChangedAgainError, Client
+from fileserver.client import ChangedAgainError, Client, ClientError
+from fileserver.client.arguments import encode_prefix
+from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.reverting import describe_files
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.selection.pattern_mistakes import MistakenPatternError
@@ -42,7 +45,7 @@ from fileserver.protocol.fields import NOBODY
 
 _EXAMPLES: Final = """\b
 Examples:
-  bin/fs log photos/                                find the first bad change
+  bin/fs log --name photos/                         find the first bad change
   bin/fs undo photos/ --since 1207 --by cleanup -n  see what would happen
   bin/fs undo photos/ --since 2h --only-deletes     bring back deleted files
 """
@@ -108,12 +111,15 @@ def undo(
         is_refused = bool(plan.in_the_way) and not skips_changed
         if dry_run:
             _show_plan(plan, as_json=as_json)
+            run(refuse_locked(client.session, [*plan.ready]))
         else:
             if not is_refused:
                 _confirm(plan)
-                _run(client, job, name)
+                with interruptible():
+                    _run(client, job, name)
             _show_result(job, as_json=as_json)
         if not plan.ready and not plan.in_the_way:
+            _refuse_mistyped(client, path, mistake, plan)
             warn(_why_nothing(plan, mistake))
         if plan.in_the_way and not skips_changed:
             _fail_for_changed(job, is_dry_run=dry_run)
@@ -158,6 +164,9 @@ def _run(client: Client, job: Undo, name: Name) -> None:
     try:
         with suppress(ChangedAgainError):  # The plan names these files.
             run(job.run())
+    except KeyboardInterrupt:
+        warn("interrupted: one more batch may have been applied, which log would show")
+        raise
     finally:
         if job.count:
             _clear_progress()
@@ -179,6 +188,7 @@ def _show_result(job: Undo, *, as_json: bool) -> None:
     plan = job.plan
     if job.count:
         report_permanent(plan.permanent, "restored")
+    if job.count or not plan.ready:
         report_deadlines(plan.expiring)
     for name, why in sorted(plan.in_the_way.items()):
         warn(f"left alone: {shown_name(name)}: {shown(why, sys.stderr)}")
@@ -197,6 +207,17 @@ def _print_json(plan: UndoPlan, count: int) -> None:
         "blocked": _paths(plan.blocked),
     }
     print(json.dumps(result))
+
+
+def _refuse_mistyped(client: Client, path: str, mistake: Mistake, plan: UndoPlan) -> None:
+    """Fail if a path such as /photos/ or s3://photos/* has found nothing, but photos/ would have."""
+    meant = plain_path(path.removeprefix("s3://").removesuffix("*"))
+    if plan.authors_in_period or meant == path:
+        return
+    with suppress(ClientError):
+        other = run(plan_undo(client.session, mistake._replace(name=encode_prefix(meant)), skips_unknown=True))
+        if other.authors_in_period:
+            fail(shown(f"nothing was changed in {path}: did you mean {meant!r}?", sys.stderr))
 
 
 def _why_nothing(plan: UndoPlan, mistake: Mistake) -> str:
