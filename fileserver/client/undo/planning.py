@@ -23,10 +23,11 @@ from fileserver.client.errors import (
 from fileserver.client.history.past import NAMED_MAX, AnySession, cluster_date_us, is_folder_name, unknown_texts
 from fileserver.client.history.stale_dates import refuse_stale_date
 from fileserver.client.reverting import Streamer, describe_files, log_expiring, log_permanent
-from fileserver.client.selection.clashes import existing, explain_clash, find_obstacles, obstacle_for
+from fileserver.client.selection.clashes import explain_clash, find_obstacles, obstacle_for
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.selection.pattern_mistakes import corrected
 from fileserver.client.session import Download, expect, files_in, status_in
+from fileserver.client.undo.databases import outdated_companions, without_routine_deletions
 from fileserver.model.answers import UndoPage
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Unknown
@@ -66,8 +67,6 @@ class UndoPlan:
     """The files that don't come back because a held lock has their name."""
     authors_in_period: tuple[bytes, ...] = ()
     """Who made any changes in the period, whether or not they are taken back."""
-    unchanged: set[Name] = attrs.Factory(set)
-    """The files that already have their earlier state."""
     _left_expiring: list[Name] = attrs.Factory(list)
     _moved_to: defaultdict[Name, list[Reversal]] = attrs.Factory(lambda: defaultdict(list))
     _companions: defaultdict[Name, list[Name]] = attrs.Factory(lambda: defaultdict(list))
@@ -94,10 +93,8 @@ class UndoPlan:
             case UndoVerdict.CHANGED:
                 author = f" by {_text(reversal.changed_by)}" if reversal.changed_by else ""
                 self.in_the_way[name] = f"it was changed again{author}"
-            case UndoVerdict.SAME:
-                self.unchanged.add(name)
-                if reversal.may_gain_expiry:
-                    self._left_expiring.append(name)
+            case UndoVerdict.SAME if reversal.may_gain_expiry:
+                self._left_expiring.append(name)
             case UndoVerdict.EXPIRED:
                 self.expired.append(name)
             case UndoVerdict.LOCKED:
@@ -188,6 +185,7 @@ async def plan_undo(
         raise UnsupportedError("an undo needs servers of release 0.11.0 or later: upgrade all of them") from None
     if not query.is_prefix and not reversals:
         await _refuse_folder(session, query)
+    interleaved = [each.name for each in reversals if each.is_interleaved]
     is_excluded = await _exclusion_test(query.name, exclusions, reversals, warn)
     reversals = [each for each in reversals if not is_excluded(each.name)]
 
@@ -199,15 +197,16 @@ async def plan_undo(
     if plan.unknown and not skips_unknown:
         raise _unknown_past(query.name, plan.unknown, scope)
     if mistake.only_deletes:
-        reversals = await _without_routine_deletions(session, reversals)
+        reversals = await without_routine_deletions(session, reversals)
     returning = set()
     for each in reversals:
         is_same = each.verdict is UndoVerdict.SAME or (each.may_be_same and await _has_same_bytes(session, each))
         plan.add(each._replace(verdict=UndoVerdict.SAME) if is_same else each)
         if is_same or each.verdict is UndoVerdict.READY:
             returning.add(each.name)
-    plan.spare_carried_changes(each.name for each in reversals if each.is_interleaved)
-    await _spare_newer_databases(session, plan)
+    plan.spare_carried_changes(interleaved)
+    for name in await outdated_companions(session, plan.ready.values(), returning):
+        plan.leave_alone(name, f"its database {_text(database_of(name))} was changed again")
     plan.spare_dependents([*plan.in_the_way, *(each for each in plan.sources() if each not in returning)])
     await _avoid_clashes(session, plan)
     return plan
@@ -275,48 +274,15 @@ async def _exclusion_test(
 def _unknown_past(name: Name, unknown: Unknown, scope: UndoScope) -> UnknownPastError:
     texts = unknown_texts(unknown)
     more = f" and {len(texts) - NAMED_MAX:,} more" if len(texts) > NAMED_MAX else ""
-    advice = "choose a later period"
-    if unknown.prefixes:
-        advice = f"begin with version {scope.known_since} or later"
+    known = f" (it would be from version {scope.known_since} on)" if unknown.prefixes else ""
     text = (
-        f"nothing was changed, because the period isn't completely known: {advice}, or use --skip-unknown to leave out "
-        f"what neither a retention rule nor the history has: {', '.join(texts[:NAMED_MAX])}{more}"
+        f"nothing was changed, because the period isn't completely known{known}; use --skip-unknown to leave out what "
+        f"neither a retention rule nor the history has: {', '.join(texts[:NAMED_MAX])}{more}"
     )
     error = UnknownPastError(text, scope.known_since, None)
     error.name = _text(name)
     error.unknown = unknown
     return error
-
-
-async def _without_routine_deletions(session: AnySession, reversals: Sequence[Reversal]) -> list[Reversal]:
-    """Leave out the companion files that SQLite has deleted itself. Bringing back a journal would undo a commit."""
-    by_name = {each.name: each for each in reversals}
-    databases = {database_of(name) for name in by_name if database_of(name) != name}
-    present = await existing(session, databases)
-
-    def is_routine(companion: Reversal) -> bool:
-        name = database_of(companion.name)
-        database = by_name.get(name)
-        if name not in databases or name == companion.name:
-            return False
-        if database is None or database.verdict is UndoVerdict.SAME:
-            return name in present
-        if companion.name.endswith(b"-journal"):
-            return companion.since < database.since
-        return companion.since < database.earlier  # An obsolete log does harm only if the database has moved on.
-
-    return [each for each in reversals if not is_routine(each)]
-
-
-async def _spare_newer_databases(session: AnySession, plan: UndoPlan) -> None:
-    """Put the companion files in the way whose database has a later change that stays."""
-    returning = [each for name, each in plan.ready.items() if each.earlier and database_of(name) not in plan.ready]
-    companions = [each for each in returning if database_of(each.name) != each.name]
-    present = await existing(session, {database_of(each.name) for each in companions} - plan.unchanged)
-    for each in companions:
-        database = database_of(each.name)
-        if database in present and present[database].version > each.since:
-            plan.leave_alone(each.name, f"its database {_text(database)} was changed again")
 
 
 async def _has_same_bytes(session: Streamer, reversal: Reversal) -> bool:

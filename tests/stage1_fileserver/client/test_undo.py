@@ -27,6 +27,8 @@ from tests.support.client_kinds import KINDS, clients_of
 from tests.support.standalone import standalone_server
 
 LARGE = 300_000
+JOURNAL = bytes.fromhex("d9d505f920a163d7")
+LOG = bytes.fromhex("377f0682")
 
 
 @pytest.fixture(scope="module")
@@ -258,6 +260,15 @@ def test_a_file_from_elsewhere_stays_even_if_the_period_includes_its_creation(an
         anna.undo(top + "public/", since)
 
 
+def test_a_temporary_name_that_several_users_share_is_not_in_the_way(anna, script, top):
+    since = anna.write(top + "other", "")
+    for client, name in (script, "x"), (anna, "y"), (script, "z"):
+        client.write(top + "tmp", name)
+        client.rename(top + "tmp", top + name)
+    assert anna.undo(top, since, by="script") == 2
+    assert contents(anna, top) == {"other": b"", "y": b"y"}
+
+
 def test_an_atomic_save_is_taken_back_without_its_temporary_file(anna, top):
     anna.write(top + "a", "good")
     since = anna.write(top + ".a.tmp", "bad")
@@ -287,37 +298,44 @@ def test_a_database_is_not_separated_from_its_journal(anna, script, top):
 
 
 def commit_with_journal(client, database, content):
-    client.write(database + "-journal", "how to roll back")
+    client.write(database + "-journal", JOURNAL)
     client.write(database, content)
     client.delete(database + "-journal")
 
 
 def test_a_journal_that_a_commit_has_deleted_never_comes_back(anna, top):
-    since = anna.write(top + "my-journal", "a diary")
+    since = anna.write(top + "db", "0")
     for content in "12":
         commit_with_journal(anna, top + "db", content)
-    anna.delete(top + "my-journal")
-    assert anna.undo(top, since, only_deletes=True) == 1
-    anna.delete_all(top)
-    assert anna.undo(top + "db", since, only_deletes=True) == 1
+    assert anna.undo(top, since, only_deletes=True) == 0
+    until = anna.write(top + "other", "")
     anna.delete(top + "db")
-    assert anna.undo(top, since, only_deletes=True, skip_changed=True) == 1
-    assert "db-journal" not in contents(anna, top)
+    assert anna.undo(top, since, until=until, only_deletes=True) == 0
+    assert anna.undo(top, since, only_deletes=True) == 1
+    assert contents(anna, top) == {"db": b"2", "other": b""}
 
 
-def test_a_deleted_database_comes_back_with_its_last_log(anna, top):
-    since = anna.write(top + "db-wal", "of the first session")
+def test_a_file_that_is_only_named_like_a_journal_comes_back(anna, top):
+    since = anna.write(top + "travel-journal", "a diary")
+    anna.delete(top + "travel-journal")
+    anna.write(top + "travel", "a plan")
+    assert anna.undo(top, since, only_deletes=True) == 1
+
+
+@pytest.mark.parametrize("deleted", [["db-wal", "db"], ["db", "db-wal"], ["db-wal"]])
+def test_a_database_gets_back_its_last_log(anna, top, deleted):
+    since = anna.write(top + "db-wal", LOG + b"of the first session")
     commit_with_journal(anna, top + "db", "checkpointed")
     anna.delete(top + "db-wal")
-    anna.write(top + "db-wal", "committed")
-    anna.delete(top + "db-wal")
-    anna.delete(top + "db")
-    assert anna.undo(top, since, only_deletes=True) == 2
-    assert contents(anna, top) == {"db": b"checkpointed", "db-wal": b"committed"}
+    anna.write(top + "db-wal", LOG + b"committed")
+    for name in deleted:
+        anna.delete(top + name)
+    assert anna.undo(top, since, only_deletes=True) == len(deleted)
+    assert contents(anna, top) == {"db": b"checkpointed", "db-wal": LOG + b"committed"}
 
 
 def test_a_log_does_not_go_back_behind_its_database(anna, script, top):
-    anna.write(top + "db-wal", "old")
+    anna.write(top + "db-wal", LOG)
     since = script.append(top + "db-wal", "bad")
     anna.write(top + "db", "checkpointed")
     with pytest.raises(ChangedAgainError, match="its database"):

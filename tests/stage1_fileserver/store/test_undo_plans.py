@@ -406,7 +406,15 @@ def test_a_file_that_has_left_the_rule_and_come_back_has_an_unknown_source():
 def test_the_number_of_sources_is_limited(store):
     for number in range(SOURCES_MAX + 2):
         run(store, write(b"s/%d" % number), rename(b"s/%d" % number, b"s/a"))
-    assert plan(store, 1)[b"s/a"].sources[SOURCES_MAX:] == (UNKNOWN_SOURCE,)
+    reversal = plan(store, 1, readable=(b"s/",))[b"s/a"]
+    assert (reversal.sources[SOURCES_MAX:], reversal.is_only_copy) == ((UNKNOWN_SOURCE,), False)
+
+
+@pytest.mark.parametrize("editor", [b"eve", b"anna"])
+def test_the_temporary_file_of_a_single_file_may_have_another_users_change(store, editor):
+    run(store, write(b"s/a"), as_user(b"eve", write(b"s/tmp", b"1")), as_user(editor, append(b"s/tmp", b"2")))
+    run(store, as_user(b"eve", rename(b"s/tmp", b"s/a")))
+    assert plan(store, 2, b"s/a", by=b"eve")[b"s/a"].is_only_copy is (editor == b"anna")
 
 
 def test_namesakes_are_flagged(store):

@@ -247,7 +247,9 @@ class _Progress:
         """Return how many files have been reverted. If that is interrupted, say how to undo the part that is done."""
         try:
             return run(revert_files(self._client.session, self._folder, differences, self._add))
-        except BaseException:
+        except BaseException as error:
+            if isinstance(error, KeyboardInterrupt):
+                warn("interrupted: one more part may have been reverted, which log would show")
             if self._count:
                 self.report()
             raise

@@ -22,6 +22,7 @@ from fileserver.model.keeping.kept import Gap
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, UndoVerdict
 from fileserver.model.locks.file_locks import database_of
 from fileserver.model.queries import PreviewUndo
+from fileserver.model.values import replace
 from fileserver.store.queries.past import Past
 from fileserver.store.queries.undo import from_rows
 from fileserver.store.queries.undo.from_history import HistorySteps
@@ -148,10 +149,21 @@ class Planner:
         if timeline.first is None:
             return None
         reversal = judge(self._state, name, timeline, self._period)
-        if all(is_within(each, self._readable) for each in reversal.sources):
+        if not reversal.sources:
             return reversal
         sources = tuple(each if is_within(each, self._readable) else UNKNOWN_SOURCE for each in reversal.sources)
-        return reversal._replace(sources=sources, is_only_copy=bool(reversal.current))
+        may_be_only_copy = sources != reversal.sources or (yield from self._carries_other_change(sources[0]))
+        is_only_copy = reversal.is_only_copy or (may_be_only_copy and bool(reversal.current))
+        return reversal._replace(sources=sources, is_only_copy=is_only_copy)
+
+    def _carries_other_change(self, source: Name) -> Generator[None, None, bool]:
+        """Return whether a single file's source has a change that stays. In a folder, the client sees that itself."""
+        if self._query.is_prefix or source == UNKNOWN_SOURCE:
+            return False
+        search = Planner(self._state, replace(self._query, name=source), (source,), self._readable)
+        search._period = Period(search._query, self._period.first_version, self._period.now)
+        timeline = yield from search._timeline_of(source)
+        return timeline is None or timeline.is_interleaved
 
     def _timeline_of(self, name: Name) -> Generator[None, None, Timeline | None]:
         """Return the changes of a file from the source that knows them; None if neither does."""

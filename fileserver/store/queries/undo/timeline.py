@@ -30,10 +30,11 @@ class Timeline:
     last_rename: FileStep | None = None
     """The newest change to take back that has moved a file here."""
     is_interleaved: bool = False
-    """Whether a change that has to stay lies between two to take back."""
+    """Whether a later change to take back has built on a version that has to stay."""
     changes: int = 0
     authors: tuple[bytes, ...] = ()
     sources: tuple[Name, ...] = ()
+    _builds_on_others: bool = False
     _oldest_to_stay: FileStep | None = None
     _oldest_removal: FileStep | None = None
 
@@ -45,6 +46,7 @@ class Timeline:
             return
         if self.newest is None:
             self.newest = step
+        precedes_selected = self.first is not None and self.oldest is self.first
         self.oldest = step
         if not step.after:
             self._oldest_removal = step
@@ -52,10 +54,10 @@ class Timeline:
             self._take_back(step)
         elif not step.is_expiry:
             self._oldest_to_stay = step
+            self._builds_on_others |= precedes_selected and bool(step.after)
 
     def _take_back(self, step: FileStep) -> None:
-        if self.first is not None and self._oldest_to_stay is not self.conflict:
-            self.is_interleaved = True
+        self.is_interleaved = self._builds_on_others
         self.first = step
         self.conflict = self._oldest_to_stay
         self.removal = self._oldest_removal
