@@ -28,14 +28,16 @@ class PossibleWork(NamedTuple):
     unreceived: list[Name]
     """The changes that a reverse copy has missed."""
     unexplained: list[Name]
+    preexisting: list[Name]
+    """A new target's own files. They don't stop a copy, but a pass on a terminal asks before it discards them."""
 
     @property
     def names(self) -> list[Name]:
         """All of these files."""
-        return self.unreceived + self.unexplained
+        return self.unreceived + self.unexplained + self.preexisting
 
     def refuse(self, copies: Inventory) -> None:
-        """Raise Diverged if there are any."""
+        """Raise Diverged if any of them has to stop a copy."""
         if self.unreceived:
             name = self.unreceived[0]
             raise Diverged(describe_change(name, copies.files), name)
@@ -57,20 +59,29 @@ async def find_possible_work(
     known = (*recorded, *(record.prefix for record in reverse))
     unexplained = [name for name in differences.names if not name.startswith(known)]
     if unexplained and await _is_new(pair, originals.without(known), copies.without(known), known):
-        unexplained = []
-    return PossibleWork(differences.unreceived(), unexplained)
+        return PossibleWork(differences.unreceived(), [], [name for name in unexplained if name in copies.files])
+    return PossibleWork(differences.unreceived(), unexplained, [])
 
 
 async def _is_new(pair: Pair, originals: Inventory, copies: Inventory, known: tuple[Name, ...]) -> bool:
     """Return whether neither cluster can have been the other's standby, apart from the ``known`` prefixes."""
     sources = {stamp.partition(":")[0] for stamp in originals.stamps.values()}
-    if copies.stamps or pair.target.cluster_id in sources:
+    if copies.stamps or pair.target.cluster_id in sources or _have_common_past(originals, copies):
         return False
+    if pair.has_followed and copies.files:  # The target was rolled back to before its record.
+        return False
+    await pair.refresh()  # At the last refresh, a server may still have been replaying its log.
     for side, other in permutations((pair.source, pair.target)):
         filled = [it for it in side.status.standbys if it.cluster_id == other.cluster_id and it.version is not None]
         if copies.files and any(side.prefix.startswith(it.prefix.encode()) for it in filled):
             return False
     return not await _may_have_had_copies(pair.target, copies, known)
+
+
+def _have_common_past(originals: Inventory, copies: Inventory) -> bool:
+    """Return whether one cluster was restored or recovered from the other. Both preserve versions and dates."""
+    twins = ((originals.files[name], copy) for name, copy in copies.files.items() if name in originals.files)
+    return any((original.version, original.modified_us) == (copy.version, copy.modified_us) for original, copy in twins)
 
 
 async def _may_have_had_copies(target: Side, copies: Inventory, known: tuple[Name, ...]) -> bool:
