@@ -1,10 +1,11 @@
 """Print what a checkout offers to programs and to other servers, one fact per line.
 
 Facts are phrased so that a compatible change only adds lines. docs/development/releases.md says how to record a
-release. Arguments limit the record to some subjects, for releases that didn't declare the others.
+release. Arguments limit the record to some subjects. The imports follow today's layout, so for an older release, use
+the script as of the commit that added its record.
 """
 
-# ruff: noqa: PLC0415 - each subject imports what only some releases have
+# ruff: noqa: PLC0415 - each subject imports only what it needs
 
 from __future__ import annotations
 

@@ -4,9 +4,11 @@ The argument is the file to write. For each log it has the batches with their cl
 state hashes, and a snapshot of the final state. The commands follow from their declarations. They name the same few
 files, and mostly refer to versions that exist, so that they overwrite each other's files, and both succeed and get
 refused. A value that the store treats specially doesn't follow from any declaration, so add it to the tables below.
+
+The imports follow today's layout, so for an older release, use the script as of the commit that added its record.
 """
 
-# ruff: noqa: PLC0415 - the releases have different modules
+# ruff: noqa: PLC0415 - each kind of log imports only what it needs
 
 from __future__ import annotations
 
