@@ -16,7 +16,7 @@ import trio
 from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, RELEASED_VERSION
 from tests.support.aged_cluster import AgedCluster
 from tests.support.client_kinds import KINDS
-from tests.support.clusters import ROOT, Figure, MakeCluster, ProcessCluster
+from tests.support.clusters import MAIN_AFTER_0_10, ROOT, Figure, MakeCluster, ProcessCluster
 from tests.support.effort import effort
 from tests.support.forks import NOT_FORKED, OTHER_HASH_SEED
 
@@ -39,8 +39,6 @@ RELEASE_0_8_WITH_FIXES = "1fe8183e"
 """A later commit with the cluster version of 0.8.0. Users run it, so it counts as released too."""
 MAIN_AFTER_0_9 = "3a823a0b"
 """The commit that opened cluster version 9, but is otherwise 0.9.0. Users run it, so it counts as released too."""
-MAIN_AFTER_0_10 = "a7f9ca36"
-"""The commit that opened cluster version 10, but is otherwise 0.10.0. It counts as released for the same reason."""
 
 
 def pytest_itemcollected(item: pytest.Function) -> None:

@@ -17,6 +17,7 @@ from typing import Final
 
 import pytest
 
+from tests.support.clusters import MAIN_AFTER_0_10
 from tests.support.deployment.machines import (
     MakeMachines,
     copy_files,
@@ -578,7 +579,7 @@ def replicates(main: Machine, standby: Machine, event: str) -> None:
 def test_a_standby_survives_reboots_and_upgrades_and_is_missed(make_machines: MakeMachines) -> None:
     machines = make_machines(6, installed=False)
     main, second, third, standby, *others = machines
-    archive = subprocess.check_output(["git", "-C", ROOT, "archive", "--prefix=old/", "3a823a0b"])
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", "--prefix=old/", MAIN_AFTER_0_10])
     subprocess.run(main.command("tar -x"), env=ENVIRONMENT, input=archive, check=True)
     main.run("sed -i 's/^RestartSec=/&1/' old/deploy/systemd/quintet-backup.service")  # Not every release changes it.
     install_on(*machines, checkout="old")

@@ -28,9 +28,9 @@ from tests.stage5_evidence.power_cuts.workloads import (
     TinyFiles,
     mixed_workloads,
 )
-from tests.support.clusters import ROOT
+from tests.support.clusters import MAIN_AFTER_0_10, ROOT
 
-OLD_RELEASE: Final = "3a823a0b"
+OLD_RELEASE: Final = MAIN_AFTER_0_10
 """The newest released commit whose upgrade raises the cluster version."""
 _RARE_CHANGES: Final = (
     Trigger(2, Opcode.CREATE, b"snapshot-"),
