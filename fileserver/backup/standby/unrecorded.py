@@ -7,8 +7,9 @@ nobody can tell who caused a difference in one of their standbys.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from enum import Enum, auto
 from itertools import permutations
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from fileserver.backup.standby.comparing import Pair
 from fileserver.backup.standby.divergence import Differences, Diverged, describe_change
@@ -21,6 +22,31 @@ from fileserver.model.events import EventKind
 from fileserver.model.files import Name
 from fileserver.model.queries import Log
 
+IF_UNEXPLAINED: Final = (
+    "either side may be newer. If nobody wrote to the standby, run one pass of copy --delete without --follow. "
+    "Otherwise, compare the files that copy --check lists, and first copy back only those that are newer in the "
+    "standby, because a reverse copy of everything would overwrite the source's newer files"
+)
+IF_MISSING: Final = (
+    "a new standby needs one pass of copy --delete without --follow. If the files were deleted there on purpose, "
+    "delete them in the source first"
+)
+_TO_KEEP_EXTRA_FILES: Final = (
+    ". That pass deletes the files that only the standby has, such as {name}. To keep them there, run "
+    "copy --follow of release 0.10.0 once instead, without --delete"
+)
+
+
+class Concern(Enum):
+    """Why overwriting a file in the target could lose something."""
+
+    CHANGED = auto()
+    """The target has a change that the source lacks."""
+    UNEXPLAINED = auto()
+    """Either side may be newer."""
+    MISSING = auto()
+    """The target has no files. It may be new, or they may have been deleted there."""
+
 
 class PossibleWork(NamedTuple):
     """The differing files whose state in the target may exist nowhere else."""
@@ -31,19 +57,30 @@ class PossibleWork(NamedTuple):
     preexisting: list[Name]
     """A new target's own files. They don't stop a copy, but a pass on a terminal asks before it discards them."""
 
-    @property
-    def names(self) -> list[Name]:
-        """All of these files."""
-        return self.unreceived + self.unexplained + self.preexisting
+    def by_concern(self, copies: Inventory) -> dict[Concern, list[Name]]:
+        """Return all of these files. Some lists may be empty."""
+        doubt = Concern.UNEXPLAINED if copies.files else Concern.MISSING
+        return {Concern.CHANGED: self.unreceived + self.preexisting, doubt: self.unexplained}
 
-    def refuse(self, copies: Inventory) -> None:
+    def refuse(self, originals: Inventory, copies: Inventory, *, deletes: bool) -> None:
         """Raise Diverged if any of them has to stop a copy."""
         if self.unreceived:
             name = self.unreceived[0]
             raise Diverged(describe_change(name, copies.files), name)
-        if self.unexplained:
-            name = self.unexplained[0]
-            raise Diverged(f"{name.decode()} differs, and the standby has no record of who changed it", name)
+        if not self.unexplained:
+            return
+        name = self.unexplained[0]
+        if not copies.files:
+            finding = (
+                f"{name.decode()} and any other files to copy are missing in the standby, which has no record of "
+                "earlier copies, and whose history can't rule out that they were deleted there"
+            )
+            raise Diverged(finding, name, IF_MISSING)
+        advice = IF_UNEXPLAINED
+        extra = [each for each in self.unexplained if each not in originals.files]
+        if extra and not deletes:
+            advice += _TO_KEEP_EXTRA_FILES.format(name=extra[0].decode())
+        raise Diverged(f"{name.decode()} differs, and the standby has no record of who changed it", name, advice)
 
 
 async def find_possible_work(

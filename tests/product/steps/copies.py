@@ -24,7 +24,7 @@ _HEARTBEAT_WAIT_SECONDS = 0.7
 """Long enough for a standby to report to its source, with the interval in ``limits``."""
 _UNDO_ATTEMPTS = 31
 """An undo is conditional, so it can lose against each of the writes that a running copy has yet to send."""
-_NO_RECORD = "has no record of who changed it"
+_NO_RECORD = "has no record of"
 _CHANGES = (
     "write",
     "append",
@@ -166,7 +166,8 @@ def _catch_up(world, *, may_refuse=False, may_have_diverged=False):
     state = eventually(look, f"the standby doesn't reach version {version}")
     world.last = Result(standby.process.poll() or 0, errors=standby.output.with_suffix(".err").read_text())
     if state != "caught up":
-        may_refuse = may_refuse or (may_have_diverged and "to discard its changes" in world.last.errors)
+        has_diverged = "to discard its changes" in world.last.errors or _NO_RECORD in world.last.errors
+        may_refuse = may_refuse or (may_have_diverged and has_diverged)
         require(may_stall or (may_refuse and world.last.status == 2), "the standby has ended")
         _stop(world, "KILL")
         return False

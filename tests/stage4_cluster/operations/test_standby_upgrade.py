@@ -129,11 +129,44 @@ def test_a_standby_that_skips_0_10_is_not_mistaken_for_a_new_one(make_cluster, r
         for work in sorted(WORK.keys() - {"nothing"}):
             result = run_program(*copy, f"{work}/", "--follow")
             assert result.returncode == 2
-            assert f"{work}/a differs" in result.stderr
-            assert "copy them back; to discard its changes, run copy --delete once" in result.stderr
+            if work == "delete-all":
+                assert f"{work}/a and any other files to copy are missing" in result.stderr
+            else:
+                assert f"{work}/a differs" in result.stderr
+                assert "either side may be newer" in result.stderr
+            assert "one pass of copy --delete" in result.stderr
         assert files_of(target) == files
 
         assert run_program(*copy).returncode == 0
         source.write("delete-all/a", "later")
         follow(ROOT)
         assert files_of(target) == files_of(source)
+
+
+def test_a_standby_that_skips_0_10_can_keep_its_archive(make_cluster, release_0_9, release_0_10):
+    main, standby = make_cluster(1), make_cluster(1)
+    for cluster in (main, standby):
+        cluster.checkout, cluster.variables = release_0_9, {UNRELEASED_VARIABLE: "0"}
+        trio.run(cluster.start)
+    command = "fs", "--servers", address_of(main), "copy", "--to", address_of(standby), "--follow", "--json"
+
+    def follow(checkout):
+        version = source.status()["version"]
+        with copying(command, checkout) as process:
+            assert any(json.loads(line)["version"] == version for line in process.stdout)
+
+    with Client([address_of(main)]) as source, Client([address_of(standby)]) as target:
+        for name in ("archived", "current"):
+            source.write(name, "1")
+        follow(release_0_9)
+        source.delete("archived")
+        upgrade(main, source)
+        upgrade(standby, target)
+
+        result = run_program(*command)
+        assert result.returncode == 2
+        assert "such as archived. To keep them there, run copy --follow of release 0.10.0 once" in result.stderr
+        follow(release_0_10)
+        source.write("current", "2")
+        follow(ROOT)
+        assert [target.read(name).content for name in ("archived", "current")] == [b"1", b"2"]

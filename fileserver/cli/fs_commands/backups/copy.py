@@ -7,7 +7,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 
@@ -15,6 +15,7 @@ from fileserver.backup.batches import status_of
 from fileserver.backup.copying import Pass, list_differences
 from fileserver.backup.standby.comparing import Pair, WrongSource
 from fileserver.backup.standby.rules import RuleCopier
+from fileserver.backup.standby.unrecorded import IF_MISSING, IF_UNEXPLAINED, Concern
 from fileserver.cli.common import AddressList, PathOption, fail, warn
 from fileserver.cli.fs_commands.backups import standby
 from fileserver.cli.fs_commands.backups.reporting import Bar, counted, fail_if_lost, path_in_backup, told_how_far
@@ -36,6 +37,31 @@ from fileserver.platforms import support
 from raftnode.network.tls.files import TlsFiles
 
 _NAMED_FILES_MAX: Final = 10
+
+
+class _Prompt(NamedTuple):
+    heading: str
+    question: str
+    refusal: str
+
+
+_PROMPTS: Final = {
+    Concern.CHANGED: _Prompt(
+        "The target has changes to {files} that the source lacks:",
+        "Discard these changes?",
+        "these changes were kept: to copy them back, swap --servers and --to",
+    ),
+    Concern.UNEXPLAINED: _Prompt(
+        "The clusters differ in {files}, and the target has no record of who changed what. Either side may be newer:",
+        "Overwrite or delete these files in the target? Agree if nobody wrote there.",
+        f"these files were left as they are: {IF_UNEXPLAINED}",
+    ),
+    Concern.MISSING: _Prompt(
+        "The target is missing {files}, and its history can't rule out a deletion there:",
+        "Copy these files? Agree if the target is new.",
+        f"these files weren't copied: {IF_MISSING}",
+    ),
+}
 
 
 @click.command()
@@ -148,16 +174,17 @@ def _check(pair: Pair, *, as_json: bool) -> None:
         print("no differences")
 
 
-def _confirm_discarding(bar: Bar, names: Sequence[Name]) -> None:
-    """Exit unless the user agrees to lose the target's changes."""
+def _confirm_discarding(bar: Bar, names: Sequence[Name], concern: Concern) -> None:
+    """Exit unless the user agrees to lose whatever others have changed in the target."""
+    prompt = _PROMPTS[concern]
     with bar.paused():
-        click.echo(f"The target has changes to {counted(len(names), 'file')} that the source lacks:", err=True)
+        click.echo(prompt.heading.format(files=counted(len(names), "file")), err=True)
         for name in names[:_NAMED_FILES_MAX]:
             click.echo(f"  {one_line(path_in_backup(name), sys.stderr)}", err=True)
         if len(names) > _NAMED_FILES_MAX:
             click.echo(f"  and {len(names) - _NAMED_FILES_MAX:,} more, which --check lists", err=True)
-        if not click.confirm("Discard these changes?", err=True):
-            fail("these changes were kept: to copy them back, swap --servers and --to")
+        if not click.confirm(prompt.question, err=True):
+            fail(prompt.refusal)
 
 
 async def _copy_once(pair: Pair, bar: Bar, *, is_dry_run: bool, as_json: bool) -> None:
