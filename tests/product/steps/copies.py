@@ -383,8 +383,9 @@ def _saved_disk(machine):
 
 def _save_disks(world, cluster):
     """Take a snapshot of all machines. Mounts and other watchers would have to be restarted after a rollback."""
-    assume(not cluster.mount and all("standby" in str(key) for key in world.notes))
+    assume(all("standby" in str(key) for key in world.notes))
     assume(all(each.serves and not each.directory.is_mount() for each in cluster.machines))
+    cluster.unmount()  # An earlier example may have left a mount.
     for machine in cluster.machines:
         send(world, machine, "STOP")
     for machine in cluster.machines:
