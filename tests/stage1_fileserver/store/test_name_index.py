@@ -19,6 +19,7 @@ from fileserver.store.queries.listings import readable_versions
 from fileserver.store.tables.history import name_index, search, trimming
 from fileserver.store.tables.history.history import ALL_VERSIONS, History
 from fileserver.store.tables.history.name_index import name_range
+from fileserver.store.tables.history.replaced import LOST_VERSION
 from fileserver.store.tables.purges import Purged
 from tests.stage6_speed.counting import lines_run, peak_bytes
 from tests.support.effort import examples
@@ -86,7 +87,7 @@ def assert_searches_equal_scans(chance, history):
             if it.version in versions and (it.name.startswith(name) if is_prefix else it.name == name)
         ]
         own = [it.version for it in events if it.name == name and it.version >= history.first_with_content]
-        for version in {history.replaced[change].version for change in own[:2] + own[-2:]} - {0}:
+        for version in {history.replaced[change].version for change in own[:2] + own[-2:]} - {0, LOST_VERSION}:
             replacing = [change for change in own if history.replaced[change].version == version]
             assert [*search.changes_replacing(history, name, version)] == replacing
 
