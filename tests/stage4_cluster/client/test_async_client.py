@@ -35,7 +35,9 @@ def folder(request):
 def test_both_clients_have_the_same_methods(blocking, asynchronous):
     def parameters(method):
         text = str(inspect.signature(method).replace(return_annotation=inspect.Signature.empty))
-        return text.replace("AsyncHeldLock", "locking.HeldLock").replace("Awaitable[T]", "T")
+        for held_lock in ("AsyncHeldLock", "BaseHeldLock"):
+            text = text.replace(held_lock, "locking.HeldLock")
+        return text.replace("Awaitable[T]", "T")
 
     def methods(kind):
         public = {name: each for name, each in inspect.getmembers(kind) if not name.startswith("_")}
