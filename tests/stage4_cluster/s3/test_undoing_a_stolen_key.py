@@ -97,4 +97,4 @@ def test_undo_restores_every_byte_and_loses_no_upload_although_the_leader_crashe
                 is_over.set()
             expected = good | uploads.result()
         with operator.dump("photos/") as files:
-            assert {each.text_name: each.content for each in files} == expected
+            assert {each.text_name: files.read() for each in files} == expected
