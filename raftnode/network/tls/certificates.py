@@ -12,9 +12,11 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final, NoReturn, Self
+from typing import Any, Final, NoReturn, Self, TypeVar
 
 from raftnode.network.tls.files import CertificateError, TlsContents, TlsFiles
+
+_Connection = TypeVar("_Connection", ssl.SSLSocket, ssl.SSLObject)
 
 _BEGIN: Final = "-----BEGIN CERTIFICATE-----"
 _OPEN_FILES: Final = Path("/proc/self/fd")
@@ -158,11 +160,24 @@ class ReplaceableContext(ssl.SSLContext):
 
     def wrap_socket(self, *arguments: Any, **options: Any) -> ssl.SSLSocket:
         """Begin a connection; see :meth:`ssl.SSLContext.wrap_socket`."""
-        return self.current.wrap_socket(*arguments, **options)
+        context = self.current
+        return _keeping_alive(context, context.wrap_socket(*arguments, **options))
 
     def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
         """Begin a connection; see :meth:`ssl.SSLContext.wrap_bio`."""
-        return self.current.wrap_bio(*arguments, **options)
+        context = self.current
+        return _keeping_alive(context, context.wrap_bio(*arguments, **options))
+
+
+def _keeping_alive(context: ssl.SSLContext, connection: _Connection) -> _Connection:
+    """Return a connection that references its first context for as long as it lives.
+
+    An SNI callback that switches contexts makes :mod:`ssl` release the first one. OpenSSL still has a raw pointer to
+    it, and calls its callback again if the client has to repeat its hello. If a renewal has dropped the last reference
+    by then, that is a use after free (CVE-2026-19445).
+    """
+    vars(connection)["first_context"] = context
+    return connection
 
 
 class RenewedContext(ReplaceableContext):
