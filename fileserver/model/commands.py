@@ -908,6 +908,13 @@ class RevokeInvitations:
     """Make all join tokens invalid that were made so far (:mod:`fileserver.model.access.join_tokens`)."""
 
 
+@command(94, "restrict members", since=10, needs_memory=False, needs_disk=False, event="members restricted")
+class RestrictMembers:
+    """Set `Admissions.members_restricted`. The result is 1 if that has changed it."""
+
+    is_restricted: bool
+
+
 @command(93, "revoke secrets", since=5, needs_memory=False, needs_disk=False, event="secrets revoked")
 class RevokeSecrets:
     """End a user's key, overlapping secrets and join tokens; those of everybody if the name is empty."""
@@ -1104,6 +1111,7 @@ Command: TypeAlias = (
     | NoteErased
     | NoteEvent
     | RevokeInvitations
+    | RestrictMembers
     | ReserveServerId
     | ConfirmMemory
     | RemoveDue

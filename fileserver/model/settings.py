@@ -31,3 +31,4 @@ class ClusterSettings:
     """How many of the backup's files stand for kept versions and tombstones."""
     domain: Domain | None = None
     revoked: Sequence[RevokedSecrets] = ()
+    members_restricted: bool = False

@@ -495,6 +495,7 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
         members_index=VERSION, document=NUMBYTES, content_bytes_max=PIECE_BYTES),
     Syntax("invite <seconds>", admin.Invite, seconds=SECONDS),
     Syntax("revoke-invitations", commands.RevokeInvitations, once=True),
+    Syntax("restrict-members <is-restricted>", commands.RestrictMembers, is_restricted=BOOLEAN, once=True),
     Syntax("join <ticket> <numbytes>", admin.Join, ticket=WORD, document=NUMBYTES, content_bytes_max=_JOIN_BYTES_MAX),
     Syntax("top", admin.Top),
     Syntax("relay <id> <numbytes>", requests.Relay,

@@ -16,6 +16,7 @@ EVENTS = {
     ("users", "remove"): "user removed",
     ("users", "revoke"): "secrets revoked",
     ("members", "remove"): "members set",
+    ("members", "restrict"): "members restricted",
     ("quota",): "quota set",
     ("keep",): "rule set",
 }

@@ -265,14 +265,20 @@ class World(ExitStack):
         require(result.status == 0, "the admin's command has failed")
         return result
 
-    def unlock(self, cluster: DeployedCluster) -> None:
-        """Lift all protection in the example's folder, as the operator."""
+    def as_operator(self, cluster: DeployedCluster, *words: object) -> Result:
+        """Run ``bin/fs`` on the machine of a running server, as its operator."""
         machine = next(each for each in cluster.machines if each.serves)
         options = "--servers", self.address_of(machine), "--ca", cluster.login().authority, "--user", "operator"
-        words = *options, "--timeout", PATIENCE_SECONDS, "keep", self.top, "--unlock"
+        words = *options, "--timeout", PATIENCE_SECONDS, *words
         self.note("plain_fs", *words)
+        return self.run("fs", *words)
+
+    def unlock(self, cluster: DeployedCluster) -> None:
+        """Lift all protection in the example's folder, as the operator."""
         before = audit.changes(cluster)
-        require(not self.run("fs", *words).status, "the operator can't lift protection")
+        require(
+            not self.as_operator(cluster, "keep", self.top, "--unlock").status, "the operator can't lift protection"
+        )
         if not cluster.model.lacks_room:
             audit.check_recorded(cluster, "unlocked", before)
         cluster.model.protection = Protection()

@@ -63,6 +63,8 @@ class ClusterAccess:
     own_login_path: Path = attrs.Factory(login_path)
     """The login that the command rereads and updates."""
     token_variable: str = "token"
+    _is_user_named: bool = attrs.Factory(lambda self: self.user is not None, takes_self=True)
+    """Whether the user comes from an option or a variable."""
     _token: str | None = None
     _rotating_token: Auth | None = None
     _may_be_operator: bool = False
@@ -347,6 +349,16 @@ class ClusterAccess:
                 self.servers = (*local, *(each for each in self.servers if each not in local))
             self._may_be_operator = True
         return self.auth()
+
+    def act_as_member_admin(self) -> None:
+        """Prepare for a change of members. If those are restricted, prefer the operator to the stored login's user."""
+        local = self._local_servers()
+        if local and not self._is_user_named:
+            status = self.status_of(self.known(local))
+            if status is not None and status.members_restricted:
+                self.user = None
+                self.servers = local
+        self.act_as_admin()
 
     def _has_users(self, servers: Sequence[Address]) -> bool:
         status = self.status_of(self.known(servers))

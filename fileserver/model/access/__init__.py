@@ -1,1 +1,1 @@
-"""Who gets in: users and their secrets, servers that join, and the cluster's public name. Start with `users`."""
+"""Authentication and admission: users, secrets, join tokens and the public names."""

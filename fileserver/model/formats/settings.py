@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
+from fileserver.model.access.admissions import RESTRICTION, Admissions
 from fileserver.model.access.domain import Domain
 from fileserver.model.access.revocations import HASHES_MAX, RevokedSecrets, is_salted_hash
 from fileserver.model.access.users import (
@@ -46,7 +47,13 @@ from fileserver.model.keeping.kept import KeepRule
 from fileserver.model.keeping.lifecycle import is_valid_rule
 from fileserver.model.quotas import Quota
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.versions import DOMAINS_SINCE, NAMED_FIELDS_SINCE, REVOCATIONS_RECORDED_SINCE, SUPPORTED_VERSION
+from fileserver.model.versions import (
+    DOMAINS_SINCE,
+    MEMBERS_RESTRICTED_SINCE,
+    NAMED_FIELDS_SINCE,
+    REVOCATIONS_RECORDED_SINCE,
+    SUPPORTED_VERSION,
+)
 
 _FIRST_WORD: Final = b"records "
 _CREDENTIAL_MAX: Final = 1 << 48
@@ -64,6 +71,8 @@ def settings_lines(settings: ClusterSettings, dump_format: int) -> Iterator[byte
     records = chain(settings.users, revoked, settings.quotas, records_of(settings.rule_set))
     if settings.domain is not None and dump_format >= DOMAINS_SINCE:
         records = chain(records, [settings.domain])
+    if settings.members_restricted and dump_format >= MEMBERS_RESTRICTED_SINCE:
+        records = chain(records, [RESTRICTION])
     return chain([first_line], record_lines(records, dump_format))
 
 
@@ -80,7 +89,16 @@ def parse_settings(text: bytes, cluster_version: int = SUPPORTED_VERSION) -> Clu
     quotas = [record for record in records if isinstance(record, Quota)]
     domain = next((record for record in records if isinstance(record, Domain)), None)
     revoked = tuple(record for record in records if isinstance(record, RevokedSecrets))
-    return ClusterSettings(users, quotas, rule_set_among(records), rows, domain=domain, revoked=revoked)
+    members_restricted = any(isinstance(record, Admissions) for record in records)
+    return ClusterSettings(
+        users,
+        quotas,
+        rule_set_among(records),
+        rows,
+        domain=domain,
+        revoked=revoked,
+        members_restricted=members_restricted,
+    )
 
 
 def one_line_per_setting(text: bytes) -> bytes:
@@ -127,6 +145,8 @@ def _is_importable(record: object) -> bool:
             return settings.belong_to(bucket)
         case Domain():
             return record.is_valid
+        case Admissions():
+            return record == RESTRICTION
         case _:  # The other kinds belong to a cluster's servers, and not to its data.
             return False
 

@@ -221,6 +221,7 @@ class ServerStatus(_JsonObject):
     """The segments, snapshots and state files that the server has yet to repair."""
     awaits_vote: bool = False
     members_index: int = 0
+    members_restricted: bool | None = None
     servers: Sequence[MemberStatus] = _nested(MemberStatus, "servers", [])
     refusals: Sequence[Mapping[str, Any]] = ()
     s3_url: str | None = None

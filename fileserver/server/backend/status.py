@@ -91,6 +91,7 @@ def status_of(
         users=len(store.users.by_name),
         # A server that has just joined has never had users.
         open_to_anyone=bool(config.authority_key and store.users and store.users.rights(None).write),
+        members_restricted=store.admissions.members_restricted,
         encrypted_disks=config.encrypted_disks,
         tls_only_buckets=_tls_only_buckets(store),
         last_restore=format_date(store.last_restore_us),

@@ -67,6 +67,7 @@ STATUS_HELP: Final = {
     "memory_full": "1 if this server has too little memory for further changes.",
     "backup_age_max_seconds": "An older last backup is a problem; 0 if none is too old.",
     "members_index": "The log entry with the last change of members; 0 if there was none.",
+    "members_restricted": "1 if only the operator may create join tokens and change the members.",
     "save_us": "Deprecated: use quintet_flush_seconds. The average in microseconds of recent flushes.",
 }
 """What the numbers in a server's status mean."""

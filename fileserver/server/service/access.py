@@ -85,6 +85,8 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
                 details["token"] = b"set"
         case commands.SetDomain():
             details |= _domain_details(store.domain)
+        case commands.RestrictMembers(is_restricted=False):
+            details["event"] = b"members unrestricted"
         case commands.SetQuota():
             details |= {"bytes": b"%d" % command.bytes_max, "files": b"%d" % command.files_max}
         case commands.SetRule():
@@ -154,6 +156,15 @@ class AccessControl:
     def rights(self, caller: Caller) -> Rights:
         """Return what a client may do now."""
         return self._store.users.rights(caller.author)
+
+    def check_members_change(self, caller: Caller, title: str) -> Denied | None:
+        """Return an error unless a client may create join tokens and change the members."""
+        if not self.rights(caller).has_all:
+            return self.deny(caller, title)
+        if self._store.admissions.members_restricted and not is_operator(caller):
+            self.deny(caller, title)
+            return Denied(Reason.MEMBERS_RESTRICTED)
+        return None
 
     def must_sign_in(self, caller: Caller | None = None) -> bool:
         """Return whether a client, by default a new one, may do nothing until it signs in."""

@@ -6,10 +6,10 @@ from typing import Final
 
 from fileserver.model import commands
 from fileserver.model.access.domain import Domain
-from fileserver.model.access.users import ANYONE, grants_backups, is_deceptive
+from fileserver.model.access.users import ANYONE, BY_SERVER, grants_backups, is_deceptive
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.content.contents import size_of
-from fileserver.model.errors import DENIED, IMPORTING, Invalid, Reason, WrongVersion
+from fileserver.model.errors import DENIED, IMPORTING, Denied, Invalid, Reason, WrongVersion
 from fileserver.model.files import Attributes, File, Name, PackedOrigin, deadline_after
 from fileserver.model.formats.dumped_origins import parse_named_origin
 from fileserver.model.formats.released.origins import unfold_origin
@@ -127,6 +127,26 @@ def revoke_invitations(state: State) -> None:
     """Revoke all join tokens."""
     revocations = state.admissions.revocations + 1
     state.admissions = state.admissions._replace(revocations=revocations, revoked_us=_date_for_users(state))
+
+
+def restrict_members(command: commands.RestrictMembers, changes: Changes) -> int:
+    """Restrict the members to the operator, or lift that restriction. Return 1 if that has changed anything."""
+    state = changes.state_as(Role.OPERATOR)
+    if command.is_restricted == state.admissions.members_restricted:
+        changes.is_routine = True
+        return 0
+    if command.is_restricted:
+        _restrict_members(state)
+    elif changes.credential == BY_SERVER:
+        state.admissions = state.admissions._replace(members_restricted=False)
+    else:
+        raise Refused(Denied(Reason.MEMBERS_RESTRICTED))
+    return 1
+
+
+def _restrict_members(state: State) -> None:
+    revoke_invitations(state)
+    state.admissions = state.admissions._replace(members_restricted=True)
 
 
 def set_quota(command: commands.SetQuota, state: State) -> Work[int]:
@@ -254,6 +274,8 @@ def end_import(command: commands.EndImport, state: State) -> Work[int]:
         state.users.replace_all(settings.users, state.clock_us)
     for record in settings.revoked:
         state.users.revoked.add(record.name, record.hashes)
+    if settings.members_restricted and not state.admissions.members_restricted:
+        _restrict_members(state)
     for quota in settings.quotas:
         yield from state.count_quota(quota)
     if state.cluster_version >= RESTORES_REPLACE_LIFECYCLES_SINCE:

@@ -121,6 +121,8 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
             admin_handlers.set_key(command, changes)
         case commands.RevokeInvitations():
             admin_handlers.revoke_invitations(changes.state_as(Role.OPERATOR))
+        case commands.RestrictMembers():
+            return admin_handlers.restrict_members(command, changes)
         case commands.RevokeSecrets():
             admin_handlers.revoke_secrets(command, changes)
         case commands.ReserveServerId():

@@ -42,6 +42,7 @@ _ERRORS: Final[dict[int, Error]] = {
     15: _CONTENT_GONE,
     16: errors.OVERLOADED,
     18: errors.Denied(Reason.OPERATOR_ONLY),
+    19: errors.Denied(Reason.MEMBERS_RESTRICTED),
 }
 """The errors without a detail. Any other `Invalid` has the name of its reason as its code, and a list of details."""
 _CODES: Final = {error: code for code, error in _ERRORS.items()}

@@ -78,7 +78,17 @@ def call_off_replacement(world, place):
     await_servers(world.main.machines)
 
 
-@step(is_costly=True, ending=("revoke", "demote", "token", "secrets"))
+def _restrict_for_a_while(world):
+    main = world.main
+    world.manage("members", "restrict", on=main)
+    for words in (("invite",), ("restrict", "--off")):
+        require(world.fs("members", *words, on=main, user="admin").status, "an admin gets past the restriction")
+    require(
+        not world.as_operator(main, "members", "restrict", "--off").status, "the operator can't lift the restriction"
+    )
+
+
+@step("members restrict", is_costly=True, ending=("revoke", "restrict", "demote", "token", "secrets"))
 def join_with_ended_invitation(world, ending):
     _begin(world)
     main, machine = world.main, _new_machine(world)
@@ -86,6 +96,8 @@ def join_with_ended_invitation(world, ending):
     invitation = _invite(world, "anna")
     if ending == "revoke":
         world.manage("members", "invite", "--revoke", on=main)
+    elif ending == "restrict":
+        _restrict_for_a_while(world)
     elif ending == "token":
         world.manage("users", "token", "anna", on=main, into=main.directory / "anna.token")
     elif ending == "secrets":

@@ -101,6 +101,11 @@ async def test_undoing_a_mistake(aged: AgedCluster, server: int, tmp_path: Path)
     aged.fs(server, f"--user root get shop/ {tmp_path}/shop --at {version}")
     assert {name: (tmp_path / name).read_bytes() for name in FILES} == FILES
     aged.fs(server, f"--user root revert -r shop/ --at {version}")
+    mistake = int(aged.fs(server, "--user root write shop/prices.json wrong"))
+    aged.fs(server, "--user root rm shop/video")
+    aged.fs(server, f"--user root undo shop/ --since {mistake} --by root")
+    with aged.client(server) as client:
+        assert {name: client.read(name).content for name in FILES} == FILES
     aged.fs(server, "--user root rm shop/cache/secret")
     aged.fs(server, "purge shop/cache/secret")
     assert aged.run(server, f"fs --user root read shop/cache/secret --at {version}").returncode == 1
@@ -312,6 +317,18 @@ async def test_adding_replacing_and_removing_servers(aged: AgedCluster, server: 
     assert await aged.exit_status(SPARE + 1) == 0
     for each in (SPARE, SPARE + 1):
         shutil.rmtree(aged.place(each))
+
+
+@each_server
+async def test_restricted_members(aged: AgedCluster, server: int) -> None:
+    lead_elsewhere(aged, server)
+    aged.fs(server, "--user root members restrict")
+    addition = f"members add {SPARE} {aged.address(SPARE)} --no-vote"
+    assert f"--user operator {addition}" in aged.run(server, f"fs --user root {addition}").stderr
+    aged.fs(server, addition)
+    aged.fs(server, f"members remove {SPARE}")
+    aged.fs(server, "members restrict --off")
+    await aged.settle()
 
 
 @each_server

@@ -62,6 +62,7 @@ from fileserver.model.commands import (
     RenameAll,
     ReplaceSecret,
     ReserveServerId,
+    RestrictMembers,
     ResumeLease,
     RetireStandby,
     Revert,
@@ -219,7 +220,18 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
         *map(propose, (Purge(b"a", 1), Purge(b"a"), NoteErased(1, 1), ConfirmMemory(1))),
     ),
     tuple(Proposal((each,), KeyedId(b"key", 0, b"note")) for each in (Write(b"keyed", b""), KeepReceipt())),
-    (*map(propose, (RevokeInvitations(), ReserveServerId(2), ReserveServerId(2), NoteEvent(b"{}"))),),
+    (
+        *map(
+            propose,
+            (
+                RevokeInvitations(),
+                RestrictMembers(is_restricted=True),
+                ReserveServerId(2),
+                ReserveServerId(2),
+                NoteEvent(b"{}"),
+            ),
+        ),
+    ),
     (_KEEP, write(b"a"), *map(propose, (SetRule(b"", 0, 1), RemoveDue(b"a", 1), RemoveDue(b"", 0)))),
     (_KEEP, *[write(b"a")] * 2, *map(propose, (SetRule(b"", 1, 0, 1), RemoveDueVersions(b"a 1\na 5\n")))),
     (write(b"d/a"), *map(propose, (SetLifecycle(b"d/", b'{"id":"x","date_us":1}'), RemoveDue(b"d/a", 4)))),

@@ -21,6 +21,7 @@ from fileserver.cli.fs_commands.admin.rule_changes import (
     is_in_place,
     print_preview,
     set_rule,
+    warn_unless_members_restricted,
 )
 from fileserver.cli.fs_commands.admin.users import shown_prefix, warn_unless_folder
 from fileserver.cli.fs_commands.completion import complete_name
@@ -168,6 +169,8 @@ def _apply(client: Client, change: SetRule, *, locks: bool, as_json: bool) -> No
         client.leave_out(change.name)
     else:
         set_rule(client, change, locks=locks)
+    if locks:
+        warn_unless_members_restricted(client)
     if as_json:
         print_json(changed=changed)
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import math
+import shlex
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from typing import Final, TypeAlias
 
 import click
@@ -27,7 +28,8 @@ from fileserver.local_cluster.registry import SERVICE_DIRECTORY
 from fileserver.model.access.join_tokens import VALID_SECONDS, VALID_SECONDS_MAX
 from fileserver.model.admin import LEADER, ChangeMembers, Invite
 from fileserver.model.answers import Status
-from fileserver.model.commands import Proposal, RetireStandby, RevokeInvitations
+from fileserver.model.commands import Proposal, RestrictMembers, RetireStandby, RevokeInvitations
+from fileserver.model.errors import Reason
 from fileserver.model.health.status import MemberStatus, ServerStatus
 
 NO_LEADER: Final = as_typed("no server leads: bin/fs health says why")
@@ -43,8 +45,18 @@ _MIB: Final = 1 << 20
 Servers: TypeAlias = dict[int, MemberStatus]
 """What the status says of each server, by id."""
 
+_WORDS_KEY: Final = "members.words"
 
-@click.group(invoke_without_command=True)
+
+class _RecordingGroup(click.Group):
+    """Records the words that follow the group's name, so that an error can quote the command."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        ctx.meta[_WORDS_KEY] = [*args]
+        return super().parse_args(ctx, args)
+
+
+@click.group(cls=_RecordingGroup, invoke_without_command=True)
 @JSON
 @click.pass_obj
 def members(cluster: ClusterAccess, as_json: bool) -> None:
@@ -203,13 +215,54 @@ def invite(cluster: ClusterAccess, seconds: int, revoke: bool) -> None:
 
     The token grants access to all files, so keep it secret. This works only for clusters created by init.
     """
-    cluster.act_as_admin()
-    with cluster.connected() as client:
+    with _as_member_admin(cluster) as client:
         if revoke:
             run(client.session.call(Proposal((RevokeInvitations(),))))
             warn(f"all join tokens are revoked, but a machine that has used one {_KEEPS_ACCESS}")
         else:
             print(expect(Status, run(client.session.call(Invite(seconds)))).values["token"])
+
+
+@members.command()
+@click.option("--off", "is_off", is_flag=True, help="Lift the restriction. Only the operator can.")
+@JSON
+@click.pass_obj
+def restrict(cluster: ClusterAccess, is_off: bool, as_json: bool) -> None:
+    """Allow only the operator to create join tokens and change the members.
+
+    Without this, an admin of all files can add a machine of their own, and lift all protection as its operator.
+    Existing join tokens are revoked. Afterwards, run members with sudo on a server's machine, where it acts as the
+    operator.
+    """
+    with _as_member_admin(cluster) as client:
+        result = run(client.session.call(Proposal((RestrictMembers(not is_off),))))
+    is_changed = result == 1
+    if as_json:
+        print_json(changed=is_changed, members_restricted=not is_off)
+        return
+    allowed = "admins of all files" if is_off else "only the operator"
+    print(f"{'changed' if is_changed else 'unchanged'}: {allowed} may create join tokens and change the members")
+
+
+@contextmanager
+def _as_member_admin(cluster: ClusterAccess) -> Iterator[Client]:
+    """Yield a client for changing the members. If only the operator may do that, fail with the command to run."""
+    cluster.act_as_member_admin()
+    with cluster.connected() as client:
+        try:
+            yield client
+        except DeniedError as error:
+            if error.reason is not Reason.MEMBERS_RESTRICTED:
+                raise
+            command = as_typed(f"sudo bin/fs --user operator {shlex.join(_words_of_command())}")
+            why = "the members are restricted to the operator"
+            raise DeniedError(f"{why}: on a server's machine, run {command}") from error
+
+
+def _words_of_command() -> list[str]:
+    """Return the current command with its arguments, but without the options that say how to connect."""
+    words: list[str] = click.get_current_context().meta[_WORDS_KEY]
+    return ["members", *words]
 
 
 def _parse_pairs(words: Sequence[str]) -> list[tuple[int, Address]]:
@@ -229,8 +282,7 @@ def _parse_pairs(words: Sequence[str]) -> list[tuple[int, Address]]:
 @contextmanager
 def _changing(cluster: ClusterAccess) -> Iterator[MemberChange]:
     """Send the change that the ``with`` block describes. Wait until it is done, or new servers have to be started."""
-    cluster.act_as_admin()
-    with cluster.connected() as client:
+    with _as_member_admin(cluster) as client:
         status = _leaders_status(cluster, client)  # A follower may be behind, or run an older release.
         servers = servers_of(status)
         change = MemberChange(servers)
@@ -241,8 +293,10 @@ def _changing(cluster: ClusterAccess) -> Iterator[MemberChange]:
         if not change.voters:
             fail("the last server with a vote can't be removed; to shut it down, stop its service or use bin/fs stop")
         click.echo(_survives([*change.voters]), err=True)
+        # A temporary admin can't change restricted members, but the operator's own server relays the request.
+        credentials = nullcontext(cluster.auth()) if status.members_restricted else valid_everywhere(cluster, client)
         try:
-            with valid_everywhere(cluster, client) as auth, Members(cluster.client_with(auth), status) as admin:
+            with credentials as auth, Members(cluster.client_with(auth), status) as admin:
                 admin.call(LEADER, ChangeMembers(status.members_index, change.document().encode()))
         except VersionError:
             fail("the members have been changed at the same time: look at them and try again", Exit.NOT_APPLIED)

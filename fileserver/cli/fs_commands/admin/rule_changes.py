@@ -14,12 +14,13 @@ from fileserver.cli.fs_commands.admin.users import shown_prefix
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.terminal import is_terminal, visible
-from fileserver.client import Client, DeniedError, Rule
+from fileserver.client import Client, ClientError, DeniedError, Rule
 from fileserver.client.history.rules import list_rules, preview_rule
 from fileserver.client.results import ruled
 from fileserver.client.session import run
 from fileserver.model.answers import Removals
 from fileserver.model.commands import LockRule, Proposal, SetRule
+from fileserver.model.health.status import ServerStatus
 from fileserver.model.keeping.kept import KeepRule, RuleState
 
 
@@ -79,6 +80,16 @@ def set_rule(client: Client, change: SetRule, *, locks: bool) -> None:
         )
     if extends_protection:
         warn(f"the rule is locked, and now protects {_describe_protection(change)}")
+
+
+def warn_unless_members_restricted(client: Client) -> None:
+    """Warn if an admin's token is enough to lift a rule's protection."""
+    with suppress(ClientError):  # The rule is locked, so the command must not fail now.
+        if ServerStatus.parse(client.status()).members_restricted is False:
+            warn(
+                "warning: an admin of all files can still add a server, and lift this protection as its operator; "
+                "to prevent that, run bin/fs members restrict"
+            )
 
 
 def confirm(client: Client, change: SetRule, *, locks: bool = False, extends_protection: bool = False) -> None:

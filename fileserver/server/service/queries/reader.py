@@ -366,7 +366,8 @@ class Reader:
             old.append({"kind": "key" if each.is_key else "token", "set": format_date(each.set_us), "ends": ends})
         token_set = format_date(user.token_set_us) if user.token else None
         found = {"token_set": token_set, "key_set": format_date(user.key_set_us)}
-        may_invite = self._admit is not None and Rights.of(user.permissions).has_all
+        admins_may_invite = self._admit is not None and not self._store.admissions.members_restricted
+        may_invite = admins_may_invite and Rights.of(user.permissions).has_all
         tokens = {"made_after": format_date(self._store.admissions.revoked_us)} if may_invite else None
         return {"has_key": bool(user.key), **found, "old_secrets": old, "join_tokens": tokens}
 
@@ -448,8 +449,8 @@ class Reader:
         return answers.Status(self._activity.report(self._backend.clock_us()))
 
     def _admission(self, caller: Caller, request: Invite | Join) -> answers.Status | Error:
-        if isinstance(request, Invite) and not self._access.rights(caller).has_all:
-            return self._access.deny(caller, "invite")
+        if isinstance(request, Invite) and (denial := self._access.check_members_change(caller, "invite")):
+            return denial
         if self._admit is None:
             return Invalid(Reason.NO_AUTHORITY)
         answer = self._admit(request, caller.author or ANONYMOUS)
@@ -466,6 +467,8 @@ class Reader:
             return Invalid(Reason.MAY_NOT_STOP)
         if not self._access.rights(caller).has_all:
             return self._access.deny(caller, _TITLES[type(request)])
+        if isinstance(request, ChangeMembers) and (denial := self._access.check_members_change(caller, "members")):
+            return denial
         if isinstance(request, Stop):
             return None  # The front end stops the server once it has replied.
         error = self._backend.administer(request)

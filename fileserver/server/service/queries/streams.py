@@ -379,7 +379,15 @@ class Streams:
         rule_set = attrs.evolve(store.rule_set(), restored_us={})
         domain = None if store.domain is None else store.domain.for_backup(with_keys=query.with_keys)
         revoked = [*store.users.revoked.by_name.values()]
-        return ClusterSettings(users, [*store.quotas], rule_set, store.kept.rows, domain=domain, revoked=revoked)
+        return ClusterSettings(
+            users,
+            [*store.quotas],
+            rule_set,
+            store.kept.rows,
+            domain=domain,
+            revoked=revoked,
+            members_restricted=store.admissions.members_restricted,
+        )
 
     def _dump_version(self, caller: Caller, query: Dump) -> Stream:
         if (file := self._store.lookup(query.prefix)) is None or file.version != query.version:

@@ -100,6 +100,7 @@ REQUESTS = {
     b"invite": b"invite 60",
     b"top": b"top",
     b"revoke-invitations": b"revoke-invitations",
+    b"restrict-members": b"restrict-members 1",
     b"leader": b"leader 2",
     b"checkpoint": b"checkpoint now",
     b"compare": b"compare now 5",
