@@ -33,7 +33,7 @@ from fileserver.host.http.probes import MINIO_PATHS, RAW_PATHS
 from fileserver.host.logs.request_log import request_log
 from fileserver.host.monitoring.exposition import text_of
 from fileserver.host.process.shared_number import SharedNumber
-from fileserver.model.access.domain import Domain
+from fileserver.model.access.domain import parse_domains
 
 HEARTBEAT_SECONDS: Final = 0.5
 LAST_RESPONSES_SECONDS: Final = 3
@@ -48,7 +48,7 @@ async def serve(server_id: int, channel: socket.socket) -> None:
         channel.sendall(b"\n")
         _, descriptors, *_ = socket.recv_fds(channel, 1, _LISTENERS_MAX)
         reader, writer = await asyncio.open_unix_connection(sock=channel, limit=_ANSWER_BYTES_MAX)
-        text, directory, blobs, certificates, ports, *domains = json.loads(await reader.readuntil(b"\n"))
+        text, directory, blobs, certificates, ports, *encoded_domains = json.loads(await reader.readuntil(b"\n"))
     except (ConnectionError, asyncio.IncompleteReadError):
         return  # The server process has ended.
     listeners: dict[str, list[socket.socket]] = {"http": [], "s3": []}
@@ -82,18 +82,18 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     )
     s3_port = Shared(s3, limits, metrics.s3, ledger, budget, turns, MINIO_PATHS)
 
-    def adopt_domain(encoded: bytes) -> None:
-        domain = Domain.parse(encoded) if encoded else None
-        guard.origins.set_domain(domain)
+    def adopt_domains(encoded: bytes) -> None:
+        domains = parse_domains(encoded)
+        guard.origins.set_domains(domains)
         if encryption is not None:
-            encryption.set_domain(domain)
+            encryption.set_domains(domains)
 
-    if domains:
-        adopt_domain(domains[0].encode())
+    if encoded_domains:
+        adopt_domains(encoded_domains[0].encode())
 
     async def follow_server() -> None:
         with suppress(ConnectionError):  # The server was killed before it had read everything.
-            await probes.receive(adopt_domain)
+            await probes.receive(adopt_domains)
         os._exit(0)  # The server process has ended.
 
     async def send_heartbeats() -> None:

@@ -700,10 +700,17 @@ class SetQuota:
 
 @command(160, "set domain", since=9, needs_memory=False, needs_disk=False, event="domain set")
 class SetDomain:
-    """Replace the public name and its certificate. The result is 1 if anything has changed, and otherwise 0."""
+    """Set a public name and its certificate. The result is 1 if anything has changed, and otherwise 0."""
 
     content: Content = attrs.field(repr=False)
-    """The JSON of a :class:`fileserver.model.access.domain.Domain`; empty to remove it."""
+    """The JSON of a :class:`fileserver.model.access.domain.Domain`; empty to remove all names."""
+
+
+@command(161, "remove domain", since=10, needs_memory=False, needs_disk=False, event="domain removed")
+class RemoveDomain:
+    """Remove one public name and its certificate. The result is 1 if the cluster had that name, and otherwise 0."""
+
+    name: Name
 
 
 @command(15, "import")
@@ -1092,6 +1099,7 @@ Command: TypeAlias = (
     | RevokeSecrets
     | SetQuota
     | SetDomain
+    | RemoveDomain
     | BeginImport
     | ImportFile
     | ImportVersion

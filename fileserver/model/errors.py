@@ -65,6 +65,7 @@ class Reason(Enum):
     SETTINGS_FULL = "the {} take so much space that only an admin of all files can set more: remove some"
     BAD_LIFECYCLE = "these aren't valid lifecycle rules, or the prefix isn't that of a bucket"
     BAD_DOMAIN = "this isn't a valid domain: set it with bin/fs domain"
+    TOO_MANY_DOMAINS = "the limit of {} public names is reached: remove one with bin/fs domain NAME --off"
     BAD_BUCKET_SETTINGS = "these aren't valid settings, or they are too large, or the prefix isn't that of their bucket"
     TOO_MANY_BUCKET_SETTINGS = "the settings of all buckets can have {} bytes together: remove those of unused buckets"
     BAD_TAGS = "tags must be UTF-8, and can have {} bytes together with the file's other attributes"

@@ -29,6 +29,6 @@ class ClusterSettings:
     rule_set: RuleSet = attrs.field(factory=RuleSet)
     rows: int = 0
     """How many of the backup's files stand for kept versions and tombstones."""
-    domain: Domain | None = None
+    domains: Sequence[Domain] = ()
     revoked: Sequence[RevokedSecrets] = ()
     members_restricted: bool = False

@@ -28,7 +28,7 @@ from fileserver.model.health.problems import with_problems
 from fileserver.model.health.status import MemberStatus, Overhead, ServerStatus
 from fileserver.protocol.details import format_date
 from fileserver.server.backend.clock_waiters import ClockWaiters
-from fileserver.server.backend.status import domain_status
+from fileserver.server.backend.domain_status import domain_fields
 from fileserver.server.frontends.client_loop import ClientLoop
 from fileserver.server.frontends.limits import Limits, raise_open_files_limit
 from fileserver.server.resources.cluster_date import ClusterDate
@@ -239,7 +239,7 @@ class AloneBackend:
             space=Overhead(kept_versions=store.kept.versions, kept_bytes=store.kept.charged_bytes),
             max_file_bytes=self._max_file_bytes,
             s3_url=None,
-            domain=domain_status(store.domain),
+            **domain_fields(store.domains),
             clock=self.clock_us() / MICROSECONDS,
             **self._date.status().json,
             state_hash=store.state_hash(),

@@ -70,7 +70,7 @@ class Ports:
         tls = {listener.fileno(): encrypted[port] for port in encrypted for listener in listeners[port]}
         self._member: Final = member
         self._stop_server: Final = stop_server
-        self._domain_at_start: Final = backend.store.served_domain
+        self._domains_at_start: Final = backend.store.served_domains
         self._clients: Final = ClientLoop(
             service,
             listeners["client"],
@@ -100,11 +100,11 @@ class Ports:
         Relays(service, node, nursery, self._stop_server).start()
         nursery.start_soon(self._clients.run_loop, member.backend.turn, node.deadline_us)
         nursery.start_soon(pruner_for(service, node, runtime, member.backend.date).run)
-        nursery.start_soon(self.gateway.domains.follow, self._domain_at_start, self._snapshot_domain)
+        nursery.start_soon(self.gateway.domains.follow, self._domains_at_start, self._snapshot_domains)
         nursery.start_soon(index_history, service.store, runtime.sleep)
         nursery.start_soon(Compactor(service, runtime.signal, runtime.sleep, lambda: node.is_up_to_date_leader).run)
 
-    async def _snapshot_domain(self, _domain: Domain | None) -> None:
+    async def _snapshot_domains(self, _domains: tuple[Domain, ...]) -> None:
         """Get a new certificate into the snapshot, which is all that a restarted server knows until it has a leader.
 
         Clients retry after a 503, but give up if they see the wrong certificate.

@@ -80,7 +80,7 @@ class State:
     on_rules_changed: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
     """Called whenever a rule may have been added, changed or removed, before any client can see that."""
     on_domain_changed: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
-    """Called whenever `domain` may have changed."""
+    """Called whenever `domains` may have changed."""
     on_rights_changed: Callable[[int, Proposal, Command], None] = attrs.field(default=lambda *_: None, init=False)
     """Called with the session after a command with an audit event has succeeded. The command has its staged content."""
     stagings: StagingTable = attrs.field(factory=StagingTable, init=False, repr=False)
@@ -88,7 +88,7 @@ class State:
     clients: ClientTable = attrs.field(factory=ClientTable, init=False, repr=False)
     users: UserTable = attrs.field(factory=UserTable, init=False, repr=False)
     admissions: Admissions = attrs.field(factory=Admissions, init=False, repr=False)
-    domain: Domain | None = attrs.field(default=None, init=False, repr=False)
+    domains: tuple[Domain, ...] = attrs.field(default=(), init=False, repr=False)
     buckets: BucketTable = attrs.field(factory=BucketTable, init=False, repr=False)
     locks: LockTable = attrs.field(factory=LockTable, init=False, repr=False)
     amendments: Amendments = attrs.field(factory=Amendments, init=False, repr=False)
@@ -113,9 +113,9 @@ class State:
     """The limit of the history when the snapshot that this was restored from was made; None if that isn't known."""
 
     @property
-    def served_domain(self) -> Domain | None:
-        """The domain, unless its certificate is missing."""
-        return self.domain if self.domain is not None and self.domain.key else None
+    def served_domains(self) -> tuple[Domain, ...]:
+        """The domains, without those whose certificates are missing."""
+        return tuple(each for each in self.domains if each.key)
 
     @property
     def sealable_bytes(self) -> int:

@@ -442,8 +442,7 @@ class Store(State):
             text += f" {self._admissions_text()}"
         if self.last_backup_us:
             text += f" {self.last_backup_us}"
-        if self.domain is not None:
-            text += f" {self.domain.name} {self.domain.fingerprint}"
+        text += "".join(f" {domain.name} {domain.fingerprint}" for domain in self.domains)
         text += "".join(f" {fingerprint_of(standby):x}" for standby in self.standbys)
         if self.copies.by_prefix:
             text += f" {len(self.copies.by_prefix)} {self.copies.last_tick} {self.copies.names_bytes}"

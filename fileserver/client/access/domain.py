@@ -11,6 +11,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 
 from fileserver.client.access.authority import fingerprint
+from fileserver.client.access.chains import issuers_in, parse_chain
 from fileserver.model.access.domain import Domain, is_domain_name
 from fileserver.model.commands import DOMAIN_BYTES_MAX
 from fileserver.model.schema import to_json
@@ -20,16 +21,18 @@ from raftnode.network.tls.trial import try_certificate
 
 def read_domain(name: str, cert_file: Path, key_file: Path, now: datetime) -> Domain:
     """Return the record for a name and its PEM files. Raises ValueError if clients would reject them."""
-    name = _normalized(name)
+    name = normalized_name(name)
     contents = TlsFiles(cert_file, key_file).read()
     try_certificate(contents, host=None)
     try:
-        chain = x509.load_pem_x509_certificates(contents.cert.encode())
+        chain = parse_chain(contents.cert)
         key = load_pem_private_key(contents.key.encode(), password=None)
     except (ValueError, UnsupportedAlgorithm) as error:
         raise ValueError(f"{cert_file} or {key_file} has an unsupported format: pass plain PEM files") from error
-    leaf = chain[0]
+    leaf, *intermediates = chain
     _check_dates(leaf, cert_file, now)
+    if intermediates:
+        _check_issuer(leaf, intermediates, cert_file, now)
     # Encoding both again drops comments, and separates the key from a certificate in the same file.
     domain = Domain(
         name=name,
@@ -50,12 +53,13 @@ def read_domain(name: str, cert_file: Path, key_file: Path, now: datetime) -> Do
 
 def lacks_intermediates(domain: Domain) -> bool:
     """Return whether a lone certificate links to its issuer's. Browsers download that, but curl and boto3 don't."""
-    leaf, *intermediates = x509.load_pem_x509_certificates(domain.chain.encode())
+    leaf, *intermediates = parse_chain(domain.chain)
     has_link = any(isinstance(each.value, x509.AuthorityInformationAccess) for each in leaf.extensions)
     return has_link and not intermediates
 
 
-def _normalized(name: str) -> str:
+def normalized_name(name: str) -> str:
+    """Return a DNS name as the cluster stores it. Raises ValueError."""
     with suppress(UnicodeError):
         encoded = name.encode("idna").decode().lower().removesuffix(".")
         if is_domain_name(encoded):
@@ -69,6 +73,23 @@ def _check_dates(leaf: x509.Certificate, file: Path, now: datetime) -> None:
     if leaf.not_valid_before_utc > now:
         start = f"{leaf.not_valid_before_utc:%Y-%m-%d %H:%M} UTC"
         raise ValueError(f"{file} isn't valid until {start}: wait, or correct this machine's clock")
+
+
+def _check_issuer(leaf: x509.Certificate, intermediates: list[x509.Certificate], file: Path, now: datetime) -> None:
+    """Require a valid issuer. The rest of the chain isn't checked, because clients may know another path to a root."""
+    advice = "pass the full chain that the CA sent with this certificate, such as certbot's fullchain.pem"
+    issuer_name = leaf.issuer.rfc4514_string()
+    issuers = issuers_in(intermediates, leaf)
+    if not issuers:
+        raise ValueError(f"none of the intermediates in {file} is the certificate's issuer, {issuer_name}: {advice}")
+    if any(each.not_valid_before_utc <= now < each.not_valid_after_utc for each in issuers):
+        return
+    latest = max(issuers, key=lambda each: each.not_valid_after_utc)
+    if latest.not_valid_after_utc <= now:
+        problem = f"expired on {latest.not_valid_after_utc:%Y-%m-%d %H:%M} UTC"
+    else:
+        problem = f"isn't valid until {latest.not_valid_before_utc:%Y-%m-%d %H:%M} UTC"
+    raise ValueError(f"the intermediate {issuer_name} in {file} {problem}: {advice}")
 
 
 def _hosts_of(leaf: x509.Certificate) -> tuple[str, ...]:

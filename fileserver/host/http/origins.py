@@ -22,7 +22,7 @@ Source: https://www.w3.org/TR/fetch-metadata/
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from typing import Final
 from urllib.parse import urlsplit
@@ -64,9 +64,9 @@ class Origins:
         self._setting: Final = "QUINTET_HOSTS" if is_standalone else "http_hosts in the configuration"
         self._foreign: Final = _FOREIGN.format(setting=self._setting)
 
-    def set_domain(self, domain: Domain | None) -> None:
-        """Treat the cluster's public name like one of ``http_hosts``, and forget the previous one."""
-        self._aliases = self._configured_aliases if domain is None else self._configured_aliases | {domain.name}
+    def set_domains(self, domains: Iterable[Domain]) -> None:
+        """Treat the cluster's public names like ``http_hosts``, and forget the previous ones."""
+        self._aliases = self._configured_aliases | {domain.name for domain in domains}
 
     def learn(self, status: ServerStatus) -> None:
         """Add the members of the cluster that a server's status names."""

@@ -8,7 +8,7 @@ Files are only used after a trial (:mod:`raftnode.network.tls.trial`). What they
 
 Ports with the same files switch to new ones together, or not at all.
 
-The HTTP and S3 ports also present the certificate of the cluster's domain, to clients that ask for it by name (SNI).
+The HTTP and S3 ports also present the certificates of the cluster's domains, to clients that ask for one by name (SNI).
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ import re
 import ssl
 import threading
 import time
-from collections.abc import Callable, Mapping
-from functools import partial
+from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Final, TypeAlias
 
 from fileserver.config import ClusterConfig, ConfigError
 from fileserver.config.addresses import ALL_INTERFACES
 from fileserver.host.ports.tls_acceptor import TlsPort
-from fileserver.model.access.domain import Domain
+from fileserver.model.access.domain import DOMAINS_MAX, Domain, domain_for
 from fileserver.model.health.problems import seconds_until_expiring
 from raftnode.eventloop.threads import run_in_thread
 from raftnode.eventloop.ticks import sleep_roughly
@@ -56,7 +56,7 @@ class Encryption:
         """
         self._config: Final = config
         self._is_quiet: Final = in_use is not None
-        self._domain: Domain | None = None
+        self._domains: Sequence[Domain] = ()
         self._domain_refusal: str | None = None
         addresses = config.server(server_id).addresses
         hosts: dict[TlsFiles, dict[str, str]] = {}
@@ -105,20 +105,35 @@ class Encryption:
         """Make a context for connecting to this port of other servers; None if it has no TLS."""
         return self._of_port[port].context(client_context) if port in self._of_port else None
 
-    def set_domain(self, domain: Domain | None) -> None:
-        """Use a domain's certificate for new connections. Keep the previous one if this machine can't load it."""
-        previous = self._domain
+    def set_domains(self, domains: Sequence[Domain]) -> None:
+        """Use these certificates for new connections. A name keeps its previous one if the new one can't be loaded."""
+        previous = self._domains
         self._domain_refusal = None
-        if domain == previous:
+        ports = [port for port in _WEB_PORTS if port in self._of_port]
+        usable = []
+        for domain in domains:
+            try:
+                for port in ports:
+                    own = self._of_port[port].trial.contents
+                    _public_context(domain, own.files.ca, own.ca, self._verify_mode(port))
+            except (CertificateError, OSError) as error:
+                self._refuse_domain(f"{domain.name}: {error}")
+                usable += [each for each in previous if each.name == domain.name]
+            else:
+                usable.append(domain)
+        if usable == [*previous]:
             return
-        self._domain = domain
+        self._domains = usable
         try:
-            for each in {self._of_port[port] for port in _WEB_PORTS if port in self._of_port}:
+            for each in {self._of_port[port] for port in ports}:
                 each.rebuild_contexts()
         except (CertificateError, OSError) as error:
-            self._domain = previous
-            self._domain_refusal = str(error)
-            _log.error("the domain's certificate can't be used: keeping the old one", extra={"why": str(error)})
+            self._domains = previous
+            self._refuse_domain(str(error))
+
+    def _refuse_domain(self, why: str) -> None:
+        self._domain_refusal = why
+        _log.error("the domain's certificate can't be used: keeping the old one", extra={"why": why})
 
     async def follow_files(self) -> None:
         """Use certificates that have changed for new connections, until cancelled."""
@@ -160,8 +175,8 @@ class Encryption:
             context = server_context(contents, self._verify_mode(port))
             if port in _WEB_PORTS:
                 context.sslobject_class = AlertingObject
-                if domain := self._domain:
-                    _offer_domain(context, contents, domain)
+                if domains := self._domains:
+                    _offer_domains(context, contents, domains)
             return context
 
         tls = self._config.tls_of(port)
@@ -181,16 +196,22 @@ class Encryption:
         )
 
 
-def _offer_domain(context: ssl.SSLContext, own: TlsContents, domain: Domain) -> None:
-    """Make a context switch certificates for the names that a domain covers. Client certificates work as before."""
-    labels = TlsFiles(Path("the domain's chain"), Path("the domain's key"), own.files.ca)
-    public = server_context(TlsContents(labels, domain.chain, domain.key, own.ca), context.verify_mode)
+def _offer_domains(context: ssl.SSLContext, own: TlsContents, domains: Sequence[Domain]) -> None:
+    """Make a context switch certificates for the names that the domains cover. Client certificates work as before."""
+    public = {each.name: _public_context(each, own.files.ca, own.ca, context.verify_mode) for each in domains}
 
     def choose(connection: ssl.SSLSocket | ssl.SSLObject, host: str | None, _context: object) -> None:
-        if host is not None and domain.covers(host):
-            connection.context = public
+        if host is not None and (domain := domain_for(host, domains, time.time_ns() // 1000)):
+            connection.context = public[domain.name]
 
     context.sni_callback = choose
+
+
+@lru_cache(maxsize=len(_WEB_PORTS) * DOMAINS_MAX)
+def _public_context(domain: Domain, ca_file: Path | None, ca: str, verify_mode: ssl.VerifyMode) -> ssl.SSLContext:
+    """Load a domain's certificate. That blocks the event loop, so one renewal must not reload all the others."""
+    labels = TlsFiles(Path("the domain's chain"), Path("the domain's key"), ca_file)
+    return server_context(TlsContents(labels, domain.chain, domain.key, ca), verify_mode)
 
 
 class _Certificates:

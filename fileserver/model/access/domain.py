@@ -1,17 +1,22 @@
-"""The cluster's public name and its certificate, which the HTTP and S3 ports of all servers present."""
+"""The cluster's public names and their certificates, which the HTTP and S3 ports of all servers present.
+
+Sequences of domains are in the order in which the names were added. Share links use the last one.
+"""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Annotated, Final
 
 import attrs
 
 from fileserver.model.commands import DOMAIN_BYTES_MAX
-from fileserver.model.schema import Since, from_json
+from fileserver.model.schema import Since, from_json, to_json
 from fileserver.model.values import frozen
 from fileserver.model.versions import DOMAINS_SINCE
 
+DOMAINS_MAX: Final = 16
 _NAME_CHARACTERS_MAX: Final = 253
 _YEAR_10000_US: Final = 253_402_300_800 * 10**6
 _match_name: Final = re.compile(r"([a-z0-9_-]{1,63}\.)*[a-z][a-z0-9_-]{0,62}").fullmatch
@@ -62,3 +67,42 @@ class Domain:
     def for_backup(self, *, with_keys: bool) -> Domain:
         """Return what a backup may contain."""
         return self if with_keys else Domain(self.name)
+
+
+def with_domain(domains: Sequence[Domain], new: Domain) -> tuple[Domain, ...]:
+    """Return the domains after setting one. A renewed name keeps its position."""
+    by_name = {each.name: each for each in (*domains, new)}
+    return tuple(by_name.values())
+
+
+def after_restore(served: Sequence[Domain], saved: Sequence[Domain]) -> tuple[Domain, ...]:
+    """Merge a backup's domains with those that a cluster already serves, whose certificates are more recent."""
+    own = {each.name: each for each in served}
+    missing = [each.name for each in saved if each.name not in own]
+    excess = max(len(own) + len(missing) - DOMAINS_MAX, 0)
+    dropped = missing[:excess]
+    by_name = {each.name: each for each in saved if each.name not in dropped} | own
+    return tuple(by_name.values())
+
+
+def domain_for(host: str, domains: Sequence[Domain], now_us: int) -> Domain | None:
+    """Return the domain whose certificate suits a host best; None if none covers it.
+
+    Certificates can overlap. An expired one is the last resort, and otherwise the most specific one wins.
+    """
+    host = host.lower().removesuffix(".")
+
+    def rank(domain: Domain) -> tuple[bool, bool, bool, int]:
+        return domain.expires_us > now_us, domain.name == host, host in domain.hosts, domain.expires_us
+
+    return max((each for each in domains if each.covers(host)), key=rank, default=None)
+
+
+def encode_domains(domains: Sequence[Domain]) -> bytes:
+    """Return the records as one line. JSON escapes tabs, so those can separate them."""
+    return b"\t".join(map(to_json, domains))
+
+
+def parse_domains(line: bytes) -> tuple[Domain, ...]:
+    """Return what `encode_domains` was given. Raises ValueError."""
+    return tuple(Domain.parse(each) for each in line.split(b"\t") if each)

@@ -18,7 +18,7 @@ from itertools import chain
 from typing import Final
 
 from fileserver.model.access.admissions import RESTRICTION, Admissions
-from fileserver.model.access.domain import Domain
+from fileserver.model.access.domain import DOMAINS_MAX, Domain
 from fileserver.model.access.revocations import HASHES_MAX, RevokedSecrets, is_salted_hash
 from fileserver.model.access.users import (
     ANYONE,
@@ -52,6 +52,7 @@ from fileserver.model.versions import (
     MEMBERS_RESTRICTED_SINCE,
     NAMED_FIELDS_SINCE,
     REVOCATIONS_RECORDED_SINCE,
+    SEVERAL_DOMAINS_SINCE,
     SUPPORTED_VERSION,
 )
 
@@ -67,13 +68,22 @@ def settings_lines(settings: ClusterSettings, dump_format: int) -> Iterator[byte
     if not has_named_fields(dump_format):
         return settings_text.settings_lines(settings)
     first_line = b"%b%d\n" % (_FIRST_WORD, settings.rows)
-    revoked = settings.revoked if dump_format >= REVOCATIONS_RECORDED_SINCE else ()
-    records = chain(settings.users, revoked, settings.quotas, records_of(settings.rule_set))
-    if settings.domain is not None and dump_format >= DOMAINS_SINCE:
-        records = chain(records, [settings.domain])
+    return chain([first_line], record_lines(settings_records(settings, dump_format), dump_format))
+
+
+def settings_records(settings: ClusterSettings, dump_format: int = SUPPORTED_VERSION) -> Iterator[object]:
+    """Yield each record that a backup of this format holds."""
+    yield from settings.users
+    if dump_format >= REVOCATIONS_RECORDED_SINCE:
+        yield from settings.revoked
+    yield from settings.quotas
+    yield from records_of(settings.rule_set)
+    if dump_format >= SEVERAL_DOMAINS_SINCE:
+        yield from settings.domains
+    elif dump_format >= DOMAINS_SINCE:
+        yield from settings.domains[-1:]
     if settings.members_restricted and dump_format >= MEMBERS_RESTRICTED_SINCE:
-        records = chain(records, [RESTRICTION])
-    return chain([first_line], record_lines(records, dump_format))
+        yield RESTRICTION
 
 
 def parse_settings(text: bytes, cluster_version: int = SUPPORTED_VERSION) -> ClusterSettings:
@@ -87,7 +97,11 @@ def parse_settings(text: bytes, cluster_version: int = SUPPORTED_VERSION) -> Clu
     if len({user.name for user in users}) < len(users):
         raise ValueError("a user is there twice")
     quotas = [record for record in records if isinstance(record, Quota)]
-    domain = next((record for record in records if isinstance(record, Domain)), None)
+    domains = tuple(record for record in records if isinstance(record, Domain))
+    if cluster_version < SEVERAL_DOMAINS_SINCE:
+        domains = domains[:1]
+    if len(domains) > DOMAINS_MAX or len({domain.name for domain in domains}) < len(domains):
+        raise ValueError(f"a public name is there twice, or there are more than {DOMAINS_MAX}")
     revoked = tuple(record for record in records if isinstance(record, RevokedSecrets))
     members_restricted = any(isinstance(record, Admissions) for record in records)
     return ClusterSettings(
@@ -95,7 +109,7 @@ def parse_settings(text: bytes, cluster_version: int = SUPPORTED_VERSION) -> Clu
         quotas,
         rule_set_among(records),
         rows,
-        domain=domain,
+        domains=domains,
         revoked=revoked,
         members_restricted=members_restricted,
     )

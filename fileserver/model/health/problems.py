@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from fileserver.model.errors import Reason
 from fileserver.model.health.protection import describe_plain_ports
 from fileserver.model.health.skew import describe_skew
-from fileserver.model.health.status import ServerStatus
+from fileserver.model.health.status import DomainStatus, ServerStatus
 from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION, UNRELEASED_VARIABLE
 
 CRITICAL: Final = "critical"
@@ -380,29 +380,40 @@ def _certificates(status: ServerStatus, server: str) -> _Found:
 
 
 def domain_problems(status: ServerStatus, _server: str = "") -> _Found:
-    """Yield the problems of the cluster's public name, in the same words on every server."""
-    domain = status.domain
-    if domain is None:
-        return
+    """Yield the problems of the cluster's public names, in the same words on every server."""
+    for domain in status.all_domains:
+        yield from _domain_certificate(domain, status.date)
+        namesakes = members_named(status, domain.name)
+        if 0 < len(namesakes) < len(status.servers):
+            yield "domain_conflict", f"{domain.name} is also the host of {named(namesakes)}", RENAMING_ADVICE
+
+
+def _domain_certificate(domain: DomainStatus, date: str | None) -> _Found:
     command = f"`bin/fs domain {domain.name} CERT_FILE KEY_FILE`"
-    certificate = f"the certificate for {domain.name}"
+    subject = f"the certificate for {domain.name}"
     if domain.expires is None:
-        message = f"{certificate} is missing, because the restored backup had no keys"
-        yield "certificate_missing", message, f"Run {command}, or give up the name with `bin/fs domain --off`."
-    elif status.date:
-        expires = datetime.fromisoformat(domain.expires)
-        left_seconds = (expires - datetime.fromisoformat(status.date)).total_seconds()
-        if left_seconds <= _DOMAIN_EXPIRING_SECONDS:
-            message = f"{certificate} {'expires' if left_seconds > 0 else 'expired'} on {expires:%Y-%m-%d %H:%M} UTC"
-            yield "certificate_expiring", message, f"Renew it and run {command}, or check your renewal hook."
-    namesakes = members_named_like_domain(status)
-    if 0 < len(namesakes) < len(status.servers):
-        yield "domain_conflict", f"{domain.name} is also the host of {named(namesakes)}", RENAMING_ADVICE
+        message = f"{subject} is missing, because the restored backup had no keys"
+        advice = f"Run {command}, or give up the name with `bin/fs domain {domain.name} --off`."
+        yield "certificate_missing", message, advice
+        return
+    if not date:
+        return
+    expires = datetime.fromisoformat(domain.expires)
+    issuer_expires = datetime.fromisoformat(domain.issuer_expires or domain.expires)
+    notice_seconds: float = _DOMAIN_EXPIRING_SECONDS
+    if issuer_expires < expires:  # Renewals follow the certificate's own dates, so they may come too late.
+        subject = f"the issuer of {subject}"
+        expires = issuer_expires
+    elif domain.lifetime_seconds:
+        notice_seconds = min(notice_seconds, _EXPIRING_SHARE * domain.lifetime_seconds)
+    left_seconds = (expires - datetime.fromisoformat(date)).total_seconds()
+    if left_seconds <= notice_seconds:
+        message = f"{subject} {'expires' if left_seconds > 0 else 'expired'} on {expires:%Y-%m-%d %H:%M} UTC"
+        yield "certificate_expiring", message, f"Renew the certificate and run {command}, or check your renewal hook."
 
 
-def members_named_like_domain(status: ServerStatus) -> list[int]:
-    """Return the members whose own host is the public name, which is meant to lead to any server."""
-    name = status.domain and status.domain.name
+def members_named(status: ServerStatus, name: str) -> list[int]:
+    """Return the members whose own host is a public name, which is meant to lead to any server."""
     return [key for key, address in status.addresses.items() if address.host.lower().removesuffix(".") == name]
 
 

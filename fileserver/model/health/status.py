@@ -154,12 +154,15 @@ class RuleGrowth(_JsonObject):
 
 
 class DomainStatus(_JsonObject):
-    """The public name and its certificate. After a restore from a backup without keys, only the name is known."""
+    """A public name and its certificate. After a restore from a backup without keys, only the name is known."""
 
     name: str = ""
     hosts: Sequence[str] = ()
     expires: str | None = None
     fingerprint: str | None = None
+    lifetime_seconds: int | None = None
+    issuer_expires: str | None = None
+    """When the intermediate that has issued the certificate expires, if the chain includes it."""
 
 
 class ServerStatus(_JsonObject):
@@ -226,6 +229,8 @@ class ServerStatus(_JsonObject):
     refusals: Sequence[Mapping[str, Any]] = ()
     s3_url: str | None = None
     domain: DomainStatus | None = _nested(DomainStatus, "domain", None)
+    """The name that was added last."""
+    domains: Sequence[DomainStatus] = _nested(DomainStatus, "domains", [])
     checkpoint: CheckpointStatus | None = _nested(CheckpointStatus, "checkpoint", None)
     certificates: Sequence[Mapping[str, Any]] = ()
     duplicates: Sequence[Mapping[str, Any]] = ()
@@ -234,6 +239,11 @@ class ServerStatus(_JsonObject):
     clock_skew_seconds: float = 0
     problems: Sequence[Mapping[str, str]] | None = None
     directory: Mapping[str, Any] | None = None
+
+    @property
+    def all_domains(self) -> Sequence[DomainStatus]:
+        """The public names, also if the server's release reports only `domain`."""
+        return self.domains or ([self.domain] if self.domain else [])
 
     @property
     def addresses(self) -> dict[int, Address]:
@@ -250,7 +260,7 @@ _is_public_text: Final = partial(
     re.fullmatch,
     "cluster|cluster_id|predecessors|release|build|role|state_hash|failure|last_backup|date|client|peer|http|memcached"
     "|s3|s3_url|why|name|digest|ports|plain_ports|refused|address|addresses|host|kind|severity|message|advice|damaged"
-    "|last_restore|hosts|expires|fingerprint",
+    "|last_restore|hosts|expires|issuer_expires|fingerprint",
 )
 
 

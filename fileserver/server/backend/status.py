@@ -16,10 +16,11 @@ from fileserver.model.access.domain import Domain
 from fileserver.model.errors import IMPORTING, Explained, NotApplied, Reason
 from fileserver.model.health.problems import describe_hung_disk
 from fileserver.model.health.protection import DeclaredProtection
-from fileserver.model.health.status import ContentStatus, DomainStatus, MemberStatus, Overhead, Room, ServerStatus
+from fileserver.model.health.status import ContentStatus, MemberStatus, Overhead, Room, ServerStatus
 from fileserver.model.names import path_of
 from fileserver.model.s3.links import Endpoint
 from fileserver.protocol.details import format_date
+from fileserver.server.backend.domain_status import domain_fields
 from fileserver.server.backend.members import members_of
 from fileserver.server.backend.unavailability import election_obstacle
 from fileserver.server.blobs.blob_store import BlobStore
@@ -136,18 +137,8 @@ def status_of(
         members_index=node.members_index,
         servers=servers,
         refusals=[{"id": server_id, "why": why} for server_id, why in sorted(node.inbox.refusals.items())],
-        s3_url=_s3_url(config, servers, raft.server_id if config.forward else raft.leader_id, store.served_domain),
-        domain=domain_status(store.domain),
-    )
-
-
-def domain_status(domain: Domain | None) -> DomainStatus | None:
-    """Describe the domain with the details that any TLS client can see."""
-    if domain is None:
-        return None
-    expires = format_date(domain.expires_us)
-    return DomainStatus(
-        name=domain.name, hosts=[*domain.hosts], expires=expires, fingerprint=domain.fingerprint or None
+        s3_url=_s3_url(config, servers, raft.server_id if config.forward else raft.leader_id, store.served_domains),
+        **domain_fields(store.domains),
     )
 
 
@@ -172,15 +163,15 @@ def _tls_only_buckets(store: Store) -> list[str]:
 
 
 def _s3_url(
-    config: ClusterConfig, servers: Sequence[MemberStatus], preferred_id: int | None, domain: Domain | None
+    config: ClusterConfig, servers: Sequence[MemberStatus], preferred_id: int | None, domains: Sequence[Domain]
 ) -> str | None:
     """Return the URL of an S3 port. A signature names its host, so a link doesn't survive a redirect to the leader."""
     addresses = [each.s3 for each in sorted(servers, key=lambda each: each.id != preferred_id) if each.s3]
     if not addresses:
         return None
     scheme = "https" if config.tls_of("s3") else "http"
-    if domain is not None:
-        return str(Endpoint(scheme, Address(domain.name, Address.parse(addresses[0]).port)))
+    if domains:
+        return str(Endpoint(scheme, Address(domains[-1].name, Address.parse(addresses[0]).port)))
     return f"{scheme}://{addresses[0]}"
 
 

@@ -1,4 +1,4 @@
-"""Passes changes of the cluster's domain from the store to background tasks."""
+"""Passes changes of the cluster's domains from the store to background tasks."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ class DomainWatch:
         self._changed.set()
         self._changed = trio.Event()
 
-    async def follow(self, known: Domain | None, adopt: Callable[[Domain | None], Awaitable[None]]) -> None:
-        """Call ``adopt`` whenever the served domain differs from the last known one, until cancelled."""
+    async def follow(self, known: tuple[Domain, ...], adopt: Callable[[tuple[Domain, ...]], Awaitable[None]]) -> None:
+        """Call ``adopt`` whenever the served domains differ from the last known ones, until cancelled."""
         while True:
-            while self._store.served_domain == known:
+            while self._store.served_domains == known:
                 await self._changed.wait()
-            known = self._store.served_domain
+            known = self._store.served_domains
             await adopt(known)

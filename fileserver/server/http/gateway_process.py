@@ -14,7 +14,7 @@ The two processes talk over a pair of Unix sockets:
 4. The gateway also sends sockets: connections for the line protocol, each with the address and the user of the
    client that it is for. Nobody else can say this, so the server can trust it.
 5. While it has clients, the gateway sends JSON arrays with their traffic (:mod:`fileserver.gateway.http.ledger`).
-6. Whenever the cluster's domain changes, the server sends a line with the word ``domain`` and the new record, if any.
+6. Whenever the cluster's domains change, the server sends a line with the word ``domain`` and all their records.
 
 While the gateway is silent, or waits to be started again after a crash, the server accepts connections as well. It
 then answers the probes, and everything else with 503.
@@ -52,9 +52,8 @@ from fileserver.host.ports.introductions import receive_introduction
 from fileserver.host.ports.tls import Encryption
 from fileserver.host.process.programs import how_it_ended, module_command
 from fileserver.host.process.shared_number import SharedNumber
-from fileserver.model.access.domain import Domain
+from fileserver.model.access.domain import Domain, encode_domains
 from fileserver.model.health.status import ServerStatus
-from fileserver.model.schema import to_json
 from fileserver.server.blobs.directory import DIRECTORY_NAME
 from fileserver.server.frontends.client_loop import ClientLoop
 from fileserver.server.http.domain_watch import DomainWatch
@@ -162,7 +161,7 @@ class GatewayProcess:
         """
         try:
             async with trio.open_nursery() as connections:
-                connections.start_soon(self.domains.follow, None, self._adopt_domain)
+                connections.start_soon(self.domains.follow, (), self._adopt_domains)
                 with self._running:
                     await self._first_connection()
                     await self._supervise(connections)
@@ -172,10 +171,10 @@ class GatewayProcess:
             for each in self._listeners:
                 each.close()
 
-    async def _adopt_domain(self, domain: Domain | None) -> None:
-        """Prepare to stand in for the gateway under this name."""
-        self._origins.set_domain(domain)
-        self._encryption.set_domain(domain)
+    async def _adopt_domains(self, domains: tuple[Domain, ...]) -> None:
+        """Prepare to stand in for the gateway under these names."""
+        self._origins.set_domains(domains)
+        self._encryption.set_domains(domains)
 
     def stop(self) -> None:
         """Let the gateway finish its requests and end."""
@@ -310,11 +309,11 @@ class GatewayProcess:
                     ports = list(self._listeners.values())
                     directories = self._config.directory, self._directory.absolute() / DIRECTORY_NAME
                     settings = [self._config.to_json(), *map(str, directories), self._encryption.in_use, ports]
-                    domain = self._store.served_domain
-                    if domain is not None:
-                        settings.append(to_json(domain).decode())
+                    domains = self._store.served_domains
+                    if domains:
+                        settings.append(encode_domains(domains).decode())
                     await channel.send_all(json.dumps(settings).encode() + b"\n")
-                    nursery.start_soon(self.domains.follow, domain, partial(self._send_domain, channel))
+                    nursery.start_soon(self.domains.follow, domains, partial(self._send_domains, channel))
                     has_listeners = True
                 *lines, unread = (unread + received).split(b"\n")
                 for line in filter(None, lines):
@@ -327,11 +326,10 @@ class GatewayProcess:
                     async with self._sending:
                         await channel.send_all(answer.encode() + b"\n")
 
-    async def _send_domain(self, channel: trio.SocketStream, domain: Domain | None) -> None:
-        encoded = b"" if domain is None else to_json(domain)
-        with suppress(trio.BrokenResourceError):  # The next gateway gets the domain when it starts.
+    async def _send_domains(self, channel: trio.SocketStream, domains: tuple[Domain, ...]) -> None:
+        with suppress(trio.BrokenResourceError):  # The next gateway gets the domains when it starts.
             async with self._sending:
-                await channel.send_all(b"domain %b\n" % encoded)
+                await channel.send_all(b"domain %b\n" % encode_domains(domains))
 
     async def _receive(self, channel: trio.SocketStream) -> bytes:
         """Receive what the gateway sends. A socket among it is a connection for the line protocol."""

@@ -31,6 +31,7 @@ from fileserver.model.errors import Busy, NotApplied, OutcomeUnknown, Redirect
 from fileserver.model.health.problems import SEVERITIES, problems_of
 from fileserver.model.health.status import ServerStatus
 from fileserver.server.backend.cluster_backend import ClusterBackend
+from fileserver.server.backend.domain_status import usable_until_us
 from fileserver.server.frontends.client_loop import ClientLoop
 from fileserver.server.monitoring.usage_metrics import Rankings, usage_metrics
 from fileserver.server.service.accounting.answer_times import AnswerTimes
@@ -172,8 +173,8 @@ class Metrics(Collector):
         name = "quintet_certificate_expiry_timestamp_seconds"
         meaning = "When the certificate of a port or one of its authorities expires, as a Unix time."
         expires_at = self._encryption.expires_at
-        if domain := self._backend.store.served_domain:
-            expires_at["domain"] = domain.expires_us / 1e6
+        if domains := self._backend.store.served_domains:
+            expires_at["domain"] = min(map(usable_until_us, domains)) / 1e6
         yield labelled(_gauge, name, meaning, "port", expires_at)
 
     def _space_metrics(self) -> Iterator[Metric]:

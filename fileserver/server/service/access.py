@@ -84,7 +84,7 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
             else:
                 details["token"] = b"set"
         case commands.SetDomain():
-            details |= _domain_details(store.domain)
+            details |= _domain_details(content)
         case commands.RestrictMembers(is_restricted=False):
             details["event"] = b"members unrestricted"
         case commands.SetQuota():
@@ -99,9 +99,10 @@ def describe_change(store: Store, proposal: Proposal, command: Command) -> dict[
     return _fields(proposal.author, proposal.address, details)
 
 
-def _domain_details(domain: Domain | None) -> dict[str, bytes]:
-    if domain is None:
+def _domain_details(encoded: bytes) -> dict[str, bytes]:
+    if not encoded:
         return {"event": b"domain removed"}
+    domain = Domain.parse(encoded)
     return {"name": domain.name.encode(), "fingerprint": domain.fingerprint.encode()}
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.model import commands
-from fileserver.model.access.domain import Domain
+from fileserver.model.access.domain import DOMAINS_MAX, Domain, after_restore, with_domain
 from fileserver.model.access.users import ANYONE, BY_SERVER, grants_backups, is_deceptive
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.content.contents import size_of
@@ -30,6 +30,7 @@ from fileserver.model.versions import (
     RESTORES_RECORDED_SINCE,
     RESTORES_REPLACE_LIFECYCLES_SINCE,
     SECRET_DATES_SINCE,
+    SEVERAL_DOMAINS_SINCE,
 )
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.copy_handlers import note_restore
@@ -171,7 +172,7 @@ def set_bucket(command: commands.SetBucket, changes: Changes) -> None:
 
 
 def set_domain(command: commands.SetDomain, changes: Changes) -> int:
-    """Replace or remove the domain. Return 1 if that has changed it."""
+    """Set one domain, or remove all. Return 1 if that has changed anything."""
     state = changes.state_as(Role.OPERATOR)
     changes.meter.charge(size_of(command.content))
     encoded = parameters(command.content)
@@ -179,10 +180,27 @@ def set_domain(command: commands.SetDomain, changes: Changes) -> int:
         domain = Domain.parse(encoded) if encoded else None
     except ValueError as error:
         raise Refused(Invalid(Reason.BAD_DOMAIN)) from error
-    if domain == state.domain:
+    if domain is None:
+        return _replace_domains((), state, changes)
+    others = state.domains if state.cluster_version >= SEVERAL_DOMAINS_SINCE else ()
+    domains = with_domain(others, domain)
+    if len(domains) > DOMAINS_MAX:
+        raise Refused(Invalid(Reason.TOO_MANY_DOMAINS, (DOMAINS_MAX,)))
+    return _replace_domains(domains, state, changes)
+
+
+def remove_domain(command: commands.RemoveDomain, changes: Changes) -> int:
+    """Remove one domain. Return 1 if it existed."""
+    state = changes.state_as(Role.OPERATOR)
+    remaining = tuple(each for each in state.domains if each.name.encode() != command.name)
+    return _replace_domains(remaining, state, changes)
+
+
+def _replace_domains(domains: tuple[Domain, ...], state: State, changes: Changes) -> int:
+    if domains == state.domains:
         changes.is_routine = True
         return 0
-    state.domain = domain
+    state.domains = domains
     state.on_domain_changed()
     return 1
 
@@ -284,8 +302,8 @@ def end_import(command: commands.EndImport, state: State) -> Work[int]:
             state.kept.rules.lifecycles.pop(bucket, None)
             state.restored_us[bucket] = state.date_us
     state.load_rules(settings.rule_set)
-    if state.served_domain is None:  # A certificate that was set before the restore is more recent than the backup's.
-        state.domain = settings.domain
+    if state.cluster_version >= SEVERAL_DOMAINS_SINCE or not state.served_domains:
+        state.domains = after_restore(state.served_domains, settings.domains)
         state.on_domain_changed()
     state.dated_clock_us = state.clock_us
     state.unfinished_import = None

@@ -138,6 +138,8 @@ def handle(command: commands.Command, changes: Changes) -> int | File | Work[int
             return file_handlers.set_tags(command, changes)
         case commands.SetDomain():
             return admin_handlers.set_domain(command, changes)
+        case commands.RemoveDomain():
+            return admin_handlers.remove_domain(command, changes)
         case commands.SetQuota():
             return admin_handlers.set_quota(command, changes.state_as(Role.OPERATOR))
         case commands.BeginImport():

@@ -33,8 +33,7 @@ def checkpoint_of(name: bytes, state: State, rules: bytes) -> CheckpointState:
         settings = f"{table.quotas.digest:x} {fingerprint_of(state.admissions):x}"
         settings += "".join(f" {fingerprint_of(standby):x}" for standby in state.standbys)
         settings += "".join(f" {fingerprint_of(record):x}" for record in state.copies.overlapping())
-        if state.domain is not None:
-            settings += f" {fingerprint_of(state.domain):x}"
+        settings += "".join(f" {fingerprint_of(domain):x}" for domain in state.domains)
         row_format = state.cluster_version
         has_declared_origins = state.cluster_version >= DECLARED_ORIGINS_SINCE
         details_of = _details_of if has_declared_origins else released_digests.details_with_packed_origin

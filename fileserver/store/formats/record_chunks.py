@@ -75,9 +75,9 @@ def standby_chunks(records: Sequence[StandbyRecord | CopyRecord]) -> Iterator[by
     return _record_chunks(records)
 
 
-def domain_chunks(domain: Domain | None) -> Iterator[bytes]:
-    """Encode the domain, if there is one."""
-    return _record_chunks([] if domain is None else [domain])
+def domain_chunks(domains: Sequence[Domain]) -> Iterator[bytes]:
+    """Encode the domains."""
+    return _record_chunks(domains)
 
 
 def rule_chunks(totals: KeptTotals, rule_set: RuleSet) -> Iterator[bytes]:

@@ -108,7 +108,7 @@ class StoreSnapshot:
         self._clients = state.clients.view()
         self._users = state.users.copy()
         self._admissions = state.admissions
-        self._domain = state.domain
+        self._domains = state.domains
         self._last_backup_us = state.last_backup_us
         self._last_restore_us = state.last_restore_us
         self._standbys = state.standbys
@@ -182,7 +182,7 @@ class StoreSnapshot:
         elif self._last_backup_us:
             yield cbor2.dumps((chunks.BACKUP, self._last_backup_us))
         yield from record_chunks.standby_chunks([*self._standbys, *self._copies])
-        yield from record_chunks.domain_chunks(self._domain)
+        yield from record_chunks.domain_chunks(self._domains)
         yield from self._lock_chunks
         current_versions = yield from self._table_chunks()
         if self._pages is not None:
@@ -393,7 +393,7 @@ class StoreRestore:
                 case Admissions():
                     state.admissions = record
                 case Domain():
-                    state.domain = record
+                    state.domains += (record,)
                 case StandbyRecord():
                     state.standbys += (record,)
                 case CopyRecord():

@@ -171,7 +171,7 @@ def change_domain(world, action):
     world.lines.append(f"# public-ca has a certificate for {NAME}; see tests/support/public_clients.py")
     words = (NAME, *ca.files("public"))
     require(world.fs("domain", *words, user="anna").status, "anna has set the domain")
-    changes = [words] if action == "renew" else [words, ("--off",)]
+    changes = [words] if action == "renew" else [words, (NAME, "--off")]
     for change in changes:
         changed = [json_lines(world.manage("domain", "--json", *change))[0]["changed"] for _ in range(2)]
         require(changed == [True, False], f"a command and its repetition report the changes {changed}")

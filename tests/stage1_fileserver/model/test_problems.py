@@ -32,9 +32,10 @@ def disk(free_mib: int, size_mib: int, **inodes: int) -> dict[str, Any]:
     return {"disk": {"free_bytes": free_mib << 20, "size_bytes": size_mib << 20, **inodes}}
 
 
-def domain(expires: str | None, *addresses: str) -> dict[str, Any]:
+def domain(expires: str | None, *addresses: str, **details: object) -> dict[str, Any]:
     servers = [{"id": number, "client": each} for number, each in enumerate(addresses, 1)]
-    return {"date": "2030-01-01T00:00Z", "domain": {"name": "a.test", "expires": expires}, "servers": servers}
+    domains = [{"name": "a.test", "expires": expires, **details}, {"name": "last.test", "expires": "2040-01-01T00:00Z"}]
+    return {"date": "2030-01-01T00:00Z", "domains": domains, "servers": servers}
 
 
 CASES = [
@@ -42,6 +43,11 @@ CASES = [
     ({"content": {"damaged_files": 1}, **versions(3, 3)}, "content_damaged", "Start the servers that are down"),
     (domain(None), "certificate_missing", "domain a.test CERT_FILE KEY_FILE"),
     (domain("2030-01-15T00:00Z"), "certificate_expiring", "a.test expires on 2030-01-15"),
+    (domain("2030-01-15T00:00Z", lifetime_seconds=90 * 86_400), "certificate_expiring", "a.test expires on"),
+    (domain("2030-01-02T12:00Z", lifetime_seconds=6 * 86_400), "certificate_expiring", "a.test expires on"),
+    (domain("2030-01-02T12:01Z", "a.test:1", "b:1", lifetime_seconds=6 * 86_400), "domain_conflict", "server 1"),
+    (domain("2030-03-01T00:00Z", issuer_expires="2030-01-15T00:00Z"), "certificate_expiring", "the issuer of the"),
+    ({"domain": {"name": "old.test"}}, "certificate_missing", "domain old.test --off"),
     (domain("2029-12-31T00:00Z"), "certificate_expiring", "a.test expired on"),
     (domain("2030-01-15T00:01Z", "A.test:1", "b:1"), "domain_conflict", "also the host of server 1"),
     (domain("2031-01-01T00:00Z", "b:1", "a.test:1") | {"date": None}, "domain_conflict", "host of server 2"),

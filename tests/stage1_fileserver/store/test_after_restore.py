@@ -56,8 +56,8 @@ def test_a_backup_without_keys_does_not_replace_the_new_certificate():
     assert not saved.key
     store = new_store()
     run(store, propose(SetDomain(to_json(domain))))
-    load(store, ClusterSettings(domain=saved))
-    assert store.domain == domain
+    load(store, ClusterSettings(domains=[saved]))
+    assert store.domains == (domain,)
 
 
 def test_a_revoked_key_stays_revoked():

@@ -563,7 +563,9 @@ async def test_the_domain_locks_and_records_of_an_earlier_release_open(
             with pytest.raises(ClientError, match="protect"):
                 client.purge("kept/file")
             assert run(state_of_secret(client.session, "app", revoked, is_key=False)).is_revoked
-            assert client.status()["domain"] == status["domain"]
+            (domain,) = client.status()["domains"]
+            assert domain.items() >= status["domain"].items()
+            assert domain["lifetime_seconds"] == 101 * 86_400
 
 
 async def test_rules_are_not_restored_into_a_cluster_of_an_older_release(

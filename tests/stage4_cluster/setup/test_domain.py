@@ -19,6 +19,8 @@ from tests.support.prepared_servers import PATIENCE_SECONDS, Site
 from tests.support.programs import invoke
 from tests.support.public_clients import NAME, PublicCa, Visitor, presented
 
+OTHER = "storage.example.test"
+
 
 @pytest.fixture
 def ca(tmp_path):
@@ -88,7 +90,7 @@ def test_the_certificate_follows_renewals_joins_and_restarts(site, ca):
 
     with connect(second, ssl.create_default_context(cafile=ca.root)) as connection:
         assert probe(connection) == 200
-        fs(site, first, "domain", NAME, *ca.files("second", key="rsa:2048", days=(-1, 13)))
+        fs(site, first, "domain", NAME, *ca.files("second", key="rsa:2048", days=(-77, 13)))
         until(lambda: shown(second, NAME, ca.root) == {"second"}, PATIENCE_SECONDS)
         assert probe(connection) == 200
         assert fs(site, first, "health", "--wait", "1m").count(f"{NAME} expires on") == 1
@@ -122,8 +124,33 @@ def test_the_name_doesnt_bypass_client_certificates_and_a_bad_key_does_no_harm(s
         run(admin.session.call(Proposal((SetDomain(to_json(unusable)),))))
     until(lambda: "the domain's chain has no certificate" in str(first.status()["problems"]), PATIENCE_SECONDS)
     context.load_cert_chain(first.directory / "server.pem")
+    fs(site, first, "domain", OTHER, *ca.files("other", f"DNS:{OTHER}"))
+    until(lambda: shown(first, OTHER, ca.root) == {"other"}, PATIENCE_SECONDS)
     with connect(first, context) as connection:
         assert probe(connection) == 200
+
+
+def test_a_renewal_leaves_the_other_names_and_the_links_alone(site, ca):
+    first = started(site)
+    until(lambda: first.status()["cluster_version"] >= 10, PATIENCE_SECONDS)
+    fs(site, first, "domain", NAME, *ca.files("first"))
+    fs(site, first, "domain", OTHER, *ca.files("other", f"DNS:{OTHER}"))
+    fs(site, first, "domain", NAME, *ca.files("renewed", "DNS:*.example.test"))
+    until(lambda: shown(first, NAME, ca.root) == {"renewed"}, PATIENCE_SECONDS)
+    assert shown(first, OTHER, ca.root) == {"other"}
+    fs(site, first, "write", "shop/a", "draft")
+    assert fs(site, first, "share", "shop/a").startswith(f"https://{OTHER}:")
+
+    with connect(first, ssl.create_default_context(cafile=ca.root)) as connection:
+        assert probe(connection) == 200
+        fs(site, first, "domain", OTHER, "--off")
+        until(lambda: shown(first, OTHER, ca.root) == {"renewed"}, PATIENCE_SECONDS)
+        assert probe(connection) == 200
+    assert fs(site, first, "share", "shop/a").startswith(f"https://{NAME}:")
+    audit_log = first.directory / "server-1/audit.log"
+    until(lambda: "domain removed" in audit_log.read_text(), PATIENCE_SECONDS)
+    lines = map(json.loads, audit_log.read_text().splitlines())
+    assert [line["name"] for line in lines if line["event"].startswith("domain")] == [NAME, OTHER, NAME, OTHER]
 
 
 def test_a_malformed_server_name_isnt_logged_as_a_crash(site, ca):

@@ -55,6 +55,7 @@ from fileserver.model.commands import (
     Purge,
     PutPart,
     RefuseOverQuota,
+    RemoveDomain,
     RemoveDue,
     RemoveDueVersions,
     RemoveUser,
@@ -187,6 +188,8 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (
         *(propose(NoteStandby(prefix, b"host:1", b"id", 0, 1, 1)) for prefix in (b"", b"d/")),
         propose(SetDomain(b'{"name":"a.test","hosts":["*.test"],"expires_us":1,"chain":"c","key":"k"}')),
+        propose(SetDomain(b'{"name":"b.test"}')),
+        propose(RemoveDomain(b"a.test")),
         propose(RetireStandby(b"d/", b"host:1")),
     ),
     (

@@ -126,7 +126,7 @@ def counted_settings(settings: ClusterSettings) -> str:
         "quota": len(settings.quotas),
         "rule": rules,
         "bucket configuration": len(rule_set.buckets),
-        "certificate": 1 if settings.domain and settings.domain.key else 0,
+        "certificate": sum(1 for domain in settings.domains if domain.key),
     }
     return "".join(f", {counted(count, what)}" for what, count in counts.items() if count)
 

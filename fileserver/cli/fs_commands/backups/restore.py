@@ -238,8 +238,8 @@ def _warn_if_signed_out(cluster: ClusterAccess, settings: ClusterSettings) -> No
 
 
 def _warn_of_certificate(cluster: ClusterAccess, settings: ClusterSettings) -> None:
-    """Say if the certificate is missing or old. Ask the cluster, which keeps one that was set before the restore."""
-    status = None if settings.domain is None else cluster.status_of(cluster.servers)
+    """Say if a certificate is missing or old. Ask the cluster, which keeps one that was set before the restore."""
+    status = cluster.status_of(cluster.servers) if settings.domains else None
     if status is not None:
         for _, message, advice in domain_problems(status):
             warn(f"to do: {message}. {advice}")

@@ -59,7 +59,7 @@ class LinkSigner:
     def _host_refusal(self, host: str) -> str | None:
         if self._origins is None:
             return None
-        self._origins.set_domain(self._backend.store.served_domain)
+        self._origins.set_domains(self._backend.store.served_domains)
         if self._origins.host_refusal(host) is None:
             return None
         self._origins.learn(ServerStatus.parse(self._backend.status()))

@@ -377,14 +377,14 @@ class Streams:
         if not query.with_kept:  # The programs that ask like this can't read the dates of secrets.
             return ClusterSettings([user.dated(lambda _: 0) for user in users], [*store.quotas])
         rule_set = attrs.evolve(store.rule_set(), restored_us={})
-        domain = None if store.domain is None else store.domain.for_backup(with_keys=query.with_keys)
+        domains = [each.for_backup(with_keys=query.with_keys) for each in store.domains]
         revoked = [*store.users.revoked.by_name.values()]
         return ClusterSettings(
             users,
             [*store.quotas],
             rule_set,
             store.kept.rows,
-            domain=domain,
+            domains=domains,
             revoked=revoked,
             members_restricted=store.admissions.members_restricted,
         )

@@ -96,6 +96,7 @@ REQUESTS = {
     b"remove-user": b"remove-user root",
     b"set-quota": b"set-quota 5 5",
     b"set-domain": b"set-domain 0\r\n\r\n",
+    b"remove-domain": b"remove-domain a.test",
     b"members": b"members 0 2\r\n{}\r\n",
     b"invite": b"invite 60",
     b"top": b"top",
