@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import errno
+import gc
 import logging
 import os
 import shutil
 import ssl
 import subprocess
 import time
+import weakref
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +22,7 @@ from fileserver.host.ports.tls import Encryption
 from fileserver.local_cluster.certificates import LOCAL_TLS, make_certificates
 from fileserver.model.health.problems import problems_of
 from fileserver.model.health.status import ServerStatus
-from raftnode.network.tls.certificates import RenewedContext, client_context
+from raftnode.network.tls.certificates import RenewedContext, ReplaceableContext, client_context, server_context
 from raftnode.network.tls.files import TlsFiles
 
 YEAR = 365 * 86400
@@ -71,6 +73,21 @@ def test_changed_certificates_are_used_for_new_connections(
     assert certificate_of(client, directory / "ca.pem")["serialNumber"] != before["serialNumber"]
     assert encryption.expires_at["client"] < time.time() + YEAR
     assert {line.getMessage() for line in caplog.records} == {"using changed certificate files"}
+
+
+def test_a_replaced_context_lives_as_long_as_the_connections_that_began_with_it(config: ClusterConfig) -> None:
+    """OpenSSL calls the first context's SNI callback again for a second hello, even after a switch to another."""
+    files = config.tls_files("http", 1)
+    replaceable = ReplaceableContext(server_context(files))
+    first = weakref.ref(replaceable.current)
+    connection = replaceable.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), server_side=True)
+    connection.context = server_context(files)
+    replaceable.current = server_context(files)
+    gc.collect()
+    assert first() is not None
+    del connection
+    gc.collect()
+    assert first() is None
 
 
 def test_files_that_cannot_be_used_change_nothing(config: ClusterConfig, caplog: pytest.LogCaptureFixture) -> None:
