@@ -29,7 +29,11 @@ from typing import Final
 import attrs
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-PACKAGES: Final = "systemd,systemd-sysv,dbus,python3,python3-venv,iproute2,ca-certificates,sudo,fuse3,procps"
+# Certbot depends on python3-cffi-backend through a virtual package, which debootstrap doesn't resolve.
+PACKAGES: Final = (
+    "systemd,systemd-sysv,dbus,python3,python3-venv,iproute2,ca-certificates,sudo,fuse3,procps,"
+    "curl,pebble,certbot,python3-cffi-backend"
+)
 PYTHON_VERSION: Final = "3.11"
 """The version that Debian 12 has."""
 ENVIRONMENT: Final = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin", "HOME": "/root", "LANG": "C.UTF-8"}
@@ -94,8 +98,13 @@ class Site:
 
     def prepare(self) -> None:
         """Make the Debian tree, the folder of dependencies and the switch, unless they exist."""
-        if not (self.tree / "lib/systemd/systemd").exists() or (self.tree / "debootstrap").exists():
+        installed = self.tree / "srv/packages"
+        if not installed.exists() or installed.read_text() != PACKAGES:
+            sh("rm", "-rf", "--one-file-system", self.tree)
             sh("debootstrap", "--variant=minbase", f"--include={PACKAGES}", "bookworm", self.tree)
+            # Certbot must run only when a test starts it, with the test's own ACME server.
+            (self.tree / "etc/systemd/system/certbot.timer").symlink_to("/dev/null")
+            installed.write_text(PACKAGES)
         wheels, lock = self.tree / "srv/wheels", ROOT / "requirements.lock"
         if not (wheels / lock.name).exists() or (wheels / lock.name).read_bytes() != lock.read_bytes():
             download_wheels(self.tree, PYTHON_VERSION)
