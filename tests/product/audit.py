@@ -2,6 +2,7 @@
 
 import json
 from collections import Counter
+from functools import lru_cache
 from pathlib import Path
 
 from tests.product.clusters import DeployedCluster, eventually
@@ -21,6 +22,7 @@ EVENTS = {
     ("keep",): "rule set",
 }
 """By the first words of a command of ``bin/fs``. Alone, ``quota`` and ``keep`` only list."""
+_parse = lru_cache(maxsize=20_000)(json.loads)  # The logs are read again before and after each change of rights.
 
 
 def event_of(words: tuple) -> str | None:
@@ -33,7 +35,7 @@ def event_of(words: tuple) -> str | None:
 
 def _lines(directory: Path) -> list[dict[str, str]]:
     texts = [path.read_text() for path in directory.glob("server-*/audit.log")]
-    return [json.loads(line) for text in texts for line in text.splitlines() if line.endswith("}")]
+    return [_parse(line) for text in texts for line in text.splitlines() if line.endswith("}")]
 
 
 def changes(cluster: DeployedCluster, event: str | None = None) -> set[str]:

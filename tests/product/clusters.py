@@ -19,7 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
-from fileserver.client import Client, TlsFiles
+from fileserver.client import Client, ClientError, TlsFiles
 from tests.product.limits import PROGRAM
 from tests.product.model import MAX_FILE_BYTES, Broken, Model, require
 from tests.support import forks, prepared_servers
@@ -123,6 +123,8 @@ class Machine(prepared_servers.Machine):
         super().__init__(directory, port, None)
         self.is_paused = False
         self.output = directory.parent.parent / f"output-{port}"
+        self._client: Client | None = None
+        """The client that polls the status, which stays connected to save a TLS handshake per poll."""
 
     @property
     def place(self) -> tuple[str, ...]:
@@ -140,17 +142,36 @@ class Machine(prepared_servers.Machine):
     def serves(self) -> bool:
         return self.process is not None and not self.is_paused
 
+    def status(self) -> dict:
+        """Return the status, or an empty one if the server doesn't answer."""
+        if self._client is None:
+            self._client = Client(self.address, timeout_seconds=5, tls=TlsFiles(ca=self.directory / "ca.pem"))
+        with suppress(ClientError):
+            status = self._client.status()
+            if status["id"] == self.server_id:  # The client turns to other members if this one is down.
+                return status
+        self._disconnect()
+        return {}
+
+    def _disconnect(self) -> None:
+        client, self._client = self._client, None
+        if client is not None:
+            client.close()
+
     def launch(self, *words: object) -> None:
         """Start ``bin/fileserver``, by default as a server."""
+        self._disconnect()
         self.process = spawn("fileserver", *(words or ("--dir", self.directory)), output=self.output)
 
     def finish(self) -> str:
         """Wait until the process has succeeded, and return its output."""
+        self._disconnect()
         status, self.process = self.process.wait(PATIENCE_SECONDS), None
         require(status == 0, f"the exit status of a server is {status}: {self.complaints()}")
         return self.output.read_text()
 
     def kill(self) -> None:
+        self._disconnect()
         if self.process is not None:
             super().kill()
         self.process, self.is_paused = None, False

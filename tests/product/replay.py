@@ -46,7 +46,8 @@ def replay(world: World, lines: str | None, **options: object) -> None:
 def _via(servers: str, way: str, cluster: str, user: str, method: str, *words: str) -> None:
     content = [sys.stdin.buffer.read()] if method in METHODS_WITH_CONTENT else []
     if issubclass(WAYS[way], Gateway):
-        Http(Login.read(Path(cluster), "admin", servers.split(","))).await_gateway()
+        with Http(Login.read(Path(cluster), "admin", servers.split(","))) as admin:
+            admin.await_gateway()
     with WAYS[way](Login.read(Path(cluster), user, servers.split(","))) as opened:
         try:
             sys.stdout.buffer.write(getattr(opened, method)(*words, *content) or b"")

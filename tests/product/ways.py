@@ -10,7 +10,7 @@ import ssl
 from base64 import b64encode
 from collections.abc import Iterable
 from contextlib import ExitStack, closing, suppress
-from http.client import HTTPSConnection
+from http.client import HTTPException, HTTPSConnection
 from io import BytesIO
 from itertools import product
 from pathlib import Path, PurePosixPath
@@ -245,6 +245,11 @@ class Gateway(Way):
 
 
 class Http(Gateway):
+    def __init__(self, login):
+        super().__init__(login)
+        # Most steps wait for the gateway first, and a TLS handshake costs ten times as much as the request.
+        self._probe = self.enter_context(closing(self._connect(0)))
+
     def _ask(self, method, target, content=None, **headers):
         return self._send(100, method, target, content, **headers, **self._credentials(self.login))
 
@@ -263,7 +268,8 @@ class Http(Gateway):
         """Return a connection to one of the servers, once its gateway works."""
         login = self.login._replace(servers=self.login.servers[place:])
         if place:  # The caller has waited for the first.
-            Http(Login.read(login.directory, "admin", login.servers)).await_gateway()
+            with Http(Login.read(login.directory, "admin", login.servers)) as admin:
+                admin.await_gateway()
         return HTTPSConnection(*login.address(100), context=self._tls, timeout=2 * PATIENCE_SECONDS)
 
     @staticmethod
@@ -301,9 +307,12 @@ class Http(Gateway):
 
         def answers():
             try:
-                return self._ask("GET", "/files?limit=1")
-            except (Refused, OSError):
+                self._probe.request("GET", "/files?limit=1", headers=self._credentials(self.login))
+                status, _, _ = self._answer(self._probe)
+            except (HTTPException, OSError):
+                self._probe.close()  # The next request opens it again.
                 return False
+            return status == 200
 
         eventually(answers, "HTTP doesn't work")
 
