@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import re
 import sys
 import textwrap
@@ -12,9 +11,6 @@ from itertools import groupby
 from pathlib import Path
 from typing import Final, NamedTuple
 
-import click
-
-from fileserver.cli import fileserver, fs, start_cluster
 from fileserver.model.commands import DECLARATIONS
 from fileserver.model.versions import PREVIOUS_VERSION
 from fileserver.protocol.grammar import GRAMMAR
@@ -34,9 +30,6 @@ _LEGACY: Final = "These requests have been superseded, and remain for compatibil
 _NOTATION: Final = """The entries below are in alphabetical order. Fields in brackets are optional, and a line with
 `<numbytes>` is followed by content. A *tombstone* records a deletion under a retention rule; S3 calls it a delete
 marker."""
-_COMMANDS: Final = """This page lists the commands and options of `bin/fs`, `bin/fileserver` and `bin/start_cluster`, as
-`--help` describes them. Once Quintet is installed, the programs are called `quintet-fs`, `quintet-fileserver` and
-`quintet-start-cluster`."""
 
 DESCRIPTIONS: Final = Path(__file__).with_name("request_descriptions.toml")
 _TEXTS: Final = tomllib.loads(DESCRIPTIONS.read_text())
@@ -144,49 +137,9 @@ def internal_requests_page() -> str:
     return "\n\n".join(parts) + "\n"
 
 
-def _escaped(text: str) -> str:
-    """Return plain text as Markdown."""
-    return re.sub(r"([*<|\\])", r"\\\1", " ".join(text.split()))
-
-
-def _paragraphs(text: str | None) -> Iterator[str]:
-    for paragraph in filter(None, inspect.cleandoc(text or "").split("\n\n")):
-        if paragraph.startswith("\b"):  # click's mark for lines that stay as they are
-            yield "```text\n" + textwrap.dedent(paragraph.removeprefix("\b\n")) + "\n```"
-        else:
-            yield _filled(_escaped(paragraph))
-
-
-def _command(command: click.Command, name: str, parent: click.Context | None = None) -> Iterator[str]:
-    context = click.Context(command, parent, name)
-    yield f"{'###' if parent else '##'} {_path_of(context)}"
-    yield f"`{' '.join([_path_of(context), *command.collect_usage_pieces(context)])}`"
-    yield from _paragraphs(command.help)
-    records = [each.get_help_record(context) for each in command.params if isinstance(each, click.Option)]
-    rows = ["| `{}` | {} |".format(usage.replace("|", "\\|"), _escaped(text)) for usage, text in filter(None, records)]
-    if rows:
-        yield "\n".join(["| option | meaning |", "|---|---|", *rows])
-    yield from _paragraphs(command.epilog)
-    if isinstance(command, click.Group):
-        for word in command.list_commands(context):
-            if (each := command.get_command(context, word)) and not each.hidden:
-                yield from _command(each, word, context)
-
-
-def _path_of(context: click.Context) -> str:
-    return f"{_path_of(context.parent)} {context.info_name}" if context.parent else f"{context.info_name}"
-
-
-def commands_page() -> str:
-    programs = {"bin/fs": fs.main, "bin/fileserver": fileserver.main, "bin/start_cluster": start_cluster.main}
-    parts = [part for name, program in programs.items() for part in _command(program, name)]
-    return "\n\n".join(["# All commands", _NOTICE, _filled(_COMMANDS), *parts]) + "\n"
-
-
 PAGES: Final[dict[str, Callable[[], str]]] = {
     "requests.md": requests_page,
     "internal-requests.md": internal_requests_page,
-    "commands.md": commands_page,
 }
 
 if __name__ == "__main__":

@@ -59,7 +59,3 @@ def test_each_request_has_its_own_description() -> None:
 def test_the_requests_that_help_lists_are_public() -> None:
     listed = [each for each in descriptions() if GRAMMAR[each.word.encode()].summary]
     assert [each.word for each in listed if each.audience != "public"] == []
-
-
-def test_no_option_shows_a_missing_bound() -> None:
-    assert "=None" not in (REFERENCE / "commands.md").read_text()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import ast
 import re
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -59,7 +61,7 @@ def text_of(path: Path) -> str:
         if not MENTION.search(text):
             return ""
         nodes = [*ast.walk(ast.parse(text))]
-        docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}  # commands.md has those of commands.
+        docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}  # The help has a test of its own.
         values = [node.value for node in nodes if isinstance(node, ast.Constant) and node not in docstrings]
         return "\n".join(value for value in values if isinstance(value, str))
     text = text.replace("\\\n", " ")
@@ -75,6 +77,16 @@ def test_the_named_commands_exist(pattern: str) -> None:
     assert paths
     found = [f"{path.relative_to(ROOT)}: {mistake}" for path in paths for mistake in mistakes(text_of(path))]
     assert not found, "\n".join(["correct these, or add an ordinary word to PROSE:", *found])
+
+
+def test_the_help_names_only_commands_and_bounds_that_exist(tmp_path: Path) -> None:
+    # In this process, other tests may have adapted the help to the names of installed programs.
+    page = tmp_path / "commands.md"
+    subprocess.run([sys.executable, "-m", "tools.manual.list_commands", page], cwd=ROOT, check=True)
+    text = text_of(page)
+    assert "### bin/fs backup" in text
+    assert [*mistakes(text)] == []
+    assert "=None" not in text
 
 
 @pytest.mark.parametrize(

@@ -17,10 +17,12 @@ REDIRECTS = {
     "docs/protocol": "docs/reference/protocol",
 }
 """The site's entrance, and the former addresses of pages that have moved."""
+COMMANDS = "docs/reference/commands"
+"""The list of commands, which only the site has. Other pages can't link to it, and refer to --help instead."""
 
 project = html_title = "Quintet"
 extensions = ["myst_parser"]
-source_suffix = {".md": "markdown"}
+source_suffix = {".md": "markdown", ".md.in": "markdown"}
 root_doc = "README"
 include_patterns = ["*.md", "docs/**", "fileserver/**/README.md"]
 exclude_patterns = [".*", "build", "data", "tests", "**/__pycache__"]
@@ -51,7 +53,7 @@ def navigation() -> dict[str, list[str]]:
     for section in index.split("\n## ")[1:]:
         heading, _, text = section.partition("\n")
         groups[heading] = [page for page in linked_pages(text) if page not in reference]
-    groups["Reference"] = reference
+    groups["Reference"] = [COMMANDS, *reference]
     groups["For contributors"] = ["CONTRIBUTING.md", "ARCHITECTURE.md", *groups["For contributors"], *designs]
     groups["About"] = ["docs/README.md", "CHANGELOG.md", "Security policy <SECURITY.md>"]
     return groups
@@ -72,6 +74,12 @@ def add_navigation(_app: Sphinx, page: str, source: list[str]) -> None:
             source[0] += "\n".join(["", "```{toctree}", ":hidden:", f":caption: {caption}", *pages, "```", ""])
 
 
+def add_commands(app: Sphinx, page: str, source: list[str]) -> None:
+    """Append the output of list_commands.py to the introduction of the list of commands."""
+    if page == COMMANDS:
+        source[0] += "\n" + Path(app.config.command_list).read_text("utf-8")
+
+
 def redirects(app: Sphinx) -> Iterator[tuple[str, dict[str, str], str]]:
     """Yield the name, the variables and the template of each page that only leads to another."""
     for page, target in REDIRECTS.items():
@@ -82,6 +90,8 @@ def redirects(app: Sphinx) -> Iterator[tuple[str, dict[str, str], str]]:
 
 def setup(app: Sphinx) -> None:
     """Register the hooks; Sphinx calls this."""
+    app.add_config_value("command_list", "", "env")
+    app.connect("source-read", add_commands)
     app.connect("source-read", unlink_directories)
     app.connect("source-read", add_navigation)
     app.connect("html-collect-pages", redirects)

@@ -33,6 +33,7 @@ READERS = {
     "docs/backups.html": "For operators",
     "docs/raft.html": "Extras",
     "docs/reference/backups.html": "Reference",
+    "docs/reference/commands.html": "Reference",
     "docs/development/glossary.html": "For contributors",
 }
 
