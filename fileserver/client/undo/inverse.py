@@ -35,7 +35,7 @@ async def inverses_of(session: AnySession, name: Name, transactions: Sequence[in
 
 
 async def find_transaction(session: AnySession, name: Name, after: int, names: Collection[Name]) -> int:
-    """Return the transaction after a version that has changed most of these files; 0 if there is none.
+    """Return the transaction after a version that has changed most of these files, or 0 if none has.
 
     The result of `RevertAll` is a count, so its version has to be looked up.
     """

@@ -158,7 +158,7 @@ def _confirm(plan: UndoPlan) -> None:
 
 
 def _run(client: Client, job: Undo, name: Name) -> None:
-    """Carry out the undo, and say how to take it back, even if it stops halfway."""
+    """Apply the undo, and print its inverse command, even if it stops halfway."""
     if len(job.plan.ready) > BATCH_FILES:
         warn(f"{len(job.plan.ready):,} files are changed in batches; if this is interrupted, run it again")
     try:

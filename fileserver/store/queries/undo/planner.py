@@ -177,7 +177,7 @@ class Planner:
         has_gap = gaps is None or (not steps.is_unbroken and any(map(self._period.is_obscured_by, gaps)))
         if not has_gap and not (steps.lacks_author and self._query.by is not None):
             if timeline.first is None and self._recent is not None and self._is_history_complete:
-                return self._recent.get(name, timeline)  # It may have been removed as a temporary file.
+                return self._recent.get(name, timeline)  # A temporary file leaves no kept versions.
             return timeline
         recent = (yield from self._recent_timelines()).get(name) or Timeline()
         return recent if self._is_history_complete or self._suffices(recent) else None
