@@ -57,6 +57,7 @@ BUNDLES: Final = {
     "other-servers": Bundle(
         _from_conda_forge, ["minio-server=2025.01.20", "minio-client=2025.08.13", "redis-server=8.8"]
     ),
+    "bun": Bundle(_from_conda_forge, ["bun=1.3.11"]),
     "s3-programs": Bundle(
         _programs_from_pypi, ["ansible==12.3.0", "awscli==1.46.3", "barman==3.19.1", "boto3", "psycopg2-binary"]
     ),
@@ -66,7 +67,7 @@ BUNDLES: Final = {
     "atheris": Bundle(_libraries_from_pypi, ["atheris==3.0.0"], {"PYTHONPATH": "."}),
     "node-packages": Bundle(
         _from_npm,
-        ["typescript@7.1.2", *(f"@aws-sdk/{name}@3" for name in _AWS_SDK)],
+        ["typescript@7.1.2", "aws-sdk@2", "minio@8", *(f"@aws-sdk/{name}@3" for name in _AWS_SDK)],
         {"PATH": "node_modules/.bin", "NODE_PATH": "node_modules"},
     ),
 }

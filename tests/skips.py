@@ -40,6 +40,7 @@ _OTHER_SOURCES = {
     "ansible": "pip install ansible boto3",
     "apt-get": "use Debian",
     "atheris": "pip install atheris",
+    "bun": "install it from conda-forge",
     "httpx": "pip install httpx",
     "mc": "install minio-client from conda-forge",
     "minio": "install minio-server from conda-forge",

@@ -17,6 +17,7 @@ from urllib.parse import parse_qsl, quote, unquote_to_bytes
 
 import attrs
 
+from fileserver.gateway.http.conditions import HEADERS as CONDITION_HEADERS
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.checksums import OF_EMPTY_CONTENT
 from fileserver.gateway.s3.errors import S3Error
@@ -49,6 +50,10 @@ _is_presigned: Final = re.compile(
     rb"(?:^|&)(?:X-Amz-(?:Algorithm|Credential|Signature)|AWSAccessKeyId|Signature)="
 ).search
 _is_moved_header: Final = re.compile("(?i)x-amz-|content-(?!length)|cache-control").match
+_is_never_moved: Final = re.compile(
+    "host|content-length|transfer-encoding|authorization|origin|referer|sec-.*"
+).fullmatch
+"""These headers frame a request or say where it comes from, so a URL can't stand in for them."""
 is_header_name: Final = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII).fullmatch
 has_control_character: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]").search
 _is_timestamp: Final = re.compile(r"[0-9]{8}T[0-9]{6}Z").fullmatch
@@ -98,9 +103,11 @@ class SignatureV4:
 
     def verify(self, request: Request, secret: bytes) -> ChunkVerifier | None:
         """Check the signature, and return what checks the body's chunks if it may have any. Raises S3Error."""
-        headers = request.headers
         names = self._signed_headers.split(";")
         query = _query_of(request)
+        headers = request.headers
+        if "authorization" not in headers:
+            headers = _covered_headers_in(query) | headers
         unsigned = [name for name in headers if (name.startswith("x-amz-") or name == "host") and name not in names]
         if unsigned:
             implied = _headers_in(query) | {CONTENT_SHA256: self._payload_hash}
@@ -122,6 +129,7 @@ class SignatureV4:
                 is_streamed = self._payload_hash.startswith("STREAMING-")
                 return ChunkVerifier(key, time_and_scope, self._signature) if is_streamed else None
         raise _mismatch(
+            [name for name in names if name not in headers],
             AWSAccessKeyId=self.access_key,
             StringToSign=text,
             SignatureProvided=self._signature,
@@ -192,6 +200,12 @@ def is_signed(request: Request) -> bool:
     return bool(request.headers.get("authorization") or _is_presigned(request.raw_query))
 
 
+def has_s3_signature(request: Request) -> bool:
+    """Return whether a request claims to have one of Amazon's signatures, as opposed to any other credentials."""
+    authorization = request.headers.get("authorization", "")
+    return authorization.startswith((f"{ALGORITHM} ", "AWS ")) or bool(_is_presigned(request.raw_query))
+
+
 def signature_of(request: Request, now: float) -> Signature:
     """Return the signature of a request that `is_signed`. Raises S3Error if it is malformed or out of date."""
     authorization = request.headers.get("authorization")
@@ -257,7 +271,14 @@ def check_expiry(request: Request, now: float) -> None:
 
 def headers_in_query(request: Request) -> dict[str, str]:
     """Return the headers that signers move into the query of a presigned URL. Raises S3Error."""
-    headers = _headers_in(_query_of(request))
+    query = _query_of(request)
+    headers = _headers_in(query)
+    if "authorization" not in request.headers:
+        headers |= _covered_headers_in(query)
+    # Whoever holds the URL could otherwise replace its condition or checksum with an unsigned header.
+    for name, value in headers.items():
+        if name.startswith(("if-", "content-md5")) and request.headers.get(name, value) != value:
+            raise S3Error("AccessDenied", f"The header {name} differs from its value in the URL. Leave it out.")
     # Amazon's SDK for JavaScript doesn't know the content when it signs, and adds the checksum of an empty one.
     for name, _ in headers.items() & OF_EMPTY_CONTENT.items():
         del headers[name]
@@ -297,7 +318,8 @@ def _presigned_v4(request: Request, parameters: dict[str, str], now: float, serv
     _require_unexpired(signed_at + int(expires), now)
     payload_hash = parameters.get("X-Amz-Content-Sha256", UNSIGNED_PAYLOAD)
     if CONTENT_SHA256 in signed_headers.split(";"):
-        payload_hash = request.headers.get(CONTENT_SHA256, "")
+        headers = _covered_headers_in(_query_of(request)) | request.headers
+        payload_hash = headers.get(CONTENT_SHA256, "")
     return SignatureV4(access_key, scope, signed_headers, signature, timestamp, payload_hash)
 
 
@@ -330,6 +352,24 @@ def _parse_query(raw_query: bytes) -> Query:
 
 def _headers_in(query: Query) -> dict[str, str]:
     headers = {name.lower(): value for name, value in query if name not in _V4_PARAMETERS and _is_moved_header(name)}
+    return _checked_headers(headers)
+
+
+def _covered_headers_in(query: Query) -> dict[str, str]:
+    """Return the conditions and the signed headers in a URL of version 4. Version 2 doesn't sign the whole query."""
+    parameters = dict(query)
+    if "X-Amz-Signature" not in parameters:
+        return {}
+    signed = parameters.get("X-Amz-SignedHeaders", "").split(";")
+    headers: dict[str, str] = {}
+    for spelling, value in query:
+        name = spelling.lower()
+        if (name in signed or name in CONDITION_HEADERS) and not _is_never_moved(name):
+            headers[name] = f"{headers[name]},{value}" if name in headers else value
+    return _checked_headers(headers)
+
+
+def _checked_headers(headers: dict[str, str]) -> dict[str, str]:
     if not all(is_header_name(name) and not has_control_character(value) for name, value in headers.items()):
         raise S3Error("InvalidArgument", "A header in the query has a character that no header can have.")
     return headers
@@ -422,11 +462,16 @@ def _trimmed(value: str) -> str:
     return _SPACES.sub(" ", value).strip(" ") if " " in value or "\t" in value else value
 
 
-def _mismatch(**fields: str) -> S3Error:
+def _mismatch(missing_headers: Sequence[str] = (), /, **fields: str) -> S3Error:
     why = (
         "The signature is wrong. Check the secret key. "
         "If that is right, a proxy may have changed the host or its port, the path, or a signed header."
     )
+    if missing_headers:
+        why = (
+            f"The request lacks headers that were signed: {', '.join(missing_headers)}. "
+            "Send them with the signed values. If the client does, a proxy may have removed them."
+        )
     return S3Error("SignatureDoesNotMatch", why, None, **fields)
 
 

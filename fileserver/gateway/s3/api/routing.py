@@ -38,6 +38,7 @@ from fileserver.gateway.s3.api.subresources import (
 from fileserver.gateway.s3.api.subresources.bucket_settings import delete_document
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.policies import ACCOUNT
+from fileserver.gateway.s3.signatures import headers_in_query
 from fileserver.model.keeping.kept import NULL_ID
 from fileserver.model.s3.links import PATH_PARAMETER
 
@@ -141,7 +142,10 @@ _SUBRESOURCES: Final = {
 """The parameters that select a read. Others are ignored there, as Amazon does."""
 _ITEMS: Final = ("id", "annotationName")
 """Parameters that select one item of a setting, and come last in a route. By themselves they mean nothing."""
-_is_harmless: Final = re.compile("(?i)x-|content-|(AWSAccessKeyId|Signature|Expires|versionId|cache-control)$").match
+_is_harmless: Final = re.compile(
+    "(?i)x-|content-|response-|(AWSAccessKeyId|Signature|Expires|versionId|cache-control)$"
+).match
+"""Bun and MinIO's SDKs add ``response-*`` parameters to presigned uploads too. Only a download uses them."""
 _METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
 _STORED_HEADERS: Final = re.compile(
     "x-amz-(grant-|object-lock-|object-ownership|storage-class|tagging(?!-count)|website-)"
@@ -263,9 +267,19 @@ def _subresources(call: S3Call) -> list[str]:
     """
     if call.request.method in ("GET", "HEAD"):
         names = sorted(name for name in call.query if name in _SUBRESOURCES or name.lower() in CONDITION_HEADERS)
+        names = _without_headers(call, names)
         if PATH_PARAMETER in call.query and not call.target.bucket:
             return [PATH_PARAMETER, *names]
         if names:
             names += [name for name in _ITEMS if name in call.query]
         return names
-    return sorted((name for name in call.query if not _is_harmless(name)), key=lambda name: (name in _ITEMS, name))
+    names = _without_headers(call, [name for name in call.query if not _is_harmless(name)])
+    return sorted(names, key=lambda name: (name in _ITEMS, name))
+
+
+def _without_headers(call: S3Call, names: list[str]) -> list[str]:
+    """Return parameters without those that stand for a header of a presigned request."""
+    if _SUBRESOURCES.issuperset(names):
+        return names
+    headers = headers_in_query(call.request)
+    return [name for name in names if name in _SUBRESOURCES or name.lower() not in headers]

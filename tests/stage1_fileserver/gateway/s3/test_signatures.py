@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from email.utils import formatdate
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, urlencode, urlsplit
 
 import pytest
 from botocore import auth
@@ -15,7 +15,14 @@ from hypothesis import strategies as st
 
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.signatures import check_expiry, headers_in_query, is_signed, signature_of, sts_signature
+from fileserver.gateway.s3.signatures import (
+    check_expiry,
+    has_s3_signature,
+    headers_in_query,
+    is_signed,
+    signature_of,
+    sts_signature,
+)
 from fileserver.model.s3.signing import canonical_query
 
 pytestmark = [pytest.mark.full, pytest.mark.covered]
@@ -130,6 +137,74 @@ def test_headers_in_the_query_are_signed(signer):
     assert refusal(request).code == "SignatureDoesNotMatch"
     request.raw_query += b"%0D%0ALocation:"
     assert refusal(request).code == "InvalidArgument"
+
+
+MOVED = {
+    "x-amz-meta-a": "two  spaces, é",
+    "X-Amz-Tagging": "a=1&b=%2B",
+    "x-amz-object-lock-legal-hold": "ON",
+    "Content-MD5": "1B2M2Y8AsgTpgAmY7PhCfg==",
+    "If-None-Match": "*",
+    "Expires": "0",
+}
+
+
+def test_a_signed_header_may_be_in_the_query_or_in_both_places():
+    subsets = st.sets(st.sampled_from([*MOVED]))
+
+    @given(in_query=subsets, in_signature=subsets, in_request=subsets)
+    def check(in_query, in_signature, in_request):
+        in_query &= in_signature | (MOVED.keys() - {"Expires"})  # Unless it is a signed header, that is version 2's.
+        query = urlencode({name: MOVED[name] for name in in_query}, quote_via=quote)
+        request = signed("v4 url", f"/b/k?{query}", {name: MOVED[name] for name in in_signature})
+        sent = in_request & (in_query | in_signature)
+        as_received = {name: value.encode().decode("latin-1") for name, value in MOVED.items()}
+        request.headers = {"host": request.headers["host"]} | {name.lower(): as_received[name] for name in sent}
+        if missing := in_signature - in_query - sent:
+            assert all(name.lower() in refusal(request).message for name in missing)
+        else:
+            assert verified(request)
+            assert headers_in_query(request) == {name.lower(): as_received[name] for name in in_query}
+
+    check()
+
+
+@pytest.mark.parametrize(("old", "new"), [(b"a=1", b"a=2"), (b"x-amz-meta-a=1&", b""), (b"%3Bx-amz-meta-a", b"")])
+def test_a_signed_header_in_the_query_cannot_be_changed(old, new):
+    request = signed("v4 url", "/b/k?x-amz-meta-a=1", {"x-amz-meta-a": "1"})
+    del request.headers["x-amz-meta-a"]
+    request.raw_query = request.raw_query.replace(old, new)
+    assert refusal(request).code == "SignatureDoesNotMatch"
+
+
+@pytest.mark.parametrize("name", ["content-length", "origin"])
+def test_a_query_cannot_stand_in_for_the_size_or_the_origin(name):
+    request = signed("v4 url", f"/b/k?{name}=1", {name: "1"})
+    del request.headers[name]
+    assert name in refusal(request).message
+
+
+@pytest.mark.parametrize("name", ["if-match", "if-none-match", "content-md5"])
+def test_an_unsigned_header_cannot_replace_a_condition_or_a_checksum_in_the_query(name):
+    request = signed("v4 url", f"/b/k?{name}=a")
+    request.headers[name] = "b"
+    with pytest.raises(S3Error, match="differs from its value in the URL"):
+        headers_in_query(request)
+
+
+def test_repeated_conditions_in_the_query_all_count():
+    request = signed("v4 url", "/b/k?If-None-Match=a&if-none-match=b")
+    assert headers_in_query(request) == {"if-none-match": "a,b"}
+
+
+@pytest.mark.parametrize("signer", ["v2 url", "v2", "v4"])
+def test_a_condition_in_the_query_needs_a_url_of_version_4(signer):
+    assert headers_in_query(signed(signer, "/b/k?If-Match=a&X-Amz-SignedHeaders=if-match")) == {}
+
+
+def test_only_signatures_of_amazon_identify_an_s3_program():
+    assert all(has_s3_signature(signed(signer)) for signer in SIGNERS)
+    assert not has_s3_signature(Request("GET", b"/", b"", {"authorization": "Bearer a.b"}, None))
 
 
 def test_whoever_has_a_url_may_add_the_hash_of_the_content():

@@ -208,9 +208,9 @@ def test_an_upload_cannot_begin_with_the_md5_of_its_content(server):
     assert statuses == [400, 200]
 
 
-def presigned(server, credentials, path, query):
-    """Return the target of a PUT that is signed together with a query, as Amazon's SDK for JavaScript makes it."""
-    request = AWSRequest("PUT", f"http://{server.address(1, 's3')}{path}", params=query)
+def presigned(server, credentials, path, query, headers=None, method="PUT"):
+    """Return a target that is signed together with a query, as Amazon's SDK for JavaScript makes it."""
+    request = AWSRequest(method, f"http://{server.address(1, 's3')}{path}", headers, params=query)
     S3SigV4QueryAuth(Credentials(*credentials), "s3", "us-east-1").add_auth(request)
     return f"{path}?{urlsplit(request.url).query}"
 
@@ -236,6 +236,38 @@ def test_content_headers_in_a_presigned_url_are_stored(server, files):
     query = {"Content-Type": "image/png", "Cache-Control": "max-age=60"}
     assert raw(server, "PUT", presigned(server, add_user(files, write=["b/"]), "/b/k", query), body=b"new")[0] == 200
     assert files.info("b/k").attributes.items() >= {(name.lower(), value) for name, value in query.items()}
+
+
+@pytest.mark.parametrize("has_users", [True, False])
+@pytest.mark.parametrize("is_listed", [True, False], ids=["as signed headers", "only in the query"])
+def test_conditions_and_checksums_in_a_presigned_url_count(server, files, has_users, is_listed):
+    anna = add_user(files, write=["b/"]) if has_users else ("any", "key")
+
+    def send(method, path, query, body=None, headers=()):
+        target = presigned(server, anna, path, query, query if is_listed else None, method)
+        return raw(server, method, target, headers, body)[0]
+
+    assert [send("PUT", "/b/new", {"If-None-Match": "*"}, b"1") for _ in range(2)] == [200, 412]
+    assert send("PUT", "/b/new", {"If-None-Match": "*"}, b"2", {"If-None-Match": '"other"'}) == 403
+    assert send("PUT", "/b/new", {"Content-MD5": md5(b"3")}, b"2") == 400
+    assert send("PUT", "/b/new", {"X-Amz-Content-Sha256": "0" * 64}, b"2") >= 400
+    assert send("PUT", "/b/new", {"x-amz-server-side-encryption": "aws:kms"}, b"2") == 501
+    assert send("DELETE", "/b/new", {"If-Match": '"other"'}) == 412
+    assert send("GET", "/b/new", {"If-None-Match": "*"}) == 304
+    assert files.read("b/new").content == b"1"
+
+
+def test_a_condition_that_no_signature_covers_is_refused(server, files):
+    assert raw(server, "PUT", "/b/k?If-None-Match=*", body=b"new")[0] == 501
+    assert files.read("b/k").content == b"old"
+
+
+def test_a_change_ignores_the_parameters_for_responses(server, files):
+    anna = add_user(files, write=["b/"])
+    query = {"response-content-type": "text/html", "response-content-disposition": "inline"}
+    assert raw(server, "PUT", presigned(server, anna, "/b/k", query), body=b"new")[0] == 200
+    assert files.info("b/k").attributes.keys().isdisjoint(("content-type", "content-disposition"))
+    assert raw(server, "DELETE", presigned(server, anna, "/b/k", query, method="DELETE"))[0] == 204
 
 
 @pytest.mark.parametrize("value", ["voilà", "Å"])
