@@ -13,7 +13,7 @@ from fileserver.client.errors import DeniedError, NotAppliedError
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest import cors, idempotency, problems, request_rules
+from fileserver.gateway.rest import cors, idempotency, problems, request_rules, wrong_port
 from fileserver.gateway.rest.arguments import file_and_parameters, path_of_url, switch
 from fileserver.gateway.rest.authentication import Authenticator, principal_of
 from fileserver.gateway.rest.lock_saved_places import SavedPlaces
@@ -39,6 +39,7 @@ from fileserver.gateway.rest.routes import (
 from fileserver.gateway.rest.routes.openapi import DESCRIPTION
 from fileserver.gateway.rest.routes.pages import ClusterStates, PageFiles
 from fileserver.gateway.rest.transaction_steps import body_limit
+from fileserver.gateway.s3.signatures import has_s3_signature
 from fileserver.gateway.upstreams import Connect, Upstream, Upstreams
 from fileserver.host.http import probes
 from fileserver.host.http.errors import Problem
@@ -73,6 +74,7 @@ class RestApi:
         self._upstreams: Final = upstreams
         self._guard: Final = guard
         self._probe: Final = probe
+        self._s3_address: Final = config.server(server_id).s3
         self._authenticator: Final = Authenticator(upstreams)
         page = PageFiles()
         size_max = config.max_file_bytes
@@ -136,7 +138,11 @@ class RestApi:
         method = request.method
         path = path_of_url(request)
         headers = request.headers
-        await self._guard.check(partial(self._guard.origins.refusal, method, path, headers))
+        guard_refusal = partial(self._guard.origins.refusal, method, path, headers)
+        if (request.raw_query or "authorization" in headers) and self._is_meant_for_s3(request, path):
+            refusal = wrong_port.response_for(request, self._s3_address, is_forbidden=guard_refusal() is not None)
+            return self._finished(refusal, request)
+        await self._guard.check(guard_refusal)
         if method in ("MOVE", "COPY"):
             await self._guard.check(partial(self._destination_refusal, request), HTTPStatus.BAD_REQUEST)
         response = None
@@ -195,6 +201,12 @@ class RestApi:
             return path
         first_segment = path[: path.find("/", 1) + 1]
         return first_segment + "*"
+
+    def _is_meant_for_s3(self, request: Request, path: str) -> bool:
+        """Return whether an S3 program has sent a request. On a route, the signature may be meant for a proxy."""
+        if not has_s3_signature(request) or path in probes.PATHS:
+            return False
+        return path == "/" or self._route_of(request, path) not in self._routes
 
     def _destination_refusal(self, request: Request) -> str | None:
         """Refuse a ``Destination`` unless it names no host or one of this cluster. A redirect leaves it as it was."""
