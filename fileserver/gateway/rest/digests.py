@@ -35,14 +35,14 @@ def verified(content: AsyncIterator[bytes], request: Request) -> AsyncIterator[b
     return _hashed(content, stated) if stated else content
 
 
-async def verify_empty(request: Request) -> None:
-    """Raise Problem if a request without content has the checksum of something else, such as the source of a copy."""
+async def verify(body: bytes, request: Request) -> None:
+    """Raise Problem if a request has the checksum of something else than its body, such as the source of a copy."""
 
-    async def nothing() -> AsyncIterator[bytes]:
-        yield b""
+    async def pieces() -> AsyncIterator[bytes]:
+        yield body
 
     if not request.headers.keys().isdisjoint(("content-md5", *_HEADERS)):
-        async for _ in verified(nothing(), request):
+        async for _ in verified(pieces(), request):
             pass
 
 

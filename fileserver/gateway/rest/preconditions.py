@@ -17,6 +17,8 @@ _ELEMENT: Final = r'(?:(?:W/)?"([^"]*)"|([0-9]+))'  # Without quotation marks it
 _find_tags: Final = re.compile(_ELEMENT).findall
 _is_list: Final = re.compile(rf"[\s,]*+(?:{_ELEMENT}\s*+(?:,[\s,]*+|$))+").fullmatch
 _NONE: Final = Conditions()
+_OF_CHANGES: Final = ("if-match", "if-none-match", "if-unmodified-since")
+"""RFC 9110 says that a change must ignore ``If-Modified-Since``."""
 
 
 def has_conditions(headers: Mapping[str, str]) -> bool:
@@ -26,11 +28,13 @@ def has_conditions(headers: Mapping[str, str]) -> bool:
 
 def conditions_in(headers: Mapping[str, str]) -> Conditions:
     """Parse the headers of a read. A malformed date is ignored, as RFC 9110 says. Raises Problem."""
-    return Conditions.parse(headers, _tags_in, lambda _, text: parse_date(text)) or _NONE
+    return Conditions.parse(headers, _tags_in, _date_in) or _NONE
 
 
 def conditions_of_change(headers: Mapping[str, str]) -> Conditions:
     """Parse the headers of a change, and refuse the slips that would make it unconditional. Raises Problem."""
+    if "if-match" in headers:  # The tag takes precedence, so a malformed date loses nothing.
+        return Conditions.parse(headers, _tags_of_change, _date_in) or _NONE
     return Conditions.parse(headers, _tags_of_change, _date_of_change) or _NONE
 
 
@@ -40,6 +44,10 @@ def _tags_of_change(name: str, value: str) -> frozenset[str]:
         why = f"If-None-Match: {value:.50} would protect nothing; to only create a file, send * without quotation marks"
         raise Problem(HTTPStatus.BAD_REQUEST, why)
     return tags
+
+
+def _date_in(_name: str, value: str) -> int | None:
+    return parse_date(value)
 
 
 def _date_of_change(name: str, value: str) -> int | None:
@@ -90,7 +98,7 @@ def check_unchanged(conditions: Conditions, file: File) -> None:
 
 def refuse_conditions(headers: Mapping[str, str]) -> None:
     """Raise Problem if a change of many files has a condition, which the client relies on and nothing could meet."""
-    if has_conditions(headers):
+    if not headers.keys().isdisjoint(_OF_CHANGES):
         raise Problem(HTTPStatus.BAD_REQUEST, "a folder has no version and no date; leave out the If- headers")
 
 

@@ -1,6 +1,9 @@
 """Which operations take which headers, and a body. The others refuse them, so a new route is strict by default.
 
 An operation is a method and a route, such as ``PUT /files/*``. Each handler names its own query parameters.
+
+Proxies and libraries add headers to every request, whatever its method. So there is no rule for ``Range``,
+``If-Range`` and ``If-Modified-Since``, which RFC 9110 tells a server to ignore wherever they don't apply.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from fileserver.model.attributes.checksums import ALGORITHMS
 class _Rule(NamedTuple):
     advice: str
     operations: tuple[str, ...] = ()
-    """The operations that honour the header. A method alone stands for all of its routes."""
+    """The operations that honour the header, or may ignore it. A method alone stands for all of its routes."""
     harmless_value: str | None = None
     """Asks for what happens anyway."""
     correct_header: str | None = None
@@ -39,26 +42,23 @@ _ON_ONE_FILE: Final = (
 )
 _WITH_EXPIRY: Final = (*_EDITS, "POST /share/*", "POST /locks/*", "PATCH /locks/*")
 _WITH_BODY: Final = frozenset((_PUT, _PUT_USER, "POST /files/*", "POST /transaction", "POST /locks/*", "POST /session"))
-_WITH_PLACEHOLDER: Final = ("DELETE", "MOVE", "COPY")
-_PLACEHOLDERS: Final = (b"{}", b"null", b'""')
-"""What JSON clients send if their caller passes no data."""
-_PLACEHOLDER_BYTES_MAX: Final = max(map(len, _PLACEHOLDERS))
+_WITHOUT_PLACEHOLDER: Final = ("PATCH /files/*", "GET /set")
+"""Their sender may mean even ``{}`` as the file's new content."""
+_PLACEHOLDERS: Final = (b"", b"{}", b"[]", b"null", b'""')
+"""What JSON clients send if their caller passes no data. Some add a line break."""
+_PLACEHOLDER_BYTES_MAX: Final = len(b"null\r\n")
 _METHOD_OVERRIDES: Final = ("x-http-method-override", "x-http-method", "x-method-override")
 
 _NO_CONTENT: Final = "this request takes no content; put its parameters into the URL"
 _ONE_FILE: Final = "conditions are for /files/<path>, whereas a transaction takes check steps, and a lock its token"
-_WHOLE_FILE: Final = "a part of a file can't be changed, but POST with ?append adds to its end"
 _RULES: Final = {
     "expires-in": _Rule("use PATCH /files/<path> to set an expiry", _WITH_EXPIRY),
-    "if-match": _Rule(_ONE_FILE, (*_ON_ONE_FILE, _PUT_USER)),
-    "if-unmodified-since": _Rule(_ONE_FILE, _ON_ONE_FILE),
+    "if-match": _Rule(_ONE_FILE, (*_ON_ONE_FILE, _PUT_USER, "GET /log/*", "HEAD /log/*")),
+    # RFC 9110 says to ignore this next to If-Match, and wherever there is no date. Only a change can then do harm.
+    "if-unmodified-since": _Rule(_ONE_FILE, (*_READS, *_ON_ONE_FILE), correct_header="if-match"),
     "if-none-match": _Rule(_ONE_FILE, (*_READS, *_ON_ONE_FILE, _PUT_USER)),
-    # Some clients add this header to every request to defeat caches, and RFC 9110 says that a change must ignore it.
-    "if-modified-since": _Rule(_ONE_FILE, (*_READS, *_ON_ONE_FILE), harmless_value="0"),
-    "if-range": _Rule("changes take If-Match", _READS),
     "etag": _Rule("send the ETag in If-Match", _READS, correct_header="if-match"),
-    "range": _Rule(_WHOLE_FILE, _READS),
-    "content-range": _Rule(_WHOLE_FILE, _READS),
+    "content-range": _Rule("a part of a file can't be changed, but POST with ?append adds to its end"),
     "file-mode": _Rule("only PUT sets a mode", (*_READS, _PUT, "DELETE")),
     "keep-attributes": _Rule("only PUT replaces attributes", (*_READS, _PUT, "DELETE"), harmless_value="true"),
     "destination": _Rule("use MOVE or COPY", (*_READS, *_TRANSFERS)),
@@ -68,11 +68,13 @@ _RULES: Final = {
     **dict.fromkeys(_METHOD_OVERRIDES, _Rule("use that method itself")),
 }
 _S3_FEATURES: Final = (
-    *("acl", "copy-source", "server-side-encryption", "tagging"),
+    *("copy-source", "server-side-encryption", "tagging"),
     *("object-lock-mode", "object-lock-retain-until-date", "object-lock-legal-hold"),
     *(f"checksum-{algorithm}" for algorithm in ALGORITHMS),
 )
-_RULES.update({f"x-amz-{feature}": _Rule("send this request to the S3 port") for feature in _S3_FEATURES})
+_ONLY_S3: Final = _Rule("send this request to the S3 port")
+_RULES.update({f"x-amz-{feature}": _ONLY_S3 for feature in _S3_FEATURES})
+_RULES["x-amz-acl"] = _ONLY_S3._replace(harmless_value="private")
 _MISSPELLINGS: Final = {
     "expires-in": ("expire-in", "expires-after"),
     "idempotency-key": ("idempotent-key", "idempotence-key"),
@@ -111,11 +113,14 @@ def _is_harmless(request: Request, operation: str, name: str) -> bool:
         return True
     if name in _METHOD_OVERRIDES:
         return value == request.method.lower()
+    if name == "content-range":
+        return operation not in _WITH_BODY
     if name == "depth":
         is_folder = path_of_url(request).endswith("/")
         return operation in _ON_ONE_FILE and not is_folder
     is_read = request.method in _READS and operation not in _CHANGING_GETS
-    return is_read and rule.correct_header == "idempotency-key"
+    is_misspelt = rule.correct_header is not None
+    return is_read and (is_misspelt or name.startswith("x-amz-"))
 
 
 def needs_body_check(request: Request, operation: str) -> bool:
@@ -129,20 +134,20 @@ async def check_body(request: Request, operation: str) -> None:
     """Raise Problem if the operation would misread the body, or ignore it or its checksum."""
     await encodings.refuse_encoded_body(request)
     if _is_change_without_body(request, operation):
-        if request.method in _WITH_PLACEHOLDER:
-            await _skip_placeholder(request)
-        else:
+        if operation in _WITHOUT_PLACEHOLDER:
             await refuse_body(request, _NO_CONTENT)
-        await digests.verify_empty(request)
+        placeholder = await _receive_placeholder(request)
+        await digests.verify(placeholder, request)
 
 
-async def _skip_placeholder(request: Request) -> None:
-    """Raise Problem unless the body is empty or a placeholder."""
+async def _receive_placeholder(request: Request) -> bytes:
+    """Return the body. Raises Problem unless it is empty or a placeholder."""
     body = b""
     while len(body) <= _PLACEHOLDER_BYTES_MAX and (piece := await request.receive()):
         body += piece
-    if body and body not in _PLACEHOLDERS:
+    if len(body) > _PLACEHOLDER_BYTES_MAX or body.rstrip() not in _PLACEHOLDERS:
         raise Problem(HTTPStatus.BAD_REQUEST, _NO_CONTENT)
+    return body
 
 
 def _is_change_without_body(request: Request, operation: str) -> bool:

@@ -15,6 +15,7 @@ from fileserver.client.errors import ClientError
 from fileserver.client.session import Download, expect
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, checked_name, header_number, number, parameters, path_of_url
+from fileserver.gateway.rest.preconditions import check_unchanged, conditions_in
 from fileserver.gateway.rest.problems import nothing_at
 from fileserver.gateway.rest.responses import content_response, headers_of, json_response
 from fileserver.gateway.rest.routes.lists import Item, change_of
@@ -22,7 +23,7 @@ from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.host.http.event_streams import CONTENT_TYPE
 from fileserver.model.answers import Done, EventContent, EventPage, Watching, WatchProgress
-from fileserver.model.files import remaining_seconds
+from fileserver.model.files import File, remaining_seconds
 from fileserver.model.queries import GetProgress, ReadEntry, Watch
 from fileserver.protocol.requests import Unwatch
 
@@ -39,7 +40,10 @@ async def read_change(request: Request, upstream: Upstream) -> Response:
     version = unquote_to_bytes(request.raw_path).removeprefix(b"/log/")
     if not version or b"/" in version:
         raise nothing_at(path_of_url(request))
-    download = await upstream.download(ReadEntry(number({"version": version}, "version") or 0))
+    wanted = number({"version": version}, "version") or 0
+    if "if-match" in request.headers:  # Browsers add this when they resume a download.
+        check_unchanged(conditions_in(request.headers), File(wanted, 0, 0, b""))
+    download = await upstream.download(ReadEntry(wanted))
     return await content_response(download, headers_of(expect(EventContent, download.item).event.version))
 
 

@@ -2,6 +2,8 @@
 
 import gzip
 import json
+from base64 import b64encode
+from hashlib import md5
 
 import pytest
 
@@ -30,8 +32,9 @@ OPERATIONS = [
         ("PUT", 'ETag: "1"', "If-Match"),
         ("PUT", "IfNoneMatch: *", "If-None-Match"),
         ("PUT", "Overwrite: F", "If-None-Match"),
-        ("PUT", "Range: bytes=0-1", "Range"),
-        ("DELETE", "Content-Range: bytes 0-1/2", "Content-Range"),
+        ("PUT", "Content-Range: bytes 0-1/2", "Content-Range"),
+        ("POST ?append", "Content-Range: bytes 0-1/2", "Content-Range"),
+        ("PUT", "X-Amz-Acl: public-read", "S3 port"),
         ("DELETE", "Content-MD5: AAAAAAAAAAAAAAAAAAAAAA==", "md5"),
         ("PUT", "X-Amz-Copy-Source: a/b", "S3 port"),
         ("POST ?append", "X-Idempotency-Key: 1", "name is Idempotency-Key"),
@@ -70,12 +73,36 @@ def test_values_that_ask_for_the_default_are_accepted(web: Web, path: str) -> No
         {"If-Match": "*", "ETag": '"1"'},
         {"X-HTTP-Method-Override": "POST"},
         {"Depth": "0"},
+        {"If-Match": "*", "If-Unmodified-Since": "yesterday"},
+        {"X-Amz-Acl": "private"},
     ],
 )
 def test_a_header_that_changes_nothing_is_accepted(web: Web, headers: dict[str, str]) -> None:
     web("PUT", "/files/harmless", b"1")
     assert web("POST", "/files/harmless?append", b"2", **headers).status == 200
     assert web("GET", "/files/harmless", X_Idempotency_Key="read").body == b"12"
+
+
+@pytest.mark.parametrize("header", [{"Range": "bytes=0-1048575"}, {"If-Range": '"1"'}, {"If-Modified-Since": DATE}])
+def test_no_operation_refuses_what_http_says_to_ignore(web: Web, header: dict[str, str]) -> None:
+    for method, target, _ in OPERATIONS:
+        if target != "/watch":
+            answer = web(method, target, **header)
+            assert answer.status != 400 or answer.body == web(method, target).body, (method, target)
+    web("PUT", "/files/ignoring/a", b"1", **header)
+    assert web("MOVE", "/files/ignoring/", Destination="/files/ignored/", **header).status < 300
+    assert web("DELETE", "/files?prefix=ignored/", **header).status < 300
+    assert web.paths("ignor") == []
+
+
+def test_a_read_ignores_what_could_only_spoil_a_change(web: Web, path: str) -> None:
+    etag = web("PUT", path, b"1").etag
+    assert web("GET", "/files?limit=1", If_Unmodified_Since=DATE).status == 200
+    assert web("GET", path, X_Amz_Server_Side_Encryption="AES256", X_Content_Encoding="gzip").body == b"1"
+    assert web("GET", "/set?key=spoilt&val=1", X_Amz_Server_Side_Encryption="AES256").status == 400
+    change = "/log/" + etag.strip('"')
+    assert [web("GET", change, If_Match=tag).status for tag in (etag, '"0"')] == [200, 412]
+    assert web("DELETE", path, Content_Range="bytes 0-0/1").status == 204
 
 
 def test_the_same_headers_are_refused_where_they_matter(web: Web) -> None:
@@ -86,10 +113,21 @@ def test_the_same_headers_are_refused_where_they_matter(web: Web) -> None:
 
 
 def test_a_deletion_ignores_the_defaults_of_a_json_client(web: Web, path: str) -> None:
-    for key, body in enumerate((b"{}", b"null")):
+    for key, body in enumerate((b"{}", b"[]", b"null\n")):
         web("PUT", path, b"1")
         for framed in (body, iter([body[:1], body[1:]])):
             assert web("DELETE", path, framed, File_Mode="0600", Idempotency_Key=f"{path}{key}").status == 204
+
+
+def test_other_changes_ignore_them_unless_they_may_be_content(web: Web, path: str) -> None:
+    version = web("PUT", path, b"1").etag.strip('"')
+    web("PUT", path, b"2")
+    checksum = b64encode(md5(b"{}").digest()).decode()
+    assert web("PATCH", path, b"{}", Expires_In="9").status == 400
+    revert = f"{path.replace('/files/', '/revert/')}?version={version}"
+    assert web("POST", revert, b"{}    1").status == 400
+    assert web("POST", revert, b"{}", Content_MD5=checksum).status == 204
+    assert web("GET", path).body == b"1"
 
 
 def test_every_operation_takes_a_body_or_refuses_it(web: Web) -> None:
