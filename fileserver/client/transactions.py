@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextvars import ContextVar
 from os import PathLike
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from fileserver.client.arguments import (
     AnyName,
@@ -24,6 +25,7 @@ from fileserver.client.arguments import (
     rename_command,
     touch_command,
     truncate_command,
+    warn,
     write_command,
 )
 from fileserver.client.core.call import Call
@@ -49,6 +51,36 @@ if TYPE_CHECKING:
     from fileserver.client.locks.fence import Fence
     from fileserver.client.streaming.attachments import Attachments
 
+_BYPASSED: Final = (
+    "this transaction is empty, and the client's own changes in its block were neither atomic nor fenced: "
+    "write `with client.transaction() as changes:`, and call changes.write() instead of client.write()"
+)
+
+
+class _Block:
+    """One use of a transaction in a ``with`` statement."""
+
+    def __init__(self, session: Session) -> None:
+        self.session: Final = session
+        self.is_open = True
+        self.has_direct_change = False
+
+
+current_blocks: Final = ContextVar[tuple[_Block, ...]]("transaction_blocks", default=())
+"""The blocks around the running code. Tasks that begin in a block inherit it, but other users of the client don't."""
+
+
+def note_direct_change(session: Session) -> None:
+    """Record that the running code changes a file through the client, rather than through a transaction."""
+    for block in current_blocks.get():
+        if block.session is session:
+            block.has_direct_change = True
+
+
+def _open_blocks() -> tuple[_Block, ...]:
+    """Return the `current_blocks` that are still open. A block can end in another context than it began in."""
+    return tuple(block for block in current_blocks.get() if block.is_open)
+
 
 class _Changes:
     """The changes of a transaction."""
@@ -64,6 +96,7 @@ class _Changes:
         self._attachments: list[Attachments] = []
         """Only the first is used. Threads that add files at the same time may each append one."""
         self._origin = OriginalProcess()
+        self._block = _Block(session)
 
     def _begin(self) -> None:
         if self._commands is not None:
@@ -71,6 +104,8 @@ class _Changes:
         self._commands = []
         self._transfers_to_paths = []
         self._origin = OriginalProcess()
+        self._block = _Block(self._session)
+        current_blocks.set((*_open_blocks(), self._block))
 
     def _add(self, command: TransactionCommand, content: Content | Readable = b"") -> None:
         if self._commands is None:
@@ -101,7 +136,13 @@ class _Changes:
 
     async def _end(self, error: BaseException | None) -> None:
         commands, self._commands = self._commands, None
+        self._block.is_open = False
+        current_blocks.set(_open_blocks())
+        # A program may have turned warnings into errors, which mustn't replace a cancellation or an exit.
+        is_interrupted = error is not None and not isinstance(error, Exception)
         try:
+            if self._block.has_direct_change and not commands and not is_interrupted:
+                warn(_BYPASSED)
             if error is None:
                 await self._apply(commands or [])
         finally:
