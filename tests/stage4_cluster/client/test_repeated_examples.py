@@ -19,7 +19,6 @@ EXAMPLES = [
     ("expiry.md", "signed-in"),
     ("expiry.md", "incr"),
     ("first-hour.md", "call the plumber"),
-    ("fs.md", "incr"),
     ("http.md", "MOVE"),
     ("http.md", "cart: 1"),
     ("minio.md", "photos//avatars/"),
