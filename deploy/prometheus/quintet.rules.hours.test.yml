@@ -20,6 +20,7 @@ tests:
           - exp_labels: {severity: warning, job: steady, instance: a}
             exp_annotations:
               summary: Kept versions will fill the memory or disk of a within 30 days.
+              description: Run `quintet-fs health` as an admin to see which retention rule is growing.
 
   - name: one standby stops, and a server has an old report of another
     interval: 5m
@@ -60,12 +61,14 @@ tests:
           - exp_labels: {severity: warning, job: stopped}
             exp_annotations:
               summary: The last backup was completed 1d 3h 0m 0s ago.
+              description: Read the log of the backup job. If backups are meant to be rarer, raise backup_age_max.
       - eval_time: 28h
         alertname: QuintetNoBackup
         exp_alerts:
           - exp_labels: {severity: warning, job: never}
             exp_annotations:
               summary: The cluster has files, but has never been backed up.
+              description: Set up backups as in docs/backups.md, also after a restore.
 
   - name: a certificate is refused in the middle of an upgrade that nobody finishes
     interval: 5m
@@ -80,9 +83,11 @@ tests:
           - exp_labels: {severity: warning, job: quintet, instance: a, kind: certificate_refused}
             exp_annotations:
               summary: a has the problem certificate_refused.
+              description: Run `quintet-fs health`, which describes the problem and says what to do.
       - eval_time: 6h30m
         alertname: QuintetUpgradeUnfinished
         exp_alerts:
           - exp_labels: {severity: warning, job: quintet}
             exp_annotations:
               summary: Some servers still run the previous release, or haven't started since the upgrade.
+              description: Upgrade the servers that `quintet-fs health` names.

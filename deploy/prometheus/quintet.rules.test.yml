@@ -74,18 +74,21 @@ tests:
           - exp_labels: {severity: critical, job: quintet}
             exp_annotations:
               summary: No server knows a leader, so nothing can be read or written.
+              description: Start a majority, or all servers if some have no data. `quintet-fs health` says which are down or refuse each other.
       - eval_time: 3m
         alertname: QuintetServerDown
         exp_alerts:
           - exp_labels: {severity: warning, job: quintet, instance: b}
             exp_annotations:
               summary: b doesn't answer.
+              description: Start the server. If it exits at once, server.log says why. If it is already running, its disk may hang.
       - eval_time: 3m
         alertname: QuintetServerUnhealthy
         exp_alerts:
           - exp_labels: {severity: warning, job: quintet, instance: a}
             exp_annotations:
               summary: a runs but can't serve requests.
+              description: Its /health names the reason. After a start, the server may just be catching up.
 
   - name: all servers die, and later vanish from service discovery
     interval: 15s
@@ -101,6 +104,7 @@ tests:
           - exp_labels: {severity: critical, job: quintet}
             exp_annotations:
               summary: No server answers.
+              description: Start the servers. If they are running, see Prometheus's Targets page.
       - {eval_time: 15m, alertname: QuintetAllServersDown, exp_alerts: *all-down}
 
   - name: the standby dies while the main cluster runs
@@ -115,12 +119,14 @@ tests:
           - exp_labels: {severity: critical, job: quintet-standby}
             exp_annotations:
               summary: No server answers.
+              description: Start the servers. If they are running, see Prometheus's Targets page.
       - eval_time: 3m
         alertname: QuintetServerDown
         exp_alerts:
           - exp_labels: {severity: warning, job: quintet-standby, instance: b}
             exp_annotations:
               summary: b doesn't answer.
+              description: Start the server. If it exits at once, server.log says why. If it is already running, its disk may hang.
 
   - name: a server's gateway doesn't start
     interval: 15s
@@ -135,6 +141,7 @@ tests:
           - exp_labels: {severity: warning, job: quintet, instance: a}
             exp_annotations:
               summary: a works, but not its files over HTTP.
+              description: The gateway, a second process that serves HTTP and S3, has exited. server.log says why.
 
   - name: a server runs out of memory, and another one's disk fills up
     interval: 15s
@@ -155,24 +162,28 @@ tests:
           - exp_labels: {severity: critical, job: quintet}
             exp_annotations:
               summary: Changes are refused, because disks or the memory of a server are full.
+              description: Free disk space or memory. `quintet-fs health` says which server lacks what, and how to free it.
       - eval_time: 10m
         alertname: QuintetMemoryNearlyFull
         exp_alerts:
           - exp_labels: {severity: warning, job: quintet, instance: a}
             exp_annotations:
               summary: a has only 1GiB of memory left.
+              description: Delete small files or add memory.
       - eval_time: 10m
         alertname: QuintetDiskNearlyFull
         exp_alerts:
           - exp_labels: {severity: warning, job: quintet, instance: b}
             exp_annotations:
               summary: The disk of b has only 5GiB left.
+              description: Delete large files or enlarge the disk. `quintet-fs status --disk` shows what fills it.
       - eval_time: 10m
         alertname: QuintetFewInodes
         exp_alerts:
           - exp_labels: {severity: warning, job: quintet, instance: b}
             exp_annotations:
               summary: The disk of b has only 80 inodes left.
+              description: Delete files, or move the server to a file system with more inodes, such as XFS.
 
   - name: server 2 answers but doesn't keep up, and server 3 is down
     interval: 15s
@@ -191,6 +202,7 @@ tests:
           - exp_labels: {severity: warning, job: quintet, instance: a, server: "2"}
             exp_annotations:
               summary: Server 2 answers but is more than a minute behind.
+              description: Compare the server's CPU, disk and network with those of the others.
 
   - name: everything is slow
     interval: 15s
@@ -215,30 +227,35 @@ tests:
           - exp_labels: {severity: warning, job: quintet}
             exp_annotations:
               summary: There were 60 elections within 15 minutes.
+              description: Look for saturated CPUs, slow flushes and an unreliable network. Otherwise raise election_timeout_ms.
       - eval_time: 18m
         alertname: QuintetSlowFlushes
         exp_alerts:
           - exp_labels: {severity: warning, job: quintet, instance: a}
             exp_annotations:
               summary: a takes 20ms for a flush to disk.
+              description: Find out what else uses the disk, or use a faster one.
       - eval_time: 18m
         alertname: QuintetRequestsFail
         exp_alerts:
           - exp_labels: {severity: warning, job: quintet}
             exp_annotations:
               summary: 2 requests per second fail.
+              description: The dashboard shows the outcomes. `busy` means overload; for the others, see server.log.
       - eval_time: 18m
         alertname: QuintetSlowRequests
         exp_alerts:
           - exp_labels: {severity: warning, job: quintet, kind: changes}
             exp_annotations:
               summary: 1% of the changes take longer than 1.99s.
+              description: Look for slow flushes and saturated CPUs, or send fewer requests at a time.
       - eval_time: 18m
         alertname: QuintetManyConnections
         exp_alerts:
           - exp_labels: {severity: warning, job: quintet, instance: a}
             exp_annotations:
               summary: a has 950 client connections and will soon refuse new ones.
+              description: Look for a leak with `quintet-fs top --all --json`, raise the limit on open files, or spread the clients over the servers.
 
   - name: a certificate expires
     interval: 15s
@@ -257,6 +274,7 @@ tests:
           - exp_labels: {severity: warning, job: quintet, instance: a}
             exp_annotations:
               summary: A certificate of a expires in 10d 0h 0m 0s.
+              description: Replace the certificate, which may be the CA's. If it should have been renewed automatically, see server.log.
 
   - name: one clock is behind
     interval: 15s
@@ -270,6 +288,7 @@ tests:
           - exp_labels: {severity: warning, job: quintet, instance: a}
             exp_annotations:
               summary: The clock of a differs from the cluster's date.
+              description: Fix the machine's time synchronization.
 
   - name: damage is repaired on one server, and lasts on another
     interval: 15s
@@ -289,12 +308,14 @@ tests:
           - exp_labels: {severity: critical, job: quintet, instance: b}
             exp_annotations:
               summary: b has 2 damaged files that no other server has replaced.
+              description: Start the servers that are down. If that doesn't help, see docs/troubleshooting.md#content-is-damaged
       - eval_time: 10m
         alertname: QuintetDiskDamagesContent
         exp_alerts:
           - exp_labels: {severity: warning, job: quintet, instance: a}
             exp_annotations:
               summary: a has found damaged or missing files within the last hour.
+              description: Test the disk, and check whether a program removes files. server.log names them.
 
   - name: one disk stalls once, and another rarely completes a flush
     interval: 15s
@@ -308,3 +329,4 @@ tests:
           - exp_labels: {severity: critical, job: quintet, instance: b}
             exp_annotations:
               summary: The disk of b hangs, so that server saves nothing.
+              description: Check the disk and the kernel log, and keep the other servers running.

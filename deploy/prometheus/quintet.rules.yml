@@ -1,5 +1,5 @@
-# Alerts for Prometheus. docs/reference/operations.md says what to do about each.
-# The alerts that use quintet_problem agree with `bin/fs health`, which has the details.
+# Alerts for Prometheus. The summary says what is wrong, and the description says what to do.
+# The alerts that use quintet_problem agree with `quintet-fs health`, which has the details.
 groups:
   - name: quintet
     rules:
@@ -9,6 +9,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No server knows a leader, so nothing can be read or written.
+          description: Start a majority, or all servers if some have no data. `quintet-fs health` says which are down or refuse each other.
 
       - alert: QuintetAllServersDown
         # Servers that are down export nothing, so no other critical alert fires. With service discovery, even `up` vanishes.
@@ -17,6 +18,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No server answers.
+          description: Start the servers. If they are running, see Prometheus's Targets page.
 
       - alert: QuintetRefusesChanges
         expr: max by (job) (quintet_problem{kind=~"read_only|memory_full"}) > 0
@@ -24,6 +26,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Changes are refused, because disks or the memory of a server are full.
+          description: Free disk space or memory. `quintet-fs health` says which server lacks what, and how to free it.
 
       - alert: QuintetDiskHung
         # A failing disk may complete a flush now and then, which must not reset the alert.
@@ -32,6 +35,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} hangs, so that server saves nothing."
+          description: Check the disk and the kernel log, and keep the other servers running.
 
       - alert: QuintetClockSkew
         expr: max by (job, instance) (quintet_problem{kind="clock_skew"}) > 0
@@ -39,6 +43,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The clock of {{ $labels.instance }} differs from the cluster's date."
+          description: Fix the machine's time synchronization.
 
       - alert: QuintetServerDown
         expr: up{job=~"quintet.*"} == 0
@@ -46,6 +51,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} doesn't answer."
+          description: Start the server. If it exits at once, server.log says why. If it is already running, its disk may hang.
 
       - alert: QuintetServerUnhealthy
         expr: quintet_healthy == 0
@@ -53,6 +59,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} runs but can't serve requests."
+          description: Its /health names the reason. After a start, the server may just be catching up.
 
       - alert: QuintetNoFilesOverHTTP
         # A process of its own serves them and adds its metrics. Without it, the server answers alone.
@@ -61,6 +68,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} works, but not its files over HTTP."
+          description: The gateway, a second process that serves HTTP and S3, has exited. server.log says why.
 
       - alert: QuintetFollowerBehind
         # It lacks entries that were committed a minute ago.
@@ -71,6 +79,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Server {{ $labels.server }} answers but is more than a minute behind.
+          description: Compare the server's CPU, disk and network with those of the others.
 
       - alert: QuintetManyElections
         # The median, because a server that was down catches up on all elections at once.
@@ -78,6 +87,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: There were {{ $value | printf "%.0f" }} elections within 15 minutes.
+          description: Look for saturated CPUs, slow flushes and an unreliable network. Otherwise raise election_timeout_ms.
 
       - alert: QuintetSlowFlushes
         expr: rate(quintet_flush_seconds_sum[5m]) / rate(quintet_flush_seconds_count[5m]) > 0.01
@@ -85,6 +95,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} for a flush to disk."
+          description: Find out what else uses the disk, or use a faster one.
 
       - alert: QuintetDiskNearlyFull
         expr: quintet_disk_free_bytes < 0.1 * quintet_disk_size_bytes
@@ -92,6 +103,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B left."
+          description: Delete large files or enlarge the disk. `quintet-fs status --disk` shows what fills it.
 
       - alert: QuintetFewInodes
         expr: quintet_disk_free_inodes < 0.1 * quintet_disk_inodes
@@ -99,6 +111,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} has only {{ $value }} inodes left."
+          description: Delete files, or move the server to a file system with more inodes, such as XFS.
 
       - alert: QuintetContentDamaged
         # Damage is normally repaired within seconds.
@@ -107,12 +120,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} damaged files that no other server has replaced."
+          description: Start the servers that are down. If that doesn't help, see docs/troubleshooting.md#content-is-damaged
 
       - alert: QuintetDiskDamagesContent
         expr: increase(quintet_content_damage_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has found damaged or missing files within the last hour."
+          description: Test the disk, and check whether a program removes files. server.log names them.
 
       - alert: QuintetCertificateExpires
         expr: >-
@@ -121,6 +136,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          description: Replace the certificate, which may be the CA's. If it should have been renewed automatically, see server.log.
 
       - alert: QuintetBackupTooOld
         # All servers have to agree, because one that is catching up knows only an earlier backup.
@@ -131,6 +147,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The last backup was completed {{ $value | humanizeDuration }} ago."
+          description: Read the log of the backup job. If backups are meant to be rarer, raise backup_age_max.
 
       - alert: QuintetNoBackup
         expr: max by (job) (quintet_last_backup_timestamp_seconds) == 0 and max by (job) (quintet_files) > 0
@@ -138,6 +155,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The cluster has files, but has never been backed up.
+          description: Set up backups as in docs/backups.md, also after a restore.
 
       - alert: QuintetStandbyBehind
         # A server that is catching up knows only an earlier report, so the lowest lag counts.
@@ -157,6 +175,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Kept versions will fill the memory or disk of {{ $labels.instance }} within 30 days."
+          description: Run `quintet-fs health` as an admin to see which retention rule is growing.
 
       - alert: QuintetServerProblem
         # Every kind that has no alert of its own, so that none goes unnoticed.
@@ -166,6 +185,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has the problem {{ $labels.kind }}."
+          description: Run `quintet-fs health`, which describes the problem and says what to do.
 
       - alert: QuintetUpgradeUnfinished
         expr: max by (job) (quintet_problem{kind="upgrade_unfinished"}) > 0
@@ -173,6 +193,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Some servers still run the previous release, or haven't started since the upgrade.
+          description: Upgrade the servers that `quintet-fs health` names.
 
       - alert: QuintetMemoryNearlyFull
         expr: quintet_memory_free_bytes < 1.5 * quintet_memory_reserve_bytes
@@ -180,6 +201,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of memory left."
+          description: Delete small files or add memory.
 
       - alert: QuintetRequestsFail
         expr: >-
@@ -189,6 +211,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize }} requests per second fail."
+          description: The dashboard shows the outcomes. `busy` means overload; for the others, see server.log.
 
       - alert: QuintetSlowRequests
         expr: >-
@@ -198,6 +221,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "1% of the {{ $labels.kind }} take longer than {{ $value | humanizeDuration }}."
+          description: Look for slow flushes and saturated CPUs, or send fewer requests at a time.
 
       - alert: QuintetManyConnections
         expr: quintet_client_connections > 0.9 * quintet_client_connections_max
@@ -205,3 +229,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} client connections and will soon refuse new ones."
+          description: Look for a leak with `quintet-fs top --all --json`, raise the limit on open files, or spread the clients over the servers.

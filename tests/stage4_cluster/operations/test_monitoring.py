@@ -88,11 +88,10 @@ def test_alerts_and_the_manual_know_the_kinds_of_problems() -> None:
     assert [kind for kind in SEVERITIES if f"`{kind}`" not in manual] == []
 
 
-def test_the_manual_has_every_alert() -> None:
-    manual = (ROOT / "docs/reference/operations.md").read_text()
-    assert re.findall(r"- alert: (\w+)", RULES.read_text()) == re.findall(
-        r"^\| `(Quintet\w+)` \|", manual, re.MULTILINE
-    )
+def test_every_alert_says_what_to_do() -> None:
+    _, *alerts = RULES.read_text().split("- alert: ")
+    assert alerts
+    assert [alert.split()[0] for alert in alerts if not re.search(r"(?m)^ +description: \S", alert)] == []
 
 
 @pytest.mark.slow
