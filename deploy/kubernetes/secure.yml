@@ -153,7 +153,7 @@ spec:
                       [ $? = 4 ] && getent hosts quintet-ready || break
                     done
                     sleep 3
-          resources: # See "Sizing" in docs/reference/operations.md.
+          resources: # See docs/sizing.md.
             requests: {cpu: 500m, memory: 2Gi}
             limits: {memory: 2Gi}
           securityContext:

@@ -39,7 +39,7 @@ from fileserver.platforms.machine import usable_cores
 
 PAGE: Final = Path("docs/reference/performance.md")
 README: Final = Path("README.md")
-SIZING_PAGE: Final = Path("docs/reference/operations.md")
+SIZING_PAGE: Final = Path("docs/sizing.md")
 _SIZING: Final = "sizing"
 _PART: Final = "figures"
 
@@ -50,7 +50,7 @@ _PART: Final = "figures"
 )
 @click.option("--only-sizing", is_flag=True, help="Measure only the sizing table, which needs no idle machine.")
 def measure_figures(fraction: float, only_sizing: bool) -> None:
-    """Measure the manual's figures, and rewrite them in README.md and the reference's performance.md and operations.md.
+    """Measure the manual's figures, and rewrite them in README.md, sizing.md and performance.md.
 
     This takes up to twelve minutes on two idle cores. If a benchmark fails, the pages stay unchanged and the exit
     status is 1.

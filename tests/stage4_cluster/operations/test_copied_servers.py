@@ -40,7 +40,7 @@ async def follow(cluster, block):
             case ["sudo", "quintet-fileserver", *arguments]:
                 done = run_program("fileserver", *arguments)
                 assert done.returncode == 0, done.stderr
-            case ["bin/fs", *arguments] | ["sudo", "quintet-fs", "--user", "operator", *arguments]:
+            case ["quintet-fs", *arguments] | ["sudo", "quintet-fs", "--user", "operator", *arguments]:
                 fs(cluster, *arguments)
             case _:
                 pytest.fail(f"unknown command: {line}")

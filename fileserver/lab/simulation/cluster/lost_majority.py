@@ -1,6 +1,6 @@
 """Lose a majority of the servers for good, and do what an operator does then.
 
-As docs/operations.md says, bin/fileserver recover makes a new cluster of one server that is left. The others get
+As docs/reference/recovering.md says, recover creates a new cluster from one server that is left. The others get
 empty disks and are added to it. If more servers are left, they first start with their old files, by mistake.
 
 With the option ``old-majority``, the majority wasn't lost after all, and comes back with its files for a while. Only a
