@@ -9,6 +9,7 @@ import json
 import re
 import shlex
 import shutil
+import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -19,10 +20,11 @@ import pytest
 from fileserver.client import Client, ClientError
 from tests.support import ports
 from tests.support.clusters import ROOT, program_command, program_environment
+from tests.support.deployment.manual import blocks
 from tests.support.processes import Process
 from tests.support.programs import awaited
 
-PAGES = ("reference/by-hand.md", "security.md", "operations.md", "backups.md")
+PAGES = ("reference/by-hand.md", "security.md", "operations.md", "sizing.md", "reference/recovering.md", "backups.md")
 MANUAL = "".join((ROOT / "docs" / page).read_text() for page in PAGES)
 
 
@@ -48,7 +50,7 @@ class Site:
         (self.home(machine) / "cluster.json").write_text(json.dumps(document))
 
     def _command(self, line: str) -> list[str]:
-        line = line.replace("sudo quintet-", "bin/")
+        line = re.sub(r"(?:sudo )?quintet-(?=fs|fileserver)", "bin/", line)
         line = re.sub(r"bin/(\w+)", lambda match: shlex.join(program_command(match[1])), line)
         line = line.replace("10.0.0.", "127.0.0.").replace(":8080", f":{self.port}")
         line = line.replace("/var/lib/quintet", "state").replace("/backups/", "../")
@@ -144,10 +146,10 @@ def test_users_backups_and_members(site: Site) -> None:
     everybody = "export QUINTET_SERVERS=10.0.0.1:8080,10.0.0.2:8080,10.0.0.3:8080"
     assert "1 file (3 bytes), 2 users, 1 quota" in site.ok(3, f"{everybody}; bin/fs backup /backups/nightly")
     site.follow(2, "bin/fs backup /backups/quintet-$(date +%F-%H%M)")
-    assert "servers 1, 2, 3 hold the same files" in site.follow(3, "bin/fs verify")
+    assert "servers 1, 2, 3 hold the same files" in site.follow(3, "quintet-fs verify")
     site.ok(2, "bin/fs leader --to 1")
-    assert site.follow(3, "bin/fs leader --to 2").startswith("2 127.0.0.2:")
-    assert site.follow(3, "bin/fs members").count("runs") == 3
+    assert site.follow(3, "quintet-fs leader --to 2").startswith("2 127.0.0.2:")
+    assert site.follow(3, "quintet-fs members").count("runs") == 3
     refused = site.run(1, "bin/fs stop")
     assert (refused.returncode, "no server was stopped" in refused.stderr) == (2, True)
 
@@ -157,9 +159,27 @@ def test_users_backups_and_members(site: Site) -> None:
     site.start(6)
     awaited(lambda: site.status(6).get("role") == "follower", site.servers[6])
     assert site.ok(6, "bin/fs --user operator read conf/app") == "red"
-    site.follow(1, "bin/fs members remove 1")  # on the machine that is removed
+    site.follow(1, "quintet-fs members remove 1")  # on the machine that is removed
     assert site.servers[1].wait(60) == 0
     assert {line.split()[0] for line in site.follow(2, "bin/fs users").splitlines()} == {"anna", "root"}
+
+
+@pytest.mark.linux("several loopback addresses")
+@pytest.mark.parametrize("machines", [(1,), (1, 2, 3)], ids=["one", "three"])
+def test_restarting_a_server(site: Site, machines: tuple[int, ...]) -> None:
+    for machine in machines:
+        site.configure(machine, machines)
+    site.start(*machines)
+    with_failover, without_failover = blocks("operations.md", "Restarting")
+    line = with_failover if len(machines) >= 3 else without_failover
+    for command in line.strip().split(" && "):
+        if command == "sudo systemctl restart quintet":
+            site.servers[1].send_signal(signal.SIGTERM)
+            assert site.servers[1].wait(60) == 0
+            site.launch(1)
+        else:
+            site.ok(1, command)
+    site.ok(1, "quintet-fs write after restart")
 
 
 def test_the_operator_needs_no_options_for_tls(site: Site) -> None:

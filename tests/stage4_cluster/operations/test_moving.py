@@ -21,9 +21,7 @@ from tests.support.processes import Process
 from tests.support.programs import invoke
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(280)]
-PROCEDURE = (
-    (ROOT / "docs/operations.md").read_text().partition("## Changing addresses")[2].partition("\n## ")[0]
-)
+PROCEDURE = (ROOT / "docs/operations.md").read_text().partition("## Changing addresses")[2].partition("\n## ")[0]
 EDIT, WAIT = (line.strip() for line in PROCEDURE.splitlines() if line.strip().startswith("sudo "))
 LARGE = noise(0, 300_000)
 
