@@ -165,6 +165,8 @@ def init(
             f"{config.servers[0].client} --user {founding.ADMIN_NAME} --fingerprint {fingerprint(_authority(config))}"
         )
         print(f"on your own machine: {as_typed('bin/fs login')} {login}")
+        scheme = "https" if config.tls_of("http") else "http"
+        print(f"to create a bucket, sign in as {founding.ADMIN_NAME} at {scheme}://{config.servers[0].http}/")
 
 
 @click.command()
