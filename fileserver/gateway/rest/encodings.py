@@ -47,9 +47,12 @@ def add_header(headers: dict[str, str], attributes: Attributes) -> None:
         headers["Content-Encoding"] = codings
 
 
-def hide_from_page(request: Request, response: Response) -> None:
-    """Remove the encoding from a response to the web page, and keep caches from serving that to others."""
-    if request.headers.get("accept") == _STORED_BYTES:
+def hide_from_page(request: Request, response: Response, *, is_download: bool) -> None:
+    """Remove the encoding from a response to the web page, and keep caches from serving that to others.
+
+    A download is a link, which can't set ``Accept``. The browser would decode it, and drop all but one gzip stream.
+    """
+    if is_download or request.headers.get("accept") == _STORED_BYTES:
         del response.headers["Content-Encoding"]
         response.headers["Cache-Control"] = "no-store"
 

@@ -26,6 +26,7 @@ from fileserver.gateway.rest.arguments import (
     number,
     refuse_body,
 )
+from fileserver.gateway.rest.authentication import COOKIE
 from fileserver.gateway.rest.idempotency import announce
 from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.rest.preconditions import (
@@ -55,7 +56,7 @@ _REPLACED: Final = (GoneError, NoSuchFileError, DeniedError)
 
 async def read(request: Request, upstream: Upstream) -> Response:
     """Answer a GET or HEAD."""
-    name, given = file_and_parameters(request, "version", "at", "preview")
+    name, given = file_and_parameters(request, "version", "at", "preview", "download")
     if given.get("preview", b"pdf") != b"pdf":
         raise Problem(HTTPStatus.BAD_REQUEST, "preview can only be pdf")
     if "at" in given:
@@ -71,7 +72,9 @@ async def read(request: Request, upstream: Upstream) -> Response:
             why = f"{absence.cause}; /versions/<path> lists the versions that can be read"
             raise Problem(HTTPStatus.GONE, why) from None
     if "Content-Encoding" in response.headers:
-        encodings.hide_from_page(request, response)
+        encodings.hide_from_page(request, response, is_download="download" in given)
+    if COOKIE in request.headers.get("cookie", ""):  # The browser's cache would outlast the page's sign-in.
+        response.headers["Cache-Control"] = "no-store"
     if "preview" in given:
         # Whatever the content is, only the browser's viewer for PDFs gets it.
         response.headers.pop("Content-Disposition", None)
