@@ -31,6 +31,7 @@ from fileserver.gateway.rest.routes import (
     moves,
     overviews,
     rules,
+    s3_clients,
     transactions,
     undo,
     users,
@@ -77,6 +78,7 @@ class RestApi:
         self._s3_address: Final = config.server(server_id).s3
         self._authenticator: Final = Authenticator(upstreams)
         page = PageFiles()
+        bucket_routes = buckets.BucketRoutes(config)
         size_max = config.max_file_bytes
         self._body_bytes_max: Final = max(size_max, body_limit(size_max))
         self._routes: Final[dict[str, dict[str, Handler]]] = {
@@ -127,8 +129,15 @@ class RestApi:
             "/rights": _readable(overviews.rights),
             "/sizes": _readable(overviews.folder_sizes),
             "/left-behind": _readable(overviews.left_behind),
-            "/buckets": _readable(buckets.list_settings),
-            "/buckets/*": {"PUT": partial(buckets.create, config=config)},
+            "/buckets": _readable(bucket_routes.list_all),
+            "/buckets/*": {
+                **_readable(bucket_routes.describe),
+                "PUT": bucket_routes.create,
+                "PATCH": bucket_routes.change,
+                "DELETE": bucket_routes.delete,
+            },
+            "/s3-settings": _readable(partial(s3_clients.describe, config=config, server_id=server_id)),
+            "/s3-key": {"POST": s3_clients.replace_key},
             "/admin": _readable(partial(overviews.admin_view, tls=tls)),
             "/cluster": _readable(ClusterStates(config, server_id, upstreams, tls).respond),
         }

@@ -80,7 +80,8 @@ def applies_to(method: str, route: str) -> bool:
     """Return whether a key matters for a route. Reading and signing in are always safe to repeat. Raises Problem."""
     if method in ("GET", "HEAD"):
         return route in ("/set", "/delete")
-    if route in ("/rules", "/share/*", "/buckets/*") or route.startswith("/users/"):  # Receipts mustn't hold secrets.
+    # Receipts mustn't hold secrets.
+    if route in ("/rules", "/share/*", "/buckets/*", "/s3-key") or route.startswith("/users/"):
         raise UnsupportedKey("it is only for requests that change files; leave it out")
     return route != "/session"
 

@@ -1,7 +1,7 @@
 """``/openapi.json``: describes the routes for programs and their authors.
 
 ``/session`` isn't among them. It is for the web page, whose cookie replaces the header that programs send. Nor are
-the page's other routes (:mod:`fileserver.gateway.rest.routes.overviews` and ``/buckets``).
+the page's other routes (those in ``overviews.py``, ``buckets.py`` and ``s3_clients.py``).
 
 Client generators support only a part of OpenAPI. So each value has one type, each integer a format, and each pattern
 matches the whole value. ``test_generated_clients.py`` runs the generators.

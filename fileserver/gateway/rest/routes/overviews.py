@@ -15,7 +15,7 @@ from fileserver.client.session import KnownServers, Session, expect, rule_set_in
 from fileserver.gateway.asyncio_channel import open_channel
 from fileserver.gateway.asyncio_driver import AsyncioDriver
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest.arguments import Prefix, checked_name, parameters
+from fileserver.gateway.rest.arguments import Prefix, checked_name, parameters, switch
 from fileserver.gateway.rest.authentication import principal_of
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.upstreams import STATUS_SECONDS, Upstream, ask_member, ask_status
@@ -68,7 +68,11 @@ async def left_behind(request: Request, upstream: Upstream) -> Response:
 
 
 async def admin_view(request: Request, upstream: Upstream, *, tls: SSLContext | None) -> Response:
-    """Answer ``GET /admin`` with what ``bin/fs top`` shows, what grants access, and the quotas."""
+    """Answer ``GET /admin`` with what ``bin/fs top`` shows, what grants access, and the quotas.
+
+    The page lists the users less often than the rest, so it asks for ``?without_users``.
+    """
+    without_users = switch(parameters(request, "without_users"), "without_users")
     own = (await upstream.ask(Top(), Status)).values  # First, so that only admins make this server call others.
     status = status_in(await upstream.call(queries.GetStatus()))
     others = [server_id for server_id in status.addresses if server_id != status.id]
@@ -76,10 +80,17 @@ async def admin_view(request: Request, upstream: Upstream, *, tls: SSLContext | 
     answers = await asyncio.gather(*map(ask, others))
     picture = combine({status.id: own} | dict(zip(others, answers, strict=True)))
     picture["clients"] = [*filter(is_active, picture["clients"])]
-    secrets: Mapping[str, Any] = (await upstream.ask(queries.ListSecrets(), Status)).values
     public = rule_set_in(await upstream.call(queries.ListRules())).summarized_permissions()
     picture["public"] = [{"level": level.decode(), "prefix": shown_path(at)} for level, at in public]
-    picture["users"] = [
+    picture["quotas"] = [*map(quota_item, (await upstream.ask(queries.ListQuotas(), Quotas)).quotas)]
+    if not without_users:
+        picture["users"] = await _describe_users(upstream)
+    return json_response(picture, "no-store")
+
+
+async def _describe_users(upstream: Upstream) -> list[dict[str, Any]]:
+    secrets: Mapping[str, Any] = (await upstream.ask(queries.ListSecrets(), Status)).values
+    return [
         {
             "name": user.name.decode(),
             "permissions": [
@@ -91,8 +102,6 @@ async def admin_view(request: Request, upstream: Upstream, *, tls: SSLContext | 
         }
         for user in (await upstream.ask(queries.ListUsers(is_complete=True), Users)).users
     ]
-    picture["quotas"] = [*map(quota_item, (await upstream.ask(queries.ListQuotas(), Quotas)).quotas)]
-    return json_response(picture, "no-store")
 
 
 def quota_item(quota: Quota) -> dict[str, Any]:

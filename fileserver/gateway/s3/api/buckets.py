@@ -65,17 +65,11 @@ async def list_buckets(call: S3Call) -> Response:
     prefix = query.get("prefix", "")
     after = key_in_token(query.get("continuation-token", ""))
     count = number("max-buckets", query.get("max-buckets", str(_BUCKETS_MAX)), 1, _BUCKETS_MAX)
-    folders: list[str] = []
     can_match = "/" not in prefix and query.get("bucket-region", REGION) == REGION
-    is_truncated = can_match
-    last = after
-    while is_truncated and len(folders) <= count:  # Files at the top level can fill whole pages.
-        page = await list_page(call, "", prefix, "/", last, _BUCKETS_MAX)
-        folders += filter(_can_be_listed, page.prefixes)
-        last = page.last
-        is_truncated = page.is_truncated
+    folders: list[str] = []
     if can_match:
-        folders = sorted(folders + await _emptied_buckets(call, prefix, after, {*folders}))
+        folders = await buckets_with_files(call, prefix, after, count)
+        folders = sorted(folders + await emptied_buckets(call, prefix, after, {*folders}))
     markers = [name_of(each.encode()) for each in folders[:count]]
     dates: list[int] = []
     for at in range(0, len(markers), _DATED_AT_ONCE):
@@ -93,11 +87,23 @@ async def list_buckets(call: S3Call) -> Response:
     )
 
 
+async def buckets_with_files(call: S3Call, prefix: str, after: str, count: float) -> list[str]:
+    """Return the folders of the buckets that have a file or a marker: all of them, or more than ``count``."""
+    folders: list[str] = []
+    is_truncated = True
+    while is_truncated and len(folders) <= count:  # Files at the top level can fill whole pages.
+        page = await list_page(call, "", prefix, "/", after, _BUCKETS_MAX)
+        folders += filter(_can_be_listed, page.prefixes)
+        after = page.last
+        is_truncated = page.is_truncated
+    return folders
+
+
 def _can_be_listed(folder: str) -> bool:
     return folder != "/" and xml.can_contain(folder)
 
 
-async def _emptied_buckets(call: S3Call, prefix: str, after: str, listed: set[str]) -> list[str]:
+async def emptied_buckets(call: S3Call, prefix: str, after: str, listed: set[str]) -> list[str]:
     """Return the further buckets that a listing needs, because only versions are left of them."""
     found = []
     for marker in await call.buckets_with_rules():

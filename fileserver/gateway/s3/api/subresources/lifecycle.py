@@ -7,6 +7,7 @@ optional element that it was given with, and whose presence its other fields don
 from __future__ import annotations
 
 import secrets
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Final
 from xml.etree.ElementTree import Element
@@ -87,6 +88,27 @@ async def delete_lifecycle(call: S3Call) -> Response:
     else:
         await call.require_bucket(call.target)
     return Response(204)
+
+
+def is_custom(rules: Sequence[LifecycleRule]) -> bool:
+    """Return whether rules do anything but delete all objects after some days."""
+    if len(rules) != 1:
+        return bool(rules)
+    (rule,) = rules
+    return not rule.days or rule != LifecycleRule(rule.id, days=rule.days, spelling=rule.spelling)
+
+
+async def set_expiry(call: S3Call, days: int) -> None:
+    """Delete all objects after some days, or with 0 never, for the web page. Any other configuration stays."""
+    await call.require_bucket_admin()
+    await call.require_bucket(call.target)
+    old = (await call.rules(call.target)).lifecycle
+    if is_custom(old):
+        raise S3Error("InvalidBucketState", "The bucket has custom lifecycle rules. Change them with an S3 client.")
+    rule = old[0] if old else LifecycleRule("expire-all", spelling="Filter")
+    rules = [rule._replace(days=days)] if days else []
+    await call.sender.upstream.change(SetLifecycle(call.target.marker, encode_lifecycle(rules)))
+    await call.keep_bucket()  # The rule may delete all of its files.
 
 
 # Parsing

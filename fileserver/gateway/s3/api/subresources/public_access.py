@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from functools import partial
 from typing import Final
 
@@ -13,6 +14,7 @@ from fileserver.gateway.s3 import policies, xml
 from fileserver.gateway.s3.api.call import S3Call, xml_response
 from fileserver.gateway.s3.api.subresources import bucket_settings
 from fileserver.gateway.s3.errors import S3Error, translated
+from fileserver.model.access.users import GET
 from fileserver.model.health.protection import why_not_tls_only
 from fileserver.model.queries import GetBucket
 from fileserver.model.s3.buckets import TLS_ONLY, BucketSettings
@@ -104,6 +106,37 @@ async def _require_tls_everywhere(call: S3Call) -> None:
     if obstacle := why_not_tls_only(await call.members()):
         why = f"A policy can deny requests without TLS only if no client port accepts any, but {obstacle}."
         raise S3Error("NotImplemented", f"{why} Use TLS on all ports, or leave out the statement.")
+
+
+def has_custom_policy(call: S3Call, settings: BucketSettings) -> bool:
+    """Return whether the bucket has a policy that says anything but that everybody may get all of its objects."""
+    if POLICY not in settings.documents:
+        return False
+    statements = json.loads(settings.documents[POLICY])["Statement"]
+    has_several = isinstance(statements, list) and len(statements) > 1
+    return has_several or _stated_grants(call, settings) != policies.Grants(((GET, call.target.marker),))
+
+
+def blocks_policies(settings: BucketSettings) -> bool:
+    """Return whether the PublicAccessBlock refuses or suspends a public policy."""
+    return not {_BLOCK_POLICY, _RESTRICT}.isdisjoint(flags_in(settings))
+
+
+async def set_public_read(call: S3Call, *, is_public: bool) -> None:
+    """Add or remove the policy that lets everybody get all objects, for the web page. Any other policy stays."""
+    resource = f"arn:aws:s3:::{call.target.bucket}/*"
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": resource}
+    text = json.dumps({"Version": "2012-10-17", "Statement": [statement]}) if is_public else None
+
+    def changed(settings: BucketSettings) -> BucketSettings:
+        if has_custom_policy(call, settings):
+            raise S3Error("InvalidBucketState", "The bucket has a custom policy. Change it with an S3 client.")
+        if is_public and blocks_policies(settings):
+            raise S3Error("InvalidBucketState", "The bucket blocks public access. Change that with an S3 client.")
+        return _replaced(call, POLICY, text, settings)
+
+    await call.require_bucket_admin()
+    await bucket_settings.change_settings(call, changed)
 
 
 async def get_block(call: S3Call) -> Response:
