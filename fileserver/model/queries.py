@@ -342,6 +342,8 @@ class Dump:
     """Whether to send each file's size, source and digests instead (:mod:`fileserver.model.content.digests`)."""
     version: int = 0
     """With digests, anything but 0 asks for just this version of the file that `prefix` names."""
+    only_settings: bool = False
+    """Whether to leave out the files and all secrets, so that the request doesn't count as a backup."""
 
 
 KNOWN_BYTES_MAX: Final = 32 << 20

@@ -427,6 +427,8 @@ GRAMMAR: Final = {syntax.word: syntax for syntax in (
     Syntax("salvage-all [<origins> [<keys> [<numbytes>]]]", queries.Dump,
         dump_format=DUMP_FORMAT, with_keys=SWITCH, known=NUMBYTES, content_bytes_max=queries.KNOWN_BYTES_MAX,
         fixed={"prefix": b"", "with_settings": True, "with_details": True, "skips_lost": True, "with_kept": True}),
+    Syntax("backup-settings <origins>", queries.Dump,
+        dump_format=DUMP_FORMAT, fixed={"prefix": b"", "with_settings": True, "with_kept": True, "only_settings": True}),
     Syntax("import-version <name> <version> <details> <numbytes> [<origin>]", commands.ImportVersion,
         name=NAME, version=VERSION, details=WORD, content=NUMBYTES, origin=WORD, flags=True,
         extension=Extension(commands.ImportVersionWithOrigin, _names_origin)),

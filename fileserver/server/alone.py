@@ -240,6 +240,7 @@ class AloneBackend:
             max_file_bytes=self._max_file_bytes,
             s3_url=None,
             **domain_fields(store.domains),
+            members_restricted=store.admissions.members_restricted,
             clock=self.clock_us() / MICROSECONDS,
             **self._date.status().json,
             state_hash=store.state_hash(),

@@ -5,9 +5,11 @@ import pytest
 from fileserver.backup.missing_settings import missing_settings
 from fileserver.client import Client
 from fileserver.client.session import run
-from fileserver.model.commands import ANY_VERSION, SetBucket, SetLifecycle, SetObjectLock
+from fileserver.model.access.domain import Domain
+from fileserver.model.commands import ANY_VERSION, RestrictMembers, SetBucket, SetDomain, SetLifecycle, SetObjectLock
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
 from fileserver.model.s3.buckets import BucketSettings
+from fileserver.model.schema import to_json
 from tests.support.programs import invoke
 from tests.support.without_raft import server_without_raft
 
@@ -82,3 +84,43 @@ def test_a_user_of_the_same_name_also_needs_the_permissions_and_a_key():
         target.users.new_key("restic")
         assert missing(b"backups/")
         assert not missing(b"backups/daily/")
+
+
+def test_public_names_and_settings_without_a_comparison_of_their_own_are_named():
+    with (
+        server_without_raft() as main,
+        server_without_raft() as spare,
+        Client(main.servers, auth=main.operator) as source,
+        Client(spare.servers, auth=spare.operator) as target,
+    ):
+
+        def missing():
+            return run(missing_settings(source.session, target.session, b"shop/"))
+
+        def set_name(client, name, expires_us=2**57):
+            domain = Domain(name, (name,), expires_us, chain="chain", key="key")
+            run(client.session.call_idempotent([SetDomain(to_json(domain))]))
+
+        for client in source, target:
+            client.users.add("root", admin=[""])
+            client.users.add("crawler", read=["shop/"])
+            set_name(client, "both.test")
+        set_name(source, "expired.test")
+        set_name(target, "expired.test", expires_us=1)
+        set_name(source, "absent.test")
+        source.users.change("crawler", requests_per_second=5)
+        token = source.users.add("reader", read=["shop/"])
+        target.users.add("reader", read=["shop/"])
+        run(source.session.call_idempotent([RestrictMembers(True)]))
+        expired, absent, limit, restriction = missing()
+        assert ("domain expired.test" in expired, "domain absent.test" in absent) == (True, True)
+        assert "requests_per_second of user 'crawler'" in limit
+        assert "members restrict" in restriction
+        with Client(main.servers, auth=("reader", token)) as reader:
+            assert run(missing_settings(reader.session, target.session, b"shop/"))[:3] == [expired, absent, restriction]
+
+        for name in ("expired.test", "absent.test"):
+            set_name(target, name)
+        target.users.change("crawler", requests_per_second=9)
+        run(target.session.call_idempotent([RestrictMembers(True)]))
+        assert not missing()

@@ -48,7 +48,7 @@ from fileserver.model.queries import (
     UserQuery,
 )
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.versions import FIRST_RELEASES
+from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller
@@ -110,6 +110,8 @@ def _dumped_prefixes(rights: Rights, query: Dump) -> tuple[Name, ...]:
     """Return the prefixes of the files that a client with these rights gets."""
     if not query.with_settings:
         return rights.readable(query.prefix)
+    if query.only_settings:
+        return (query.prefix,) if rights.has_all else ()
     is_allowed = rights.may_back_up_keys if query.with_keys else rights.may_back_up
     return (query.prefix,) if is_allowed else ()
 
@@ -182,6 +184,8 @@ class Streams:
             yield self._access.deny(caller, _TITLES[type(query)], subject)
         elif not isinstance(query, Log | ListRules) and (error := (yield from self._wait_for_expiry(caller, prefixes))):
             yield error
+        elif isinstance(query, Dump) and query.only_settings:
+            yield from self._dump_settings(caller, query)
         elif isinstance(query, Dump):
             yield from self._dump_version(caller, query) if is_file else self._dump(caller, query, prefixes)
         elif last := (yield from self._queued(caller, partial(self._collected, caller, query, prefixes))):
@@ -351,6 +355,17 @@ class Streams:
                 yield Busy(Reason.DUMP_TOO_SLOW, retry_seconds=_RETRY_SECONDS)
         finally:
             self._end_dump(view)
+
+    def _dump_settings(self, caller: Caller, query: Dump) -> Stream:
+        """Yield the head of a backup, without any secret or hash."""
+        store = self._store
+        dump_format = agreed_format(max(readable_format(query.dump_format), PREVIOUS_VERSION), store.cluster_version)
+        version = store.version
+        settings = self._settings_for(query, self._backend.clock_us())
+        users = [attrs.evolve(user, token=b"", old_secrets=()) for user in settings.users]
+        shown = attrs.evolve(settings, users=users, revoked=(), rows=0)
+        text = yield from _joined(caller, settings_lines(shown, dump_format))
+        yield DumpHead(version, 0, text, dump_format, FIRST_RELEASES[dump_format])
 
     def _dump_at_once(self, caller: Caller, query: Dump, prefixes: tuple[Name, ...]) -> list[StreamItem]:
         """Return a plain dump if it is a single page in memory, and otherwise nothing.

@@ -67,6 +67,7 @@ REQUESTS = {
     b"share": b"share other 60 http://localhost",
     b"salvage": b"salvage 0 other",
     b"salvage-all": b"salvage-all",
+    b"backup-settings": b"backup-settings 10",
     b"versions": b"versions other",
     b"version": b"version other 5",
     b"all-versions": b"all-versions 5 0 0 other 9 other",
@@ -535,6 +536,14 @@ def test_the_hash_in_a_backup_is_no_token(root: Client) -> None:
     hashed = hash_token(b"salt", b"token-of-root")
     assert hashed in ask(backup_user(root), b"backup")
     assert not root.backend.store.users.sign_in(b"root", hashed)
+
+
+def test_the_settings_for_a_comparison_contain_no_secret(root: Client) -> None:
+    backup_user(root)
+    reply = ask(root, b"backup-settings 10")
+    assert b'user {"name":"root"' in reply
+    assert KEY not in reply
+    assert hash_token(b"salt", b"token-of-root") not in reply
 
 
 def test_keys_need_their_own_permission(root: Client, events: list[tuple[str, dict[str, str]]]) -> None:
