@@ -201,6 +201,9 @@ def join(
 
     The server becomes a voter once it is running and has caught up. If the directory is already prepared, nothing
     changes, and the token is optional.
+
+    If all running members have moved their HTTP or S3 port, for example to 443, the new server uses that port too,
+    unless --port differs from theirs.
     """
     from fileserver.setup import addresses, joining  # noqa: PLC0415
 
@@ -218,7 +221,16 @@ def join(
         else:
             token = _join_token(token_words, token_file)
             server, listening = addresses.new_server(host, port or DEFAULT_PORT, listen)
-            config = joining.join(directory, server, listening, token, replaces or 0, encrypted_disks=encrypted_disks)
+            config = joining.join(
+                directory,
+                server,
+                listening,
+                token,
+                replaces or 0,
+                is_port_given=port is not None,
+                warn=warn,
+                encrypted_disks=encrypted_disks,
+            )
             outcome.changed = True
             print(f"joined as server {config.servers[0].server_id} at {server.client}")
 

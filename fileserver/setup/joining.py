@@ -9,9 +9,10 @@ import json
 import socket
 import ssl
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from itertools import compress
 from pathlib import Path
 from typing import Any, Final
 
@@ -31,6 +32,7 @@ from fileserver.server.backend.members import parse_document
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.members_file import Members
 from fileserver.setup.directory import AUTHORITY_KEY_NAME, TLS, SetupError, data_directory, preparing, write_settings
+from fileserver.setup.moved_ports import with_moved_ports
 from fileserver.setup.peer_port import answering, new_nonce
 from raftnode.network.tls.certificates import explain
 from raftnode.network.tls.trial import IGNORE_DATES
@@ -46,16 +48,21 @@ def join(
     token: JoinToken,
     replaces: int,
     *,
+    is_port_given: bool,
+    warn: Callable[[str], object],
     encrypted_disks: bool = False,
 ) -> ClusterConfig:
     """Make this machine a member without a vote, and return its configuration.
+
+    ``is_port_given`` and ``warn`` are for :func:`~fileserver.setup.moved_ports.with_moved_ports`.
 
     Raises:
         SetupError: the directory is in use, or the cluster can't be reached or refuses.
         OSError, StorageError, CertificateError: the directory can't be written.
     """
     with preparing(directory):
-        welcome = _ask(server, listening, token, replaces, encrypted_disks=encrypted_disks)
+        welcome, members = _ask(server, listening, token, replaces, encrypted_disks=encrypted_disks)
+        server = with_moved_ports(server, listening, members, is_port_given=is_port_given, warn=warn)
         theirs = parse_config(welcome["configuration"])
         config = attrs.evolve(
             theirs,
@@ -104,14 +111,7 @@ def check_membership(config: ClusterConfig, token: JoinToken) -> None:
         servers, context = _verified(token)
     except SetupError:
         return
-
-    def ask(server: Address) -> ServerStatus:
-        with suppress(ClientError), Client(server, timeout_seconds=CONNECT_SECONDS, tls=context) as client:
-            return ServerStatus.parse(client.status())
-        return ServerStatus()
-
-    with ThreadPoolExecutor(len(servers)) as threads:
-        statuses = [each for each in threads.map(ask, servers) if each.cluster_id]
+    statuses = _statuses_of(servers, context)
     own_id = config.servers[0].server_id
     cluster_id = identity.read_cluster_id(data_directory(config))
     ours = [each for each in statuses if cluster_id in (0, int(each.cluster_id or "", 16))]
@@ -125,6 +125,18 @@ def check_membership(config: ClusterConfig, token: JoinToken) -> None:
         )
 
 
+def _statuses_of(servers: Sequence[Address], context: ssl.SSLContext) -> list[ServerStatus]:
+    """Return the status of each server that answers."""
+
+    def ask(server: Address) -> ServerStatus:
+        with suppress(ClientError), Client(server, timeout_seconds=CONNECT_SECONDS, tls=context) as client:
+            return ServerStatus.parse(client.status())
+        return ServerStatus()
+
+    with ThreadPoolExecutor(max(len(servers), 1)) as threads:
+        return [each for each in threads.map(ask, servers) if each.cluster_id]
+
+
 def _without_files(tls: Mapping[str, Any]) -> dict[str, Any]:
     """Return another server's TLS settings, such as who needs a certificate, without the paths on its machine."""
     kept = {key: value for key, value in tls.items() if key not in {"cert", "key", "ca"}}
@@ -133,12 +145,15 @@ def _without_files(tls: Mapping[str, Any]) -> dict[str, Any]:
 
 def _ask(
     server: ServerConfig, listening: ServerConfig, token: JoinToken, replaces: int, *, encrypted_disks: bool
-) -> Mapping[str, Any]:
+) -> tuple[Mapping[str, Any], list[MemberStatus]]:
+    """Return the leader's welcome, and what each running member says about itself. Only it knows its S3 port."""
     servers, context = _verified(token)
     nonce = new_nonce()
     try:
         with Client(servers, timeout_seconds=TIMEOUT_SECONDS, tls=context) as client:
-            _check_peer_ports(ServerStatus.parse(client.status()), server)
+            running = _running_members(ServerStatus.parse(client.status()), server)
+            statuses = _statuses_of(running, context)
+            members = [each for status in statuses for each in status.servers if each.id == status.id]
             document = {
                 "client": str(server.client),
                 "nonce": nonce.hex(),
@@ -149,7 +164,7 @@ def _ask(
             }
             with answering(listening.peer, nonce):
                 request = Join(token.ticket.hex().encode(), json.dumps(document).encode())
-                return expect(Status, run(client.session.call(request))).values
+                return expect(Status, run(client.session.call(request))).values, members
     except BadRequestError as error:
         raise SetupError(str(error)) from error
     except ClientError as error:
@@ -180,21 +195,23 @@ def _verified(token: JoinToken) -> tuple[list[Address], ssl.SSLContext]:
     return [*authorities], context
 
 
-def _check_peer_ports(status: ServerStatus, own: ServerConfig) -> None:
-    """Check that each server whose client port accepts a connection does so on its peer port too."""
+def _running_members(status: ServerStatus, own: ServerConfig) -> list[Address]:
+    """Return the client ports that accept connections. Raises SetupError if such a member's peer port doesn't."""
 
-    def why_blocked(member: MemberStatus) -> str | None:
+    def is_running(member: MemberStatus) -> bool:
         client = Address.parse(member.client)
         peer = Address.parse(member.peer)
         if client == own.client or _why_closed(client):
-            return None
+            return False
         if why := _why_closed(peer):
-            return f"this machine can't reach server {member.id} at {peer} ({why}): let that port through the firewall"
-        return None
+            raise SetupError(
+                f"this machine can't reach server {member.id} at {peer} ({why}): let that port through the firewall"
+            )
+        return True
 
     with ThreadPoolExecutor(len(status.servers)) as threads:
-        if why := next(filter(None, threads.map(why_blocked, status.servers)), None):
-            raise SetupError(why)
+        running = compress(status.servers, threads.map(is_running, status.servers))
+        return [Address.parse(member.client) for member in running]
 
 
 def _why_closed(address: Address) -> str | None:

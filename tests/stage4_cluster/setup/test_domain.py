@@ -11,9 +11,13 @@ from http.client import HTTPConnection
 import pytest
 
 from fileserver.client.session import run
+from fileserver.config import Address, load_config, server_at
+from fileserver.config.servers import with_s3
 from fileserver.model.access.domain import Domain
 from fileserver.model.commands import Proposal, SetDomain
+from fileserver.model.health.status import MemberStatus
 from fileserver.model.schema import to_json
+from fileserver.setup.moved_ports import with_moved_ports
 from tests.support.mounts import until
 from tests.support.prepared_servers import PATIENCE_SECONDS, Site
 from tests.support.programs import invoke
@@ -177,3 +181,36 @@ def test_check_config_tells_the_servers_own_ports_from_those_of_other_programs(s
         file.write_text(file.read_text().replace(f":{first.port + 300}", f":{other.getsockname()[1]}"))
         assert b"stop the program that uses it" in invoke(*check).stderr
     assert invoke(*check).returncode == 0
+
+
+@pytest.mark.linux("several loopback addresses")
+def test_a_new_server_takes_over_the_port_that_all_members_have_moved(site, tmp_path):
+    first = site.found()
+    file = first.directory / "cluster.json"
+    with socket.create_server(("127.0.0.1", 0)) as placeholder:
+        moved = placeholder.getsockname()[1]
+    file.write_text(file.read_text().replace(f":{first.port + 300}", f":{moved}"))
+    first.start()
+
+    def join(host, port):
+        """Return the HTTP and S3 ports of a new server, and the command's warnings."""
+        options = "--dir", tmp_path / host, "--host", host, "--port", str(port)
+        done = invoke("fileserver", "join", site.join_token, *options)
+        assert done.returncode == 0, done.stderr
+        (server,) = load_config(tmp_path / host / "cluster.json").servers
+        return server.http.port, server.s3.port, done.stderr.decode()
+
+    assert join("127.0.0.2", first.port) == (first.port + 100, moved, "")
+    other_port = site.machines[1].port
+    assert join("127.0.0.3", other_port) == (other_port + 100, other_port + 300, "")
+    with socket.create_server(("127.0.0.4", moved)):
+        _, s3_port, warning = join("127.0.0.4", first.port)
+    assert (s3_port, f"use port {moved} for S3" in warning) == (first.port + 300, True)
+
+
+def test_no_port_is_taken_over_while_the_members_disagree():
+    server = with_s3(server_at(1, Address("127.0.0.1", 8080), has_memcached=True))
+    moved = MemberStatus(client="a:8080", http="a:8180", s3="a:443")
+    for other in ("b:8380", "b:8443", None):
+        members = [moved, MemberStatus(client="b:8080", http="b:8180", s3=other)]
+        assert with_moved_ports(server, server, members, is_port_given=False, warn=pytest.fail) == server
