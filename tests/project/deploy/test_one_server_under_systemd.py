@@ -7,26 +7,32 @@ import shlex
 import subprocess
 import sys
 from contextlib import ExitStack
+from functools import partial
+from itertools import product
 from pathlib import Path
 
 import pytest
 
+from tests.support.deployment.acme import AcmeServer
 from tests.support.deployment.machines import (
     MakeMachines,
     copy_files,
+    enable_open_version,
     needs_machines,
     printed,
     refusal,
     show,
+    voters,
 )
 from tests.support.deployment.machines import make_machines as make_machines  # noqa: PLC0414 - a fixture
-from tests.support.deployment.manual import blocks
+from tests.support.deployment.manual import OPERATOR, blocks
 from tests.support.public_clients import NAME, PublicCa, Visitor
-from tests.support.systemd_machines import ROOT, Machine
+from tests.support.systemd_machines import ROOT, Machine, until
 
 pytestmark = [pytest.mark.evidence, needs_machines, pytest.mark.timeout(0)]
 CHECK = "quintet-fileserver --dir /var/lib/quintet --check-config"
 CONFIG = "/var/lib/quintet/cluster.json"
+SECOND_NAME = "storage.example.test"
 LINEAGE = f"/etc/letsencrypt/live/{NAME}"
 
 
@@ -35,7 +41,7 @@ def guide(heading: str) -> str:
 
 
 def renew(machine: Machine, ca: PublicCa, label: str) -> str:
-    """Do what certbot does once it has a certificate: the machines can't reach an ACME server."""
+    """Do what certbot does once it has a certificate."""
     machine.run(f"umask 077; mkdir -p {LINEAGE}")
     for name, file in zip(("fullchain", "privkey"), ca.files(label), strict=True):
         machine.run(f"umask 077; echo {shlex.quote(file.read_text())} >{LINEAGE}/{name}.pem")
@@ -44,8 +50,8 @@ def renew(machine: Machine, ca: PublicCa, label: str) -> str:
     return machine.run(f"env -i PATH=/usr/bin RENEWED_LINEAGE={LINEAGE} sh -c {shlex.quote(hook)} 2>&1")
 
 
-def installed(make_machines: MakeMachines) -> list[Machine]:
-    first, *others = machines = make_machines(3, installed=False)
+def installed(make_machines: MakeMachines, count: int = 3) -> list[Machine]:
+    first, *others = machines = make_machines(count, installed=False)
     first.run(f"cd quintet; {guide('Setting it up').splitlines()[0]}")
     for machine in others:
         copy_files(first, machine)
@@ -63,7 +69,7 @@ def warnings(machine: Machine) -> str:
 def test_one_server_with_a_public_name_grows_to_three(make_machines: MakeMachines, tmp_path: Path) -> None:
     first, *others = machines = installed(make_machines)
     ca = PublicCa(tmp_path)
-    _install, init, _certbot, backup = guide("Setting it up").splitlines()
+    _install, init, *_certificate, backup = guide("Setting it up").splitlines()
     token = printed("admin token", first.run(init))
     assert renew(first, ca, "first").startswith("changed")
     first.run(backup)
@@ -78,10 +84,6 @@ def test_one_server_with_a_public_name_grows_to_three(make_machines: MakeMachine
     invitation = first.run(guide("Growing to three")).split()[-1]
     for machine in others:
         join(machine, invitation)
-    assert "S3 port of servers 2, 3" in warnings(first)
-    for machine in others:
-        machine.run(guide("Using port 443"))
-        machine.run("quintet-fs health --wait 1m")
     assert NAME not in warnings(first)
 
     processes = [show(machine, "MainPID") for machine in machines]
@@ -138,3 +140,71 @@ def test_the_first_servers_host_can_become_the_name_of_all(make_machines: MakeMa
 
     first.run(f"sed -i s/{NAME}/{first.address}/g {CONFIG}; {CHECK}; systemctl restart quintet")
     assert NAME not in warnings(second)
+
+
+def set_up_name(machine: Machine, acme: AcmeServer, name: str) -> None:
+    """Run the guide's commands for one name. Certbot's further options answer its questions, and select our CA."""
+    _install, _init, certbot, copy_units, start_timer, _backup = guide("Setting it up").replace(NAME, name).splitlines()
+    acme.point(name, machine)
+    machine.run(f"{certbot} {acme.options}; cd quintet; {copy_units}; {start_timer}")
+
+
+def check_names(acme: AcmeServer, renewer: Machine, servers: list[Machine], token: str) -> None:
+    """Check with curl that all servers present the renewer's latest certificates, and serve files under both names."""
+    for name in (NAME, SECOND_NAME):
+        latest = renewer.run(f"cat /etc/letsencrypt/live/{name}/cert.pem")
+        for server, (port, path) in product(servers, ((8180, "/files/shop/a"), (443, "/shop/a"))):
+            options = f"-u admin:{token}" if port == 8180 else ""
+            curl = partial(acme.curl, server, f"https://{name}:{port}{path}", options)
+            until(
+                f"{server} presents the certificate for {name}", lambda curl=curl, latest=latest: latest in curl(), 30
+            )
+            assert curl().startswith("draft")
+
+
+def test_two_names_survive_renewals_a_stopped_server_and_a_lost_machine(
+    make_machines: MakeMachines, tmp_path: Path
+) -> None:
+    first, second, third, spare, internet = installed(make_machines, 5)
+    acme = AcmeServer(internet, tmp_path)
+    for machine in (first, second, third, spare):
+        enable_open_version(machine)
+        acme.introduce_to(machine)
+    _install, init, *_certificate, backup = guide("Setting it up").splitlines()
+    token = printed("admin token", first.run(init))
+    set_up_name(first, acme, NAME)
+    first.run(backup)
+    first.run(guide("Using port 443"))
+    set_up_name(first, acme, SECOND_NAME)
+    first.run(f"{OPERATOR} write shop/a draft; quintet-fs users set anyone --read shop/")
+    check_names(acme, first, [first], token)
+
+    renew_now = f"certbot renew --force-renewal --no-random-sleep-on-renew {acme.options} 2>&1"
+    first.run("systemctl stop quintet")
+    assert "reported error code" in first.run(f"{renew_now} --cert-name {NAME}")
+    first.run("systemctl start quintet")
+    assert first.run(f"cat {LINEAGE}/cert.pem") not in acme.curl(first, f"https://{NAME}:443/shop/a")
+    assert show(first, "NextElapseUSecRealtime", f"quintet-domain@{NAME}.timer") != [""]
+    first.shut_down()  # The timer also fires at boot, which is sooner than the next hour.
+    first.start()
+    check_names(acme, first, [first], token)
+
+    invitation = first.run(guide("Growing to three")).split()[-1]
+    for machine in (second, third):
+        machine.run(blocks("one-server.md", "Growing to three")[1].splitlines()[1].replace("TOKEN", invitation))
+    assert "error" not in first.run(renew_now)
+    check_names(acme, first, [first, second, third], token)
+    assert first.run(f"{OPERATOR} share shop/a").startswith(f"https://{SECOND_NAME}/shop/a?")
+
+    first.kill()
+    invitation = second.run(guide("Growing to three")).split()[-1]
+    spare.run(guide("Replacing a machine").splitlines()[1].replace("TOKEN", invitation))
+    assert voters(spare) == [2, 3, 4]
+    for name in (NAME, SECOND_NAME):
+        assert acme.curl(spare, f"https://{name}:443/shop/a").startswith("draft")
+        set_up_name(spare, acme, name)
+    check_names(acme, spare, [second, third, spare], token)
+    assert "example.test" not in warnings(spare)
+
+    spare.run(guide("Adding or removing a name").replace("certbot delete", f"certbot delete {acme.options}"))
+    assert [each["name"] for each in json.loads(spare.run("quintet-fs domain --json"))["domains"]] == [SECOND_NAME]
