@@ -6,6 +6,8 @@ quintet:
     10.0.0.3:
   vars:
     quintet_admin_token: "{{ vault_admin_token }}"
+    quintet_members_restricted: true # Keeps a stolen admin token from adding a machine.
+    # quintet_port_443: s3 # Serves S3 on port 443 instead of 8380. With http, it replaces 8180.
     quintet_buckets: [photos/, invoices/]
     quintet_users: # The options of `users set`.
       shop: --write photos/ --write invoices/

@@ -1,4 +1,22 @@
 # Sets up Quintet on Debian or Ubuntu, from this checkout's last commit. See docs/setup.md and inventory.yml.
+- name: Options
+  hosts: quintet
+  tags: always
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Refuse --check
+      ansible.builtin.fail:
+        msg: >-
+          This playbook doesn't support --check, which would skip its commands and report no changes.
+          Run it without that option; it changes only what differs.
+      when: ansible_check_mode
+
+    - name: Check quintet_port_443
+      ansible.builtin.fail:
+        msg: quintet_port_443 is {{ quintet_port_443 }}, but must be s3 or http.
+      when: quintet_port_443 | default('s3') not in ['s3', 'http']
+
 - name: Servers
   hosts: quintet
   tags: servers
@@ -81,6 +99,24 @@
             msg: "{{ joined.stderr }}"
           when: joined.rc != 0
 
+    - name: Port 443
+      # A machine that joins later takes over the port by itself.
+      ansible.builtin.shell: |
+        set -e
+        cd /var/lib/quintet
+        grep -q '"{{ quintet_port_443 }}": *"[^"]*:443"' cluster.json && exit
+        quintet-fs --user operator health --wait 2m
+        previous=$(cat cluster.json)
+        sed -i -E 's/("{{ quintet_port_443 }}": *"[^"]*:)[0-9]+"/\1443"/' cluster.json
+        quintet-fileserver --dir /var/lib/quintet --check-config || { printf '%s\n' "$previous" >cluster.json; exit 1; }
+        systemctl restart quintet
+        echo moved
+      environment: *local
+      throttle: 1
+      when: quintet_port_443 is defined
+      register: result
+      changed_when: "'moved' in result.stdout_lines"
+
 - name: Settings
   hosts: quintet[0]
   become: true
@@ -97,6 +133,23 @@
       changed_when: admin.rc == 0 and (admin.stdout | from_json).changed
       failed_when: false
       no_log: true # Ansible would write the secret to the machine's journal.
+
+    - name: Restrict the members
+      when: quintet_members_restricted is defined
+      block:
+        - name: Read the cluster version
+          ansible.builtin.command: "{{ fs }} status --json"
+          register: status
+          changed_when: false
+        - name: Members
+          ansible.builtin.command: "{{ fs }} members restrict {{ '' if quintet_members_restricted | bool else '--off' }} --json"
+          when: (status.stdout | from_json).cluster_version >= 10
+          register: result
+          changed_when: *changed
+        - name: Show that the cluster is too old
+          ansible.builtin.debug:
+            msg: "warning: the members aren't restricted yet. Run this again once all servers use release 0.11.0 or later."
+          when: result is skipped and quintet_members_restricted | bool
 
     - name: Users
       ansible.builtin.command:
@@ -169,3 +222,15 @@
       ansible.builtin.debug:
         var: result.stderr_lines
       when: result.changed or 'warning' in result.stderr
+
+    - name: Health
+      ansible.builtin.command: "{{ fs }} health --wait 2m --json"
+      register: health
+      changed_when: false
+
+    - name: Show the cluster's warnings
+      ansible.builtin.debug:
+        msg: "{{ warnings }}"
+      vars:
+        warnings: "{{ (health.stdout | from_json).warnings }}"
+      when: warnings | length > 0

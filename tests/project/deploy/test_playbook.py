@@ -19,7 +19,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.deployment.machines import DIRECTORY, copy_files, needs_machines, printed, show, voters
+from tests.support.deployment.machines import (
+    DIRECTORY,
+    copy_files,
+    enable_open_version,
+    needs_machines,
+    printed,
+    show,
+    voters,
+)
 from tests.support.deployment.machines import make_machines as make_machines  # noqa: PLC0414 - a fixture
 from tests.support.deployment.manual import BACKUP, MOUNT, OPERATOR, manual
 from tests.support.systemd_machines import ENVIRONMENT, ROOT, Machine, sh
@@ -53,7 +61,7 @@ class Playbook:
             pip = sys.executable, "-m", "pip", "--python", environment / "bin/python"
             sh(*pip, "install", "--quiet", "--no-compile", "ansible-core~=2.19.0")
 
-    def run(self, machines: list[Machine], *options: str) -> list[str]:
+    def run(self, machines: list[Machine], *options: str, status: int = 0) -> list[str]:
         """Return the name of the task for each reported change."""
         hosts = "".join(f"    {each.address}: {{ansible_ssh_executable: {self._ssh_to(each)}}}\n" for each in machines)
         inventory = self._directory / "inventory.yml"
@@ -70,7 +78,7 @@ class Playbook:
         command = [self._program, "-v", "-i", inventory, "-e", json.dumps(self.variables), *options]
         command.append(ROOT / "deploy/ansible/playbook.yml")
         done = subprocess.run(command, env=os.environ | settings, input="", capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stdout[-4000:] + done.stderr
+        assert done.returncode == status, done.stdout[-4000:] + done.stderr
         self.output = done.stdout
         logs = done.stdout + machines[0].run("journalctl --all")
         assert not any(secret in logs for name, secret in self.variables.items() if name.startswith("vault_"))
@@ -124,6 +132,8 @@ def test_the_playbook_reports_exactly_what_it_changes(make_machines, tmp_path):
     assert {"Join", "Users", "Buckets", "Retention rules", "Quotas", "Nightly backup"} <= {*playbook.run(machines)}
     assert voters(first) == [1, 2, 3]
     assert playbook.upload(others[0], "cat") == ["cat"]
+    is_restricted = json.loads(first.run("quintet-fs status --json")).get("members_restricted", False)
+    assert is_restricted != ("aren't restricted yet" in playbook.output)
 
     before = [*map(traces, machines)]
     assert playbook.run(machines) == []
@@ -133,6 +143,38 @@ def test_the_playbook_reports_exactly_what_it_changes(make_machines, tmp_path):
     playbook.variables |= {"quintet_users": {"shop": "--write photos/"}, "quintet_removed_users": ["reports"]}
     assert playbook.run(machines) == ["Users", "Removed users"]
     assert events(first) == [*logged, ("user set", "shop"), ("user removed", "reports")]
+
+
+def test_a_restricted_cluster_on_port_443_grows_and_replaces_a_machine(make_machines, tmp_path):
+    first, second, third, spare = make_machines(4, installed=False)
+    for machine in (first, second, third, spare):
+        enable_open_version(machine)
+    playbook = Playbook(tmp_path)
+    assert playbook.run([first], "--check", status=2) == []
+    assert "doesn't support --check" in playbook.output
+    assert "Members" in playbook.run([first])
+    assert json.loads(first.run("quintet-fs status --json"))["members_restricted"]
+    for machine in (second, third, spare):
+        copy_files(first, machine)
+
+    playbook.variables |= {"quintet_port_443": "s3"}
+    assert playbook.run([first, second, third]).count("Port 443") == 3
+    assert playbook.run([first, second, third]) == []
+
+    third.kill()
+    remaining = [first, second, spare]
+    changed = playbook.run(remaining, status=2)
+    assert ("Join" in changed, "Port 443" in changed) == (True, False)
+    assert "server 3" in playbook.output.partition("TASK [Health]")[2]
+    first.run("sudo quintet-fs members remove 3")
+    assert playbook.run(remaining) == []
+    assert voters(first) == [1, 2, 4]
+
+    playbook.variables |= {"quintet_port_443": "http"}
+    playbook.run(remaining, status=2)
+    for machine in remaining:
+        machine.run("quintet-fileserver --dir /var/lib/quintet --check-config")
+        assert json.loads(machine.run("quintet-fs status --json"))["s3_url"] == f"https://{machine.address}:443"
 
 
 def test_the_playbook_shows_warnings_and_resumes_an_interrupted_setup(make_machines, tmp_path):
