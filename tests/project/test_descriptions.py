@@ -46,14 +46,12 @@ def test_docstrings_name_modules_that_exist() -> None:
 def test_documents_name_source_files_that_exist() -> None:
     folders = (*PACKAGES, "tests", "bin", "deploy", "docs/examples")
     sources = [str(each) for folder in folders for each in (ROOT / folder).rglob("*")]
+    suffix = r"\.py|\.md|\.js\b|\.service|\.timer|\.yml|\.toml"
     for document in DOCUMENTS:
         text = document.read_text()
         for named in re.findall(r"`([\w/]+\.py)`", text):
             assert any(each.endswith(f"/{named}") for each in sources), f"{document.name} names {named}"
-        for named in re.findall(
-            rf"(?<![\w/])(?:{'|'.join(PACKAGES)}|tests|bin|deploy)/[\w/@-]*(?:\.py|\.md|\.js\b|\.service|\.yml|\.toml)?",
-            text,
-        ):
+        for named in re.findall(rf"(?<![\w/])(?:{'|'.join(PACKAGES)}|tests|bin|deploy)/[\w/@-]*(?:{suffix})?", text):
             assert (ROOT / named).exists(), f"{document.name} names {named}"
 
 
