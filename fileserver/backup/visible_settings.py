@@ -61,7 +61,7 @@ async def settings_for_user(session: Session, prefix: Name) -> VisibleSettings:
         quotas=quotas,
         rule_set=attrs.evolve(rule_set, buckets=buckets),
         domains=_working_domains(status),
-        members_restricted=status.members_restricted,
+        members_restricted=bool(status.members_restricted),
     )
     return VisibleSettings(settings)
 

@@ -83,6 +83,28 @@ def test_a_standby_continues_and_stays_protected(make_cluster, main_after_0_10, 
         assert versions_in_standby() == versions
 
 
+def test_the_settings_of_a_released_cluster_are_compared(make_cluster, main_after_0_10, tmp_path):
+    """Its servers lack the request for the settings, so the copy reads the head of a backup."""
+    main, standby = make_cluster(1), make_cluster(1)
+    main.checkout, main.variables = main_after_0_10, {UNRELEASED_VARIABLE: "0"}
+    for cluster in (main, standby):
+        trio.run(cluster.start)
+    with Client([address_of(main)]) as source:
+        source.write("shop/large", noise(1, 300_000))
+        source.keep("shop/", versions=3)
+        token = source.users.add("root", admin=[""])
+    with Client([address_of(main)], auth=("root", token)) as source:
+        source.users.add("shop", write=["shop/"])
+    token_file = tmp_path / "token"
+    token_file.write_text(token)
+    token_file.chmod(0o600)
+    login = "--servers", address_of(main), "--user", "root", "--token-file", token_file
+    result = run_program("fs", *login, "copy", "--to", address_of(standby), "--check")
+    assert result.returncode == 1
+    assert "would lack the retention rule or versioning of 'shop/'" in result.stderr
+    assert "would lack these users: root, shop;" in result.stderr
+
+
 WORK = {
     "nothing": lambda _client, _top: None,
     "overwrite": lambda client, top: client.write(top + "a", "work"),
