@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from datetime import datetime
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import attrs
 
@@ -46,7 +46,7 @@ async def settings_for_admin(session: Session) -> VisibleSettings:
     except ValueError as error:
         raise ProtocolError(f"the cluster's settings can't be read: {error}") from error
     status = status_in(await session.call(GetStatus()))
-    secrets = expect(Status, await session.call(ListSecrets())).values
+    secrets: Mapping[str, Any] = expect(Status, await session.call(ListSecrets())).values
     key_holders = {name for name, details in secrets.items() if details.get("has_key")}
     return VisibleSettings(attrs.evolve(settings, domains=_working_domains(status)), key_holders)
 
