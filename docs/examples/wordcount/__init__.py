@@ -1,1 +1,1 @@
-"""A word count service on FastAPI and Quintet; see docs/examples/wordcount.md."""
+"""A word count service on FastAPI and Quintet; see README.md in this folder."""
