@@ -1,6 +1,6 @@
 """The grammar of request lines. To add a request, add a `Syntax` to `GRAMMAR`: parser, encoder and help follow from it.
 
-docs/reference/requests.md is generated from the grammar, and docs/reference/protocol.md describes the replies.
+Each request also needs a row in docs/reference/protocol.md, or if it is internal in this folder's README.md.
 """
 
 from __future__ import annotations

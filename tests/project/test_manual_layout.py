@@ -1,27 +1,19 @@
-"""Each page can be found, and the generated pages agree with the code."""
+"""Each page can be found, and the tables of requests agree with the grammar."""
 
 from __future__ import annotations
 
 import re
-import subprocess
-import sys
 from pathlib import Path
 
-import pytest
-
+from fileserver.model.commands import DECLARATIONS
+from fileserver.model.versions import PREVIOUS_VERSION
 from fileserver.protocol.grammar import GRAMMAR
-from tests.project.reference_pages import (
-    DESCRIPTIONS,
-    HOW_TO_UPDATE,
-    PAGES,
-    REFERENCE,
-    REPLIES,
-    descriptions,
-    sections_about,
-)
 from tests.runner import ROOT
 
 DOCS = ROOT / "docs"
+REFERENCE = DOCS / "reference"
+PUBLIC_REQUESTS = REFERENCE / "protocol.md"
+INTERNAL_REQUESTS = ROOT / "fileserver/protocol/README.md"
 
 
 def test_the_readme_has_the_figures_of_the_page_on_performance() -> None:
@@ -36,26 +28,40 @@ def test_the_index_lists_every_page() -> None:
     assert {*DOCS.rglob("*.md")} - listed == {DOCS / "README.md"}
 
 
-@pytest.mark.full
-def test_the_generated_pages_are_current(tmp_path: Path) -> None:
-    # In this process, other tests may have adapted the help to the names of installed programs.
-    subprocess.run([sys.executable, "-m", "tests.project.reference_pages", tmp_path], cwd=ROOT, check=True)
-    for name in PAGES:
-        assert (REFERENCE / name).read_text() == (tmp_path / name).read_text(), f"run {HOW_TO_UPDATE}"
+def request_rows(page: Path) -> list[list[str]]:
+    """Return the cells of each row in a page's tables of requests, without the rows that name a topic."""
+    tables = re.findall(r"(?m)^\| request \|.*\n.*\n((?:\|.*\n)+)", page.read_text("utf-8"))
+    rows = [row for table in tables for row in table.splitlines() if not row.startswith("| **")]
+    return [[cell.strip() for cell in row.split("|")[1:-1]] for row in rows]
 
 
-def test_the_reference_describes_every_request() -> None:
-    public = {each.word for each in descriptions() if each.audience == "public"}
-    assert [word for word in public if not sections_about(word)] == [], "add them to reference/protocol.md"
-    assert {word.decode() for word in GRAMMAR} - public == REPLIES.keys(), f"update the replies in {DESCRIPTIONS}"
+def word_of(row: list[str]) -> bytes:
+    return row[0].split()[0].strip("`").encode()
 
 
-def test_each_request_has_its_own_description() -> None:
-    assert sorted(each.word.encode() for each in descriptions()) == sorted(GRAMMAR), f"update {DESCRIPTIONS}"
-    first_sentences = [each.text.partition(". ")[0].removesuffix(".") for each in descriptions()]
+def all_request_rows() -> list[list[str]]:
+    return request_rows(PUBLIC_REQUESTS) + request_rows(INTERNAL_REQUESTS)
+
+
+def test_each_request_has_one_row_with_its_syntax() -> None:
+    expected = [f"`{syntax.usage}`" + (" †" if syntax.once else "") for syntax in GRAMMAR.values()]
+    listed = [row[0] for row in all_request_rows()]
+    assert sorted(listed) == sorted(expected), f"update {PUBLIC_REQUESTS} or {INTERNAL_REQUESTS}"
+
+
+def test_each_request_has_a_reply_and_its_own_description() -> None:
+    assert [row for row in all_request_rows() if len(row) != 3 or not all(row)] == []
+    meanings = [row[2] for row in request_rows(PUBLIC_REQUESTS)] + [row[1] for row in request_rows(INTERNAL_REQUESTS)]
+    first_sentences = [each.partition(". ")[0].removesuffix(".") for each in meanings]
     assert [each for each in first_sentences if first_sentences.count(each) > 1] == []
 
 
+def test_a_new_request_names_its_cluster_version() -> None:
+    for row in all_request_rows():
+        declaration = DECLARATIONS.get(GRAMMAR[word_of(row)].kind)
+        if declaration and declaration.since > PREVIOUS_VERSION:
+            assert re.search(rf"Requires \[?cluster version\S* {declaration.since}\b", " ".join(row)), row[0]
+
+
 def test_the_requests_that_help_lists_are_public() -> None:
-    listed = [each for each in descriptions() if GRAMMAR[each.word.encode()].summary]
-    assert [each.word for each in listed if each.audience != "public"] == []
+    assert [row[0] for row in request_rows(INTERNAL_REQUESTS) if GRAMMAR[word_of(row)].summary] == []
