@@ -45,6 +45,7 @@ METHODS_WITH_CONTENT = {
     *("append_with_key", "exchange", "write_marked"),
 }
 REFUSALS = (Refused, ClientError, S3Error, MemcacheError, OSError)
+_ADDED_BY_PROXIES = {"Range": "bytes=0-1048575", "If-Modified-Since": "Sun, 06 Nov 1994 08:49:37 GMT"}
 
 
 def listing(sizes: Iterable[tuple[str, int]]) -> bytes:
@@ -251,6 +252,8 @@ class Http(Gateway):
         self._probe = self.enter_context(closing(self._connect(0)))
 
     def _ask(self, method, target, content=None, **headers):
+        if method not in ("GET", "HEAD"):
+            headers |= _ADDED_BY_PROXIES
         return self._send(100, method, target, content, **headers, **self._credentials(self.login))
 
     def request(self, method, target):
@@ -478,13 +481,26 @@ class S3(Gateway):
         """Write an object in another way than with a plain put."""
         place = self._object(path)
         if how == "link":
-            url = urlsplit(self._s3.generate_presigned_url("put_object", place))
+            url = urlsplit(self._presign_upload(place))
             self._send(300, "PUT", f"{url.path}?{url.query}", content)
         elif how == "form":
             body = forms.form_body(self._s3.generate_presigned_post(**place)["fields"], content)
             self._send(300, "POST", f"/{place['Bucket']}", body, **{"Content-Type": forms.CONTENT_TYPE})
         else:
             self._upload_part(place, content, is_completed=how == "multipart")
+
+    def _presign_upload(self, place):
+        """Return a URL with a signed header in its query, and a parameter for responses, as JavaScript's SDKs do."""
+
+        def add_parameters(request, **_):
+            request.params |= {"x-amz-acl": "private", "response-content-type": "text/plain"}
+
+        event = "before-sign.s3.PutObject"
+        self._s3.meta.events.register(event, add_parameters)
+        try:
+            return self._s3.generate_presigned_url("put_object", place | {"ACL": "private"})
+        finally:
+            self._s3.meta.events.unregister(event, add_parameters)
 
     def _upload_part(self, place, content, *, is_completed):
         place["UploadId"] = self._s3.create_multipart_upload(**place)["UploadId"]

@@ -143,6 +143,15 @@ def _request(line: str, *headers: str, body: str = "") -> str:
     return "\r\n".join([*lines, "Host: localhost", "Connection: close", "", body])
 
 
+def _presigned(line: str, name: str, value: str) -> str:
+    """Return a template whose signed header is only in the URL."""
+    return (
+        f"{line}?{name}={value}&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=root/<scope>&X-Amz-Date=<now>"
+        f"&X-Amz-Expires=600&X-Amz-SignedHeaders=host;{name}&X-Amz-Signature=<signature of the URL> HTTP/1.0\r\n"
+        "host: localhost\r\nContent-Length: 0\r\n\r\n"
+    )
+
+
 def _chunked(kind: str, size: str, *headers: str, body: str) -> str:
     headers = (f"x-amz-content-sha256: STREAMING-{kind}", f"x-amz-decoded-content-length: {size}", *headers)
     return _request("PUT /a/2", "Content-Encoding: aws-chunked", *headers, body=body)
@@ -164,6 +173,7 @@ def _signed_by_root(conditions: str, expiration: str = "2999-01-01T00:00:00Z") -
     )
 
 
+_MOVED_HEADERS: Final = ("x-amz-meta-a", "x-amz-tagging", "if-match", "if-unmodified-since", "content-md5", "range")
 _TAG: Final = "<Tag><Key>{in_xml}</Key><Value>{in_xml}</Value></Tag>"
 _IN_UPLOAD: Final = "/a/parts?uploadId=<upload>"
 _COMPLETION: Final = (
@@ -337,6 +347,8 @@ _REQUESTS: Final = (
         "PUT /a/1?AWSAccessKeyId={name}&Expires={expires}&Signature=0&x-amz-meta-a={word} HTTP/1.0\r\n"
         "host: localhost\r\nContent-Length: 0\r\n\r\n"
     ),
+    *(_presigned("{any_method} /a/1", name, "{word}") for name in _MOVED_HEADERS),
+    _request("{any_method} /a/1?response-content-type={word}&If-None-Match={word}"),
     _request("{any_method} /a/1", "Origin: {origin}", "Sec-Fetch-Site: cross-site"),
     _request("PUT /a/2", "Origin: {origin}", "x-amz-copy-source: {source}"),
     _request("GET /{bucket}/{key}", "Referer: {origin}", "Accept: {text}"),

@@ -16,6 +16,7 @@ from urllib.parse import parse_qsl, quote
 from tests.stage5_evidence.fuzzing.server.templates import KEYS
 
 _SIGNER: Final = re.compile(rb"\r\nAuthorization: <signed by (\w+)>")
+_URL_SIGNATURE: Final = b"&X-Amz-Signature=<signature of the URL>"
 _POLICY: Final = re.compile(rb"<policy>(.*)</policy>", re.DOTALL)
 _CHUNK: Final = re.compile(rb"chunk-signature=<signature>\r\n(.*?)\r\n", re.DOTALL)
 
@@ -39,7 +40,8 @@ def finished(request: bytes) -> bytes:
     }.items():
         head = head.replace(placeholder, value)
     signer = _SIGNER.search(head)
-    key = b"AWS4" + KEYS.get(signer[1] if signer else b"", b"wrong")
+    user = signer[1] if signer else b""
+    key = b"AWS4" + KEYS.get(b"root" if _URL_SIGNATURE in head else user, b"wrong")
     for part in scope.split(b"/"):
         key = hmac.digest(key, part, "sha256")
 
@@ -51,6 +53,9 @@ def finished(request: bytes) -> bytes:
         signature = sign(b"AWS4-HMAC-SHA256-PAYLOAD", signature, _hashed(b""), _hashed(chunk[1]))
         return chunk[0].replace(b"<signature>", signature)
 
+    if _URL_SIGNATURE in head:
+        _, canonical = _canonical(head.replace(_URL_SIGNATURE, b""), is_presigned=True)
+        return head.replace(b"<signature of the URL>", sign(b"AWS4-HMAC-SHA256", _hashed(canonical))) + separator + body
     names, canonical = _canonical(_SIGNER.sub(b"", head))
     signature = sign(b"AWS4-HMAC-SHA256", _hashed(canonical))
     if signer:
@@ -59,7 +64,7 @@ def finished(request: bytes) -> bytes:
     return head + separator + _CHUNK.sub(sign_chunk, body)
 
 
-def _canonical(head: bytes) -> tuple[bytes, bytes]:
+def _canonical(head: bytes, *, is_presigned: bool = False) -> tuple[bytes, bytes]:
     """Return the names of the signed headers, and the canonical request."""
     first, *lines = head.split(b"\r\n")
     method, _, target = first.rpartition(b" ")[0].partition(b" ")
@@ -68,6 +73,10 @@ def _canonical(head: bytes) -> tuple[bytes, bytes]:
     encoded = sorted(tuple(quote(text, safe="", encoding="latin-1") for text in pair) for pair in pairs)
     headers = {name.lower(): b" ".join(value.split()) for name, _, value in (line.partition(b":") for line in lines)}
     signed = sorted(name for name in headers if name == b"host" or name.startswith(b"x-amz-"))
+    if is_presigned:
+        in_query = {name.lower().encode("latin-1"): value.encode("latin-1") for name, value in pairs}
+        signed = in_query.get(b"x-amz-signedheaders", b"").split(b";")
+        headers = dict.fromkeys(signed, b"") | in_query | headers | {b"x-amz-content-sha256": b"UNSIGNED-PAYLOAD"}
     names = b";".join(signed)
     parts = [method, path, "&".join(map("=".join, encoded)).encode()]
     parts += [*(b"%b:%b" % (name, headers[name]) for name in signed), b"", names]
