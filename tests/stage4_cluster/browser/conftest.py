@@ -14,6 +14,8 @@ from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_play
 from tests.support.browser import PATIENCE_SECONDS, Visit
 from tests.support.clusters import ProcessCluster
 
+PROGRAMS: Final = ("chromium-headless-shell", "chromium", "google-chrome")
+"""The headless shell has the same engine as the browser, and needs a third less CPU time."""
 UNWANTED_FEATURES: Final = (
     # Parts of Chromium's own window that are web pages. They would be loaded, unseen, for each test.
     "InitialWebUI,PreloadTopChromeWebUI,SpareRendererForSitePerProcess,WebUIReloadButton",
@@ -32,6 +34,7 @@ ARGUMENTS: Final = (
     "--disable-component-update",
     "--disable-sync",
     "--disable-quic",
+    "--accept-lang=en-US,en",  # Unlike any real browser, the headless shell would name no language.
     "--host-resolver-rules=MAP *.test 127.0.0.1",
 )
 """Keep Chromium from looking for its maker's servers, and give this machine names that don't look like it."""
@@ -39,7 +42,7 @@ ARGUMENTS: Final = (
 
 @pytest.fixture(scope="module")  # While Playwright is open, other tests in its thread could not run asyncio.
 def browser() -> Iterator[Browser]:
-    program = shutil.which("chromium") or shutil.which("google-chrome")
+    program = next(filter(None, map(shutil.which, PROGRAMS)), None)
     if program is None:
         pytest.skip("chromium isn't installed")
     expect.set_options(timeout=PATIENCE_SECONDS * 1000)
