@@ -54,6 +54,11 @@ class InputBuffer(ABC):
         return len(self._data) - self._position
 
     @property
+    def held_bytes(self) -> int:
+        """How much input is in memory."""
+        return len(self._data) + PIECE_BYTES * len(self._pieces)
+
+    @property
     def large_content_bytes(self) -> int | None:
         """How much is held of the content that is being read; None if it is small, discarded or diverted."""
         if self._is_discarding or self._sink is not None or self._content_bytes <= PIECE_BYTES:

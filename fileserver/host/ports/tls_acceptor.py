@@ -20,6 +20,7 @@ import attrs
 import trio
 
 from fileserver.host.ports.listeners import address_of
+from fileserver.host.ports.stranger_budget import StrangerBudget, server_bytes_max
 from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.errors import Error, invalid
 from fileserver.model.names import is_forbidden
@@ -34,6 +35,9 @@ HANDSHAKE_SECONDS: Final = 30.0
 NEEDS_TLS: Final = invalid("this port requires TLS: use bin/fs --ca FILE, or openssl s_client -connect")
 REFUSALS_MAX: Final = 16
 """How many clients over a limit get a handshake at a time, so that they can read why they are refused."""
+_SILENT_BYTES: Final = 16 * 1024
+_HANDSHAKE_BYTES: Final = 96 * 1024
+"""What a client takes before its first byte, and during its handshake."""
 _GREETING_SECONDS: Final = 0.2
 """How long such a client may take to begin its handshake."""
 _FAREWELL_SECONDS: Final = 1.0
@@ -170,6 +174,7 @@ class _WaitingRoom:
     call: Callable[..., None] = attrs.field(factory=lambda: trio.lowlevel.current_trio_token().run_sync_soon)
     """Call a method in this thread."""
     _silent: set[trio.CancelScope] = attrs.field(factory=set, init=False)  # Waits for the first byte of a client.
+    _budget: StrangerBudget = attrs.field(factory=lambda: StrangerBudget(server_bytes_max()), init=False)
     _is_silence_over: bool = attrs.field(default=False, init=False)
 
     def start(self, task: Callable[..., Awaitable[None]], *arguments: object) -> None:
@@ -192,11 +197,18 @@ class _WaitingRoom:
         why_not = ""
         if not port.allow_plain:
             silent_seconds_max = min(silent_seconds_max, HANDSHAKE_SECONDS)
+        eviction = trio.CancelScope()
         try:
-            if await self._uses_tls(client, silent_seconds_max):
-                encrypted = await shake_hands(client, port.context, patience_seconds=HANDSHAKE_SECONDS)
-                self._leave(encrypted, listener_fd, None, "")
-                return
+            with eviction:
+                if not port.allow_plain:  # Otherwise a silent client may be an idle one without TLS.
+                    self._budget.hold(eviction.cancel, _SILENT_BYTES)
+                if await self._uses_tls(client, silent_seconds_max):
+                    self._budget.hold(eviction.cancel, _HANDSHAKE_BYTES)
+                    encrypted = await shake_hands(client, port.context, patience_seconds=HANDSHAKE_SECONDS)
+                    self._leave(encrypted, listener_fd, None, "")
+                    return
+            if eviction.cancelled_caught:
+                why_not = "too many newer clients are in their TLS handshake"
         except trio.TooSlowError:
             why_not = "the TLS handshake took too long"
         except OSError as error:
@@ -206,6 +218,8 @@ class _WaitingRoom:
         except trio.Cancelled:
             client.close()
             raise
+        finally:
+            self._budget.release(eviction.cancel)
         self._leave(client, listener_fd, None if port.allow_plain else NEEDS_TLS, why_not)
 
     async def refuse(self, client: socket.socket, listener_fd: int, reply: bytes, done: Callable[[], None]) -> None:

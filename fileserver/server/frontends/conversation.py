@@ -19,6 +19,7 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Sequence
+from functools import partial
 from itertools import chain
 from typing import ClassVar, Final, Generic, TypeAlias
 
@@ -80,11 +81,14 @@ class Conversation(Generic[RequestT]):
         self.address: Final = address
         self.keeps_access = False
         self.author: Author | None = None
+        self.denied_clients: set[bytes] = set()
+        self.screened_bytes = 0
         self.input: Final[Input[RequestT]] = Input(parser, service.stagings.memory)
         self.output: Final = Output(self, service.load, service.replies, notify)
         self._in_flight = 0  # How many requests wait for the service.
         self._queries: Final[deque[RequestT]] = deque()  # The unanswered rest of a group of queries.
         self._long_reply: LongReply | None = None
+        self._is_answered = False  # The request whose content is arriving was refused in advance.
         self._last_reply: bytes | None = None  # Set while the conversation is ending.
         self.stops_server = False
         """Whether the server is to stop after the last reply."""
@@ -99,6 +103,10 @@ class Conversation(Generic[RequestT]):
 
     def _sink_for(self, request: RequestT, size: int) -> Sink | None:
         """Return where the large content of the next request goes, perhaps by `_open_staging`. None collects it."""
+        raise NotImplementedError
+
+    def _deny_in_advance(self, request: RequestT) -> None:
+        """Deny the request whose large content is about to be discarded, because its sender may write nothing."""
         raise NotImplementedError
 
     def applied(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
@@ -190,14 +198,43 @@ class Conversation(Generic[RequestT]):
         elif (received_bytes := parser.large_content_bytes) is None:
             if parser.discards_large_content and self._service.access.must_sign_in(self):
                 self.end_with(SIGN_IN_FIRST)
-        elif self._service.access.must_sign_in(self):
-            self.end_with(SIGN_IN_FIRST)
+        elif self._service.access.must_sign_in(self) or (
+            not self._service.access.may_write(self) and parser.announced()
+        ):
+            self._screen(self._deny_content)
         elif parser.needs_all_permissions and not self._service.access.rights(self).has_all:
             self.end_with(self._service.access.deny(self, "import"))
         elif (announced := parser.announced()) and (sink := self._sink_for(*announced)):
             parser.divert(sink)
         elif not self.input.collect(received_bytes):
             self.end_with(MEMORY_FULL)
+
+    def _screen(self, deny: Callable[[], None]) -> None:
+        """Pause the input until a read barrier has passed. Then call ``deny`` if the sender still may write nothing."""
+        self._in_flight = 1
+        self.input.is_paused = True
+        self._notify()
+        self._service.after_barrier(self, partial(self._end_screening, deny))
+
+    def _end_screening(self, deny: Callable[[], None], error: Error | None) -> None:
+        self._in_flight = 0
+        if self.input.is_paused:  # Otherwise the input has been dropped meanwhile.
+            self.input.is_paused = False
+            self.input.is_unparsed = True
+            if error is not None:
+                self.end_with(error)
+            elif self._service.access.must_sign_in(self):
+                self.end_with(SIGN_IN_FIRST)
+            elif not self._service.access.may_write(self):
+                deny()
+        self.resume()
+
+    def _deny_content(self) -> None:
+        parser = self.input.parser
+        announced = parser.announced()
+        if announced is not None:
+            parser.divert(discard)
+            self._deny_in_advance(announced[0])
 
     def _open_staging(self, proposal: Proposal, *, is_reusable: bool = False) -> Staging:
         """Begin the staging for a proposal. It is admitted now, so that overload can't refuse it after gigabytes."""
@@ -220,7 +257,9 @@ class Conversation(Generic[RequestT]):
         self.tally.began_us = self._service.scheduler.pass_us
         self.tally.proposals = (proposal,)
         self._service.activity.add_upload(proposal)
-        staging.propose(proposal)
+        propose = partial(staging.propose, proposal)
+        if not (self.denied_clients and self._service.screening.introduce(self, (proposal,), propose)):
+            propose()
 
     def note_back_pressure(self) -> None:
         """Let the owner see whether the input is full."""
@@ -428,6 +467,14 @@ class Conversation(Generic[RequestT]):
         return bool(
             self.input.is_unparsed or self.input.requests or self._in_flight or self._queries or self._long_reply
         )
+
+    @property
+    def input_bytes(self) -> int:
+        """Roughly how much memory the unanswered requests take."""
+        requests = chain(self._queries, self.input.requests)
+        waiting_bytes = sum(_REQUEST_BYTES + self._bytes_in(each) for each in requests)
+        overhead_bytes = _REQUEST_BYTES * (self._in_flight + len(self.denied_clients))
+        return self.input.parser.held_bytes + waiting_bytes + self.screened_bytes + overhead_bytes
 
     @property
     def awaits_input(self) -> bool:

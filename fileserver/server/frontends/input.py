@@ -1,7 +1,7 @@
 """What a client has sent, until its requests begin.
 
 Bytes are parsed only when all earlier requests have begun, since one of those may sign the client in, and only a client
-that has signed in may send large content. Such content goes into a staging (``service.uploads.staging``)
+that may write can send large content. Such content goes into a staging (``service.uploads.staging``)
 as it arrives. If it can't, the parser collects it, and it counts against the memory for stagings.
 """
 
@@ -37,13 +37,15 @@ class Input(Generic[RequestT]):
         """Whether the requests received so far are refused, since one before them has timed out."""
         self.staging: Staging | None = None
         """Has the large content of the current request or transaction."""
+        self.is_paused = False
+        """Whether large content waits until it is known whether its sender may write."""
         self.has_ended = False
         """Whether the client sends nothing more."""
 
     @property
     def is_full(self) -> bool:
         """Whether nothing more should be received for now."""
-        if self.staging is not None and self.staging.is_full:
+        if self.is_paused or (self.staging is not None and self.staging.is_full):
             return True
         return self.is_unparsed and self.parser.unparsed_bytes >= INPUT_BYTES_MAX
 
@@ -79,5 +81,6 @@ class Input(Generic[RequestT]):
         self.parser.close()
         self.requests = []
         self.is_unparsed = False
+        self.is_paused = False
         self._count_collected(0)
         self.close_staging()

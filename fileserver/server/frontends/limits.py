@@ -7,6 +7,7 @@ from typing import Final
 
 import attrs
 
+from fileserver.host.ports.stranger_budget import server_bytes_max
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
 from fileserver.platforms.machine import hidden_open_files_max
 from fileserver.server.service.uploads.staging_memory import STAGING_MEMORY_BYTES
@@ -61,7 +62,12 @@ class Limits:
     connections_per_address: int = 0
     """How many connections there may be from each other machine; 0 for any number."""
     sign_in_seconds: float = 30.0
-    """How long a connection may be idle before it has signed in, if that is necessary."""
+    """How long a connection may be idle before it has signed in, if that is necessary.
+
+    A client that may write nothing and hasn't signed in also has to send each request within this time.
+    """
+    stranger_bytes: int = attrs.field(factory=server_bytes_max)
+    """How much memory all such clients may take."""
 
     @property
     def check_seconds(self) -> float:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -14,7 +15,7 @@ from fileserver.model.admin import NOT_RELAYED, AdminRequest, Stop
 from fileserver.model.answers import Answer, Contents, Details, Done, EventPage, Excerpt, RulePage, StreamItem, Watching
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import Aborted, AddToCounter, Check, Command, Proposal, Result
-from fileserver.model.content.contents import PIECE_BYTES
+from fileserver.model.content.contents import PIECE_BYTES, size_of
 from fileserver.model.errors import DENIED, IMPORTING, NOT_FOUND, Busy, Denied, Error, Reason, WatchTooSlow, invalid
 from fileserver.model.queries import (
     FindVersion,
@@ -67,7 +68,7 @@ from fileserver.protocol.requests import (
     Unwatch,
 )
 from fileserver.server.frontends.checksums import ChecksumCheck
-from fileserver.server.frontends.conversation import SIGN_IN_FIRST, Conversation, LongReply, discard
+from fileserver.server.frontends.conversation import Conversation, LongReply, discard
 from fileserver.server.frontends.input import Sink
 from fileserver.server.frontends.located import LocatedRange
 from fileserver.server.frontends.output import Reply, as_whole
@@ -76,6 +77,7 @@ from fileserver.server.service.accounting.activity import subject_of
 from fileserver.server.service.accounting.tally import MOUNT
 from fileserver.server.service.queries.watches import Subscription
 from fileserver.server.service.scheduler import QUERY_COST
+from fileserver.server.service.screening import needs_writer
 from fileserver.server.service.service import Service
 from fileserver.server.service.uploads.staging import NO_ROOM
 from fileserver.store.tables.files.attributes import FEW_ATTRIBUTES
@@ -84,6 +86,8 @@ _READS: Final = frozenset(
     {Read, Stat, Info, ReadRange, ReadEntry, ListFiles, Log, FindVersion, ListVersions, ListAllVersions}
 )
 """The queries that share a group. The others are rare, or change how later requests are treated."""
+_UNSCREENED_BYTES_MAX: Final = PIECE_BYTES // 2
+"""How much of a transaction to queue for a client that may write nothing. As much again may be unparsed."""
 _WATCHING: Final = encode_error(invalid("this connection is watching; send unwatch first"))
 _NOT_WATCHING: Final = encode_error(invalid("this connection isn't watching"))
 _NO_TRANSACTION: Final = encode_error(invalid("there is no transaction; start one with begin"))
@@ -119,7 +123,6 @@ class LineConversation(Conversation[Request]):
         self._watch: Subscription | None = None
         self._located: LocatedRange | None = None
         self._ending: Error | None = None  # Ends the conversation once the located range is released.
-        self._is_answered = False  # The request whose content is arriving was refused in advance.
         self._is_counted = True  # The gateway has connections for the further requests that an HTTP request takes.
         self.is_relayed = False
         """Whether the client is the gateway."""
@@ -218,6 +221,17 @@ class LineConversation(Conversation[Request]):
         self._check = self._new_check(request.commands[-1])
         return self._check.tee(staging.add)
 
+    def _deny_in_advance(self, request: Request) -> None:
+        if self._transaction is not None:
+            self._deny_transaction(self._transaction, request)
+        elif self._watch is None and isinstance(request, Proposal):
+            self._is_answered = True
+            self._deny(request)
+
+    def _deny(self, proposal: Proposal) -> None:
+        self._in_flight = 1
+        self._service.screening.deny(self, (proposal,))
+
     def _new_check(self, command: Command) -> ChecksumCheck:
         return ChecksumCheck(command, is_from_put=self.keeps_access)
 
@@ -243,8 +257,11 @@ class LineConversation(Conversation[Request]):
         if requests:
             budget -= service.cost_of(first)
             may_have_checksums = self._parser.has_seen_attributes and not self.is_relayed
+            may_write = service.access.may_write(self)
             for each in requests:
                 if type(each) is not Proposal or type(each.commands[0]) is Check:
+                    break
+                if not (may_write or needs_writer(each) == needs_writer(first)):
                     break
                 budget -= service.cost_of(each)
                 may_be_refused = is_restricted or type(each.commands[0]) in recent_commands
@@ -370,6 +387,7 @@ class LineConversation(Conversation[Request]):
             is_restricted = True
         group: list[Proposal] = []
         owed: list[bytes] = []
+        may_write = service.access.may_write(self)
         start = 0
         while start < len(requests):
             found = self._transaction_at(start)
@@ -378,7 +396,7 @@ class LineConversation(Conversation[Request]):
             proposal, queued = found
             budget -= service.cost_of(proposal)
             may_be_refused = is_restricted or not service.recent_commands.isdisjoint(map(type, proposal.commands))
-            if group and budget < 0:
+            if group and (budget < 0 or not (may_write or needs_writer(proposal) == needs_writer(group[0]))):
                 break
             if may_be_refused and self._refusal(proposal):
                 break
@@ -422,19 +440,42 @@ class LineConversation(Conversation[Request]):
             if not isinstance(proposal, Proposal):
                 self.input.close_staging()
                 self._reply_at_once(encode_error(proposal))
+            elif transaction.is_denied:
+                self._deny(proposal)
             elif self.input.staging is None:
                 self._begin_changes(proposal, 0)
             else:
                 self._propose_staging(self.input.staging, proposal)
+        elif self._needs_screening(transaction, request):
+            self.input.requests.insert(0, request)
+            self._screen(partial(self._deny_transaction, transaction, request))
         else:
             error = transaction.add(request)
             reply = QUEUED if error is None else encode_error(error)
-            if transaction.size_bytes > PIECE_BYTES and self._service.access.must_sign_in(self):
-                self._close_after(encode_error(SIGN_IN_FIRST))
-            elif isinstance(request, BadRequest) and request.close:
+            if isinstance(request, BadRequest) and request.close:
                 self._close_after(reply)
             else:
                 self._reply_at_once(reply)
+
+    def _needs_screening(self, transaction: Transaction, request: Request) -> bool:
+        """Return whether a request would make the transaction of a client that may write nothing large."""
+        access = self._service.access
+        if transaction.is_denied or access.may_write(self):
+            return False
+        if isinstance(request, Proposal):
+            added_bytes = request.content_bytes
+            is_change = needs_writer(request)
+        elif isinstance(request, More | Trailer):
+            added_bytes = size_of(request.content)
+            is_change = True
+        else:
+            return False
+        is_large = transaction.size_bytes + added_bytes > _UNSCREENED_BYTES_MAX
+        return is_large and (is_change or access.must_sign_in(self))
+
+    def _deny_transaction(self, transaction: Transaction, request: Request) -> None:
+        transaction.deny(request)
+        self.input.close_staging()
 
     def _end_transaction(self) -> None:
         if self._transaction is not None:
@@ -621,6 +662,11 @@ class LineConversation(Conversation[Request]):
         super()._drop_input()
 
     # What the owner needs to know
+
+    @property
+    def input_bytes(self) -> int:
+        """Roughly how much memory the unanswered requests take, including an open transaction."""
+        return super().input_bytes + (0 if self._transaction is None else self._transaction.memory_bytes)
 
     @property
     def is_idle(self) -> bool:

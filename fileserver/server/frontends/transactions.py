@@ -24,6 +24,7 @@ from fileserver.model.commands import (
     TransactionCommand,
     Write,
     content_in,
+    name_in,
 )
 from fileserver.model.content.contents import PIECE_BYTES, bytes_of, join_contents, loaded_pieces, size_of
 from fileserver.model.errors import Error, Reason, invalid
@@ -40,6 +41,7 @@ from fileserver.server.service.uploads.staging_memory import MEMORY_FULL, Stagin
 
 METADATA_BYTES_MAX: Final = 16 << 20
 """Names and attributes can't be staged in pieces. This is enough for the longest ones in every request."""
+_COMMAND_BYTES: Final = 200
 _NOT_ALLOWED: Final = "only changes of files and checks can be part of a transaction; end it by commit or abort"
 _TOO_MANY_ATTRIBUTES: Final = "the transaction has too many attributes; split it"
 
@@ -67,12 +69,29 @@ class Transaction:
         self._staging: Staging | None = None
         self._announced: list[Error | None] = []  # The outcome of the request whose content is arriving, if any.
         self._error: Error | None = None  # What `commit` returns instead of the proposal.
+        self.is_denied = False
+        """Whether its sender may write nothing, so that its requests are discarded."""
+        self._name_bytes = 0
         self._attributes = self._content_bytes = self._metadata_bytes = self._held_bytes = self._guards = 0
 
     @property
     def size_bytes(self) -> int:
-        """The size of the queued content, long names and attributes."""
-        return self._content_bytes + self._metadata_bytes
+        """Roughly the size of the queued content, names and attributes."""
+        return self._content_bytes + self._metadata_bytes + self._name_bytes
+
+    @property
+    def memory_bytes(self) -> int:
+        """Roughly how much memory the queued commands take."""
+        return self._held_bytes + self._name_bytes + _COMMAND_BYTES * len(self._commands)
+
+    def deny(self, request: Request) -> None:
+        """Drop all content, and ignore the changes from this request on. The commands so far explain the denial."""
+        if not self.is_denied:
+            self.is_denied = True
+            added = request.commands if isinstance(request, Proposal) else ()
+            self._commands = [*map(without_content, (*self._commands, *added))]
+            self._checks.clear()
+            self.close()
 
     def announce(self, request: Request, size: int) -> Sink | None:
         """Queue a request whose large content is still to come. Return where that goes; None to discard it.
@@ -80,7 +99,7 @@ class Transaction:
         Call `add` when the request is complete.
         """
         self._announced.append(self._add(request, size))
-        if self._error or self._staging is None:
+        if self._error or self.is_denied or self._staging is None:
             return None
         check = self._checks.get(len(self._commands) - 1)
         return self._staging.add if check is None else check.tee(self._staging.add)
@@ -98,6 +117,8 @@ class Transaction:
         return self._add(request, 0)
 
     def _add(self, request: Request, announced_bytes: int) -> Error | None:
+        if self.is_denied and isinstance(request, Proposal | More | Trailer):
+            return None
         if isinstance(request, Proposal):
             return self._add_change(request, announced_bytes)
         if isinstance(request, BadRequest):
@@ -136,6 +157,7 @@ class Transaction:
             self._checks[len(self._commands)] = self._new_check(command)
         self._commands.append(command)
         self._metadata_bytes += metadata_bytes
+        self._name_bytes += len(name_in(command))
         self._hold(size + metadata_bytes)
         if self._staging is not None or size + announced_bytes > PIECE_BYTES:
             self._stream(announced_bytes)

@@ -42,6 +42,8 @@ class _Upload:
     account: Account = attrs.Factory(Account)
     tally: Tally = attrs.Factory(lambda: Tally("compaction", ()))
     address: str = ""
+    denied_clients: set[bytes] = attrs.Factory(set)
+    screened_bytes: int = 0
     has_succeeded: bool = False
     bug: Exception | None = None
 

@@ -1,7 +1,8 @@
 """Signs clients in, enforces their request limits, and keeps the audit log.
 
-What clients may change is decided where changes are applied (:mod:`fileserver.store.commands.changes`). What they may
-read is decided by the users of this server's store, once that is recent enough.
+What clients may change is decided where changes are applied (:mod:`fileserver.store.commands.changes`), unless they
+may change nothing (:mod:`fileserver.server.service.screening`). What they may read is decided by the users of
+this server's store, once that is recent enough.
 """
 
 from __future__ import annotations
@@ -170,6 +171,10 @@ class AccessControl:
     def must_sign_in(self, caller: Caller | None = None) -> bool:
         """Return whether a client, by default a new one, may do nothing until it signs in."""
         return self._store.users.rights(None if caller is None else caller.author) == NO_RIGHTS
+
+    def may_write(self, caller: Caller) -> bool:
+        """Return whether a client may change any file at all."""
+        return bool(self._store.users.rights(caller.author).write)
 
     def user_of(self, caller: Caller) -> Name:
         """Return the user that a client is signed in as; empty if it isn't, or if that has been revoked."""

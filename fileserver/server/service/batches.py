@@ -191,12 +191,14 @@ class Barrier(Enum):
 class QueryBatch:
     """Clients that wait for the same barrier."""
 
-    __slots__ = ("_observe", "barrier", "callers", "queries")
+    __slots__ = ("_observe", "barrier", "callbacks", "callers", "queries")
 
     def __init__(self, barrier: Barrier, observe: Callable[[], None]) -> None:
         """``observe`` is called when the barrier has passed, before the callers are."""
         self.barrier: Final = barrier
         self.callers: Final[list[Caller]] = []
+        self.callbacks: Final[list[Callable[[Error | None], None]]] = []
+        """These wait for the barrier without a query, and get the error if it fails. They must not raise."""
         self.queries = 0
         self._observe: Final = observe
 
@@ -208,8 +210,12 @@ class QueryBatch:
                 caller.synchronized()
             except Exception as error:  # noqa: BLE001 - like `guarded`, which would cost a call for each request
                 caller.crashed(error)
+        for callback in self.callbacks:
+            callback(None)
 
     def failed(self, error: Error) -> None:
         """Complete the batch without answers."""
+        for callback in self.callbacks:
+            callback(error)
         for caller in self.callers:
             guarded(caller, caller.failed, error)

@@ -36,6 +36,10 @@ class Caller(Recipient, Protocol):
     """Who makes the requests; None if unknown."""
     keeps_access: bool
     """See `Proposal.keeps_access`."""
+    denied_clients: set[bytes]
+    """The clients of ``once`` that the store doesn't know, because ``service.screening`` has denied their changes."""
+    screened_bytes: int
+    """The content of the changes that wait for that decision."""
 
     @property
     def account(self) -> Account:

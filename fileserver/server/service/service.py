@@ -53,7 +53,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.content.blobs import BLOB_BYTES_MAX, Extent
 from fileserver.model.content.contents import PIECE_BYTES, pieces_of, size_of
-from fileserver.model.errors import OVERLOADED, SHORTAGES, Busy, Error, NotApplied, Reason
+from fileserver.model.errors import OVERLOADED, SHORTAGES, Busy, Error, NotApplied, OutcomeUnknown, Reason
 from fileserver.model.files import SHORT_NAME_BYTES_MAX
 from fileserver.model.queries import GetStatus, Query, SignIn
 from fileserver.model.versions import PREVIOUS_VERSION
@@ -63,7 +63,7 @@ from fileserver.server.service.accounting.activity import Activity
 from fileserver.server.service.accounting.slow_turns import SUSPECT_US, SlowTurns
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.batches import Barrier, ChangeBatch, QueryBatch
-from fileserver.server.service.caller import Caller
+from fileserver.server.service.caller import Caller, guarded
 from fileserver.server.service.counters import LOADING, awaits_loading
 from fileserver.server.service.metadata import metadata_bytes_in
 from fileserver.server.service.new_clients import NewClients
@@ -79,6 +79,7 @@ from fileserver.server.service.scheduler import (
     REPLICATED_BYTES_PER_COST,
     Scheduler,
 )
+from fileserver.server.service.screening import Screening, is_hopeless
 from fileserver.server.service.uploads.staging import Stagings
 from fileserver.server.service.uploads.staging_memory import STAGING_MEMORY_BYTES, StagingMemory
 from fileserver.store.commands.receipts import has_receipt
@@ -171,6 +172,7 @@ class Service:
         self.read: Final = self._reader.read
         self.fates: Final = self._reader.fates
         self._new_batch: Final = partial(ChangeBatch, self._observe)
+        self.screening: Final = Screening(backend, self.access, self.scheduler, self._new_batch)
         memory = StagingMemory(staging_memory_bytes)
         self.stagings: Final = Stagings(backend, self.scheduler, memory, self._new_batch, blob_bytes)
         self._changes = self._new_batch()
@@ -365,8 +367,15 @@ class Service:
         return self.access.count_request(caller, self.clock_us())
 
     def propose(self, caller: Caller, proposals: Sequence[Proposal]) -> None:
-        """Execute proposals in order. One whose content is larger than `PIECE_BYTES` must be the only one."""
+        """Execute proposals in order. One whose content is larger than `PIECE_BYTES` must be the only one.
+
+        If the caller may write nothing, either all of several proposals or none must be `needs_writer`.
+        """
         author = caller.author
+        users = self.store.users
+        needs_screening = (users.by_name and not users.rights(author).write) or caller.denied_clients
+        if needs_screening and self._postpone(caller, proposals):
+            return
         size = 0
         commands = 0
         metadata_bytes = 0
@@ -410,6 +419,37 @@ class Service:
             self._backend.submit_slow(batch)
         else:
             self._changes.add(caller, proposals, commands, size)
+
+    def _postpone(self, caller: Caller, proposals: Sequence[Proposal]) -> bool:
+        """Take over proposals that can't go to the log yet, and return whether they are such."""
+        if is_hopeless(self.access.rights(caller), proposals[0]):
+            caller.screened_bytes = sum(each.content_bytes for each in proposals)
+            self.after_barrier(caller, partial(self._screen, caller, proposals))
+            return True
+        return self.screening.introduce(caller, proposals, partial(self.propose, caller, proposals))
+
+    def _screen(self, caller: Caller, proposals: Sequence[Proposal], error: Error | None) -> None:
+        caller.screened_bytes = 0
+        if error is not None:
+            caller.tally.proposals = proposals
+            caller.failed(error)
+        elif is_hopeless(self.access.rights(caller), proposals[0]):
+            self.screening.deny(caller, proposals)
+        else:
+            self.propose(caller, proposals)
+
+    def after_barrier(self, caller: Caller, proceed: Callable[[Error | None], None]) -> None:
+        """Call ``proceed`` in a turn once the store has every acknowledged change, or with the reason why it hasn't."""
+
+        def schedule(error: Error | None) -> None:
+            if isinstance(error, OutcomeUnknown):  # Nothing has been proposed.
+                error = NotApplied(error.reason, error.details, error.waited_seconds)
+            self.scheduler.schedule(caller.account, partial(guarded, caller, proceed, error))
+
+        caller.account.cost += QUERY_COST
+        caller.tally.began_us = self.scheduler.pass_us
+        batch = self._other_queries.setdefault(Barrier.READ, QueryBatch(Barrier.READ, self._observe_barrier))
+        batch.callbacks.append(schedule)
 
     def synchronize(self, caller: Caller, count: int) -> None:
         """Wait until the store has every acknowledged change, for ``count`` queries about files, users or quotas."""

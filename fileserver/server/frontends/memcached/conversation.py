@@ -85,6 +85,8 @@ class MemcachedConversation(Conversation[Call]):
             if call is not _END_OF_STEPS:
                 self.tally.others += 1
             self._reply_immediately(call)
+        elif self._is_answered:
+            self._is_answered = False
         elif self.input.staging is not None and isinstance(call, ChangeCall):
             self._begin_with_staging(self.input.staging, call, is_first=is_counted)
         elif isinstance(call, ChangeCall) and not may_be_sign_in(self._service, self, call):
@@ -102,6 +104,13 @@ class MemcachedConversation(Conversation[Call]):
         staging = self._open_staging(proposal, is_reusable=call.has_steps)
         staging.add_commands(proposal.commands, size)
         return staging.add
+
+    def _deny_in_advance(self, call: Call) -> None:
+        assert isinstance(call, ChangeCall), "only storage commands have values"
+        self._is_answered = True
+        self._changes = (call,)
+        self._in_flight = 1
+        self._service.screening.deny(self, call.proposals)
 
     def _begin_with_staging(self, staging: Staging, change: ChangeCall, *, is_first: bool) -> None:
         """Begin a step of a request whose value is in a staging."""

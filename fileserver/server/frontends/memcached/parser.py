@@ -58,6 +58,11 @@ class MemcachedParser(InputBuffer):
         return self._finish is not None or self._position < len(self._data) or bool(self._long_line)
 
     @property
+    def held_bytes(self) -> int:
+        """How much input is in memory."""
+        return super().held_bytes + len(self._long_line)
+
+    @property
     def large_content_bytes(self) -> int | None:
         """How much has arrived of a large value, or of a line that takes as much memory as one."""
         return len(self._long_line) if len(self._long_line) > PIECE_BYTES else super().large_content_bytes

@@ -82,6 +82,7 @@ def classify(service: Service, caller: Caller, change: ChangeCall) -> Verdict:
     is_token = (
         (user == OPERATOR and _match_generated_token(value))
         or access.is_operator_token(match[1])
-        or any(each.credential_of(match[1]) for each in users.by_name.values())
+        # The search hashes the value for every user, so it is only for clients whose value could be stored.
+        or (access.may_write(caller) and any(each.credential_of(match[1]) for each in users.by_name.values()))
     )
     return Verdict.REFUSE if is_token else Verdict.STORE

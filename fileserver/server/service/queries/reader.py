@@ -342,7 +342,10 @@ class Reader:
         rights = self._access.rights(caller)
         own_name = self._access.user_of(caller)
         table = self._store.users
-        users = [*map(table.by_name.__getitem__, table.names)]
+        if rights.admin:
+            users = [*map(table.by_name.__getitem__, table.names)]
+        else:  # Anybody can ask, so this mustn't take longer with more users.
+            users = [table.by_name[own_name]] if own_name in table.by_name else []
         is_denied = bool(table.by_name)
         for start in range(0, len(users), _PAGE_USERS):
             page = users[start : start + _PAGE_USERS]

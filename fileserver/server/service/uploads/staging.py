@@ -6,8 +6,8 @@ its bytes to a majority. Small content that comes with it goes through the log, 
 charged for each piece, and has to wait while several are queued. The proposal itself follows when all of that is done,
 and names the blobs. If anything fails, a `DropStaging` frees them, and the rest of the content is discarded.
 
-Content is also discarded if it lacks a permission or exceeds a quota. The refusal still comes from the log, since the
-request may repeat one that has succeeded, and a delayed copy of it must not succeed later.
+Content is also discarded if it lacks the permission for its file or exceeds a quota. The refusal still comes from the
+log, since the request may repeat one that has succeeded, and a delayed copy of it must not succeed later.
 """
 
 from __future__ import annotations

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+from io import BytesIO
 
 import pytest
 
 from fileserver.model.access.users import OldSecret, User, hash_token
-from fileserver.model.commands import EndImport, Proposal
+from fileserver.model.commands import EndImport, Proposal, RequestId, SetUser
 from fileserver.model.content.contents import PIECE_BYTES
+from fileserver.model.errors import Invalid, Reason
 from fileserver.model.formats.settings import settings_lines
 from fileserver.model.quotas import Quota
 from fileserver.model.settings import ClusterSettings
@@ -16,7 +18,8 @@ from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.grammar import GRAMMAR
 from fileserver.server.service.access import describe_change
 from fileserver.server.service.queries.streams import DUMPS_MAX
-from tests.support.fake_backend import OPERATOR_TOKEN, Client, Server
+from fileserver.store.formats.batches import encode_batch
+from tests.support.fake_backend import OPERATOR_TOKEN, SESSION, Client, Server
 from tests.support.protocol.sessions import DENIED, FILES, OK, ask, signed_in, user
 from tests.support.protocol.sessions import anna as anna  # noqa: PLC0414 - a fixture
 from tests.support.protocol.sessions import events as events  # noqa: PLC0414 - a fixture
@@ -399,7 +402,9 @@ def test_a_malformed_change_of_a_stranger_is_not_remembered(cluster_version: int
     root = Client(Server(cluster_version=cluster_version))
     for request in user(b"add-user", b"root", b"admin"), b"auth root token-of-root", b"remove-user anyone":
         assert ask(root, request) == OK
-    assert ask(Client(root.server), b"once c 1 add-user eve 1\r\nx\r\n").startswith(b"ERR_CMD_ERR")
+    malformed = Proposal((SetUser(b"eve", b"x", exists=False),), RequestId(b"c", 1))
+    (result,) = root.backend.store.apply(0, SESSION, BytesIO(encode_batch([malformed], cluster_version)))
+    assert result == Invalid(Reason.BAD_USER)
     assert len(root.backend.store.clients) == remembered
 
 

@@ -1,0 +1,52 @@
+"""Limits the memory and the open files of *strangers*: connections that may write nothing and haven't signed in.
+
+Every connection begins as one. Refusing new connections would therefore lock users out, so the oldest stranger is
+disconnected instead. A user signs in within milliseconds, long before becoming the oldest.
+"""
+
+from __future__ import annotations
+
+import resource
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import Final, TypeAlias
+
+from fileserver.host.process.free_memory import usable_bytes
+
+Evict: TypeAlias = Callable[[], object]
+"""Identifies a connection, and closes it."""
+
+
+def server_bytes_max() -> int:
+    """Return the budget of a server process for TLS handshakes, and again for the connections that follow them."""
+    return max(usable_bytes() // 16, 32 << 20)
+
+
+def gateway_bytes_max() -> int:
+    """Return the budget of a gateway, whose TLS connections are much larger."""
+    return max(usable_bytes() // 8, 128 << 20)
+
+
+class StrangerBudget:
+    """What each stranger holds, oldest first."""
+
+    def __init__(self, bytes_max: int) -> None:
+        files_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        self._bytes_max: Final = bytes_max
+        self._least_bytes: Final = 4 * bytes_max // files_max  # At this price, strangers get a quarter of the files.
+        self._held: Final = OrderedDict[Evict, int]()
+        self._used_bytes = 0
+
+    def hold(self, evict: Evict, size_bytes: int) -> None:
+        """Note how much a connection takes now, and evict the oldest ones until everything fits."""
+        charged_bytes = max(size_bytes, self._least_bytes)
+        self._used_bytes += charged_bytes - self._held.get(evict, 0)
+        self._held[evict] = charged_bytes
+        while self._used_bytes > self._bytes_max:
+            oldest = next(iter(self._held))
+            self.release(oldest)
+            oldest()
+
+    def release(self, evict: Evict) -> None:
+        """Stop counting a connection, if it is counted."""
+        self._used_bytes -= self._held.pop(evict, 0)

@@ -1,0 +1,84 @@
+"""The budget and the deadline of the connections that may write nothing and haven't signed in."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import attrs
+
+from fileserver.host.ports.stranger_budget import Evict, StrangerBudget
+from fileserver.server.frontends.socket_connection import SocketConnection
+from fileserver.server.service.access import AccessControl
+from raftnode.network.tls.tls_socket import TlsSocket
+
+_PLAIN_BYTES: Final = 8 * 1024
+_TLS_BYTES: Final = 64 * 1024
+"""What an idle connection takes."""
+_FREE_BYTES: Final = 4096
+"""Where everybody may read, connections are welcome to stay. They count only while they hold more input than this."""
+
+
+@attrs.define
+class _Stranger:
+    evict: Evict
+    incomplete_since: float | None = None
+    """When it was first seen in the middle of its current request."""
+
+
+class Strangers:
+    """Tracks the connections of one client loop whose `SocketConnection.is_stranger` is set."""
+
+    def __init__(self, access: AccessControl, bytes_max: int, drop: Callable[[SocketConnection], None]) -> None:
+        """``drop`` closes a connection, and calls `forget`."""
+        self._access: Final = access
+        self._budget: Final = StrangerBudget(bytes_max)
+        self._drop: Final = drop
+        self._strangers: Final[dict[SocketConnection, _Stranger]] = {}
+
+    def review(self, connection: SocketConnection) -> None:
+        """Decide whether a connection is a stranger, and charge it. This may drop any stranger, including this one."""
+        if not self._is_stranger(connection):
+            self.forget(connection)
+            return
+        if not connection.is_stranger:
+            connection.is_stranger = True
+            self._strangers[connection] = _Stranger(partial(self._evict, connection))
+        evict = self._strangers[connection].evict
+        if size_bytes := self._size_of(connection):
+            self._budget.hold(evict, size_bytes)
+        else:
+            self._budget.release(evict)
+
+    def forget(self, connection: SocketConnection) -> None:
+        """Stop tracking a connection."""
+        if connection.is_stranger:
+            connection.is_stranger = False
+            self._budget.release(self._strangers.pop(connection).evict)
+
+    def drop_overdue(self, now: float, seconds_max: float) -> None:
+        """Drop the strangers that have been sending one request for too long, however steadily. Call this regularly."""
+        for connection, stranger in list(self._strangers.items()):
+            since = stranger.incomplete_since
+            if not connection.conversation.input.parser.in_request:
+                stranger.incomplete_since = None
+            elif since is None or connection.sent_at > since:
+                stranger.incomplete_since = now
+            elif now - since > seconds_max and connection.conversation.awaits_input:
+                self._drop(connection)
+
+    def _is_stranger(self, connection: SocketConnection) -> bool:
+        conversation = connection.conversation
+        return not (self._access.may_write(conversation) or self._access.user_of(conversation) or connection.is_relayed)
+
+    def _size_of(self, connection: SocketConnection) -> int:
+        input_bytes = connection.conversation.input_bytes
+        if input_bytes <= _FREE_BYTES and not self._access.must_sign_in(connection.conversation):
+            return 0
+        return input_bytes + (_TLS_BYTES if isinstance(connection.socket, TlsSocket) else _PLAIN_BYTES)
+
+    def _evict(self, connection: SocketConnection) -> None:
+        # The charge is from when it last sent something. It may have signed in or been answered since.
+        if self._is_stranger(connection) and self._size_of(connection):
+            self._drop(connection)

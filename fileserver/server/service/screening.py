@@ -1,0 +1,146 @@
+"""Denies the changes of clients that may write nothing, without the log.
+
+Theory of operation
+    The store decides permissions when it applies a change. By then, every server has received and flushed the change,
+    so anybody who can connect could keep the disks busy. A change whose author may write nothing according to this
+    server's store therefore waits for a read barrier instead. If that is still true afterwards, the change is denied
+    like a read, which is linearizable. Otherwise it is proposed as usual.
+
+    A repeated request still gets its earlier result, because the store is recent enough to have that.
+
+    The store never sees a denied number of ``once``, and refuses a client that doesn't begin with 1. So a connection
+    remembers such clients, and an empty transaction introduces each of them before its first change that is proposed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+import attrs
+
+from fileserver.model import commands
+from fileserver.model.access.users import ANONYMOUS, NO_RIGHTS, Rights
+from fileserver.model.commands import Aborted, Command, KeyedId, Proposal, RequestId, Result, name_in
+from fileserver.model.errors import DENIED, Error, OutcomeUnknown
+from fileserver.server.service.access import AccessControl
+from fileserver.server.service.backend import Backend
+from fileserver.server.service.batches import ChangeBatch
+from fileserver.server.service.caller import Caller, guarded
+from fileserver.server.service.scheduler import QUERY_COST, Scheduler
+from fileserver.store.commands.receipts import find_receipt
+from fileserver.store.commands.shortcut import client_key
+
+DENIED_CLIENTS_MAX: Final = 1024
+"""For each connection. A client of ``once`` is a position in a batch."""
+_FOR_READERS: Final = frozenset(
+    {
+        *(commands.Check, commands.CheckPrefix, commands.CheckIdentity, commands.CheckTags),
+        *(commands.CheckLease, commands.CheckUnlocked, commands.SetLease, commands.ResumeLease, commands.SetLocks),
+        *(commands.NoteBackup, commands.NoteStandby),
+    }
+)
+"""The commands that change no file, and can succeed without a permission to write."""
+
+
+def needs_writer(proposal: Proposal) -> bool:
+    """Return whether only a client that may write something can succeed with a proposal."""
+    return not _FOR_READERS.issuperset(map(type, proposal.commands))
+
+
+def is_hopeless(rights: Rights, proposal: Proposal) -> bool:
+    """Return whether a proposal is denied because its author may write nothing."""
+    return not rights.write and (rights == NO_RIGHTS or needs_writer(proposal))
+
+
+def _is_denied(rights: Rights, command: Command) -> bool:
+    """Return whether to blame a command for the denial of a transaction whose author may write nothing."""
+    return type(command) not in _FOR_READERS or not rights.readable(name_in(command))
+
+
+@attrs.frozen
+class _Introduction:
+    """The recipient of the empty transactions that precede a client's changes."""
+
+    caller: Caller
+    proceed: Callable[[], None]
+
+    @property
+    def address(self) -> str:
+        return self.caller.address
+
+    def applied(self, _proposals: Sequence[Proposal], _results: Sequence[Result]) -> None:
+        self.proceed()
+
+    def failed(self, _error: Error) -> None:
+        self.proceed()  # The changes get their own outcome.
+
+    def crashed(self, error: Exception) -> None:
+        self.caller.crashed(error)
+
+
+@attrs.frozen
+class Screening:
+    """Answers for the store what it would deny anyway."""
+
+    _backend: Backend
+    _access: AccessControl
+    _scheduler: Scheduler
+    _new_batch: Callable[[], ChangeBatch]
+
+    def deny(self, caller: Caller, proposals: Sequence[Proposal]) -> None:
+        """Complete a group of proposals that a read barrier has shown to be hopeless."""
+        for proposal in proposals:
+            proposal.author = caller.author
+        caller.account.cost += len(proposals) * QUERY_COST
+        caller.tally.changes += len(proposals)
+        caller.tally.proposals = proposals
+        results = [self._earlier_result(caller, each) for each in proposals]
+        rights = self._access.rights(caller)
+        final = [_denial(rights, each) if it is None else it for each, it in zip(proposals, results, strict=True)]
+        if self._access.is_audited:
+            self._access.audit(caller, proposals, final)
+        caller.applied(proposals, final)
+
+    def _earlier_result(self, caller: Caller, proposal: Proposal) -> Result | None:
+        """Return the result of a request that is repeated. If its client is new, have the connection remember that."""
+        once = proposal.once
+        if once is None:
+            return None
+        store = self._backend.store
+        author = caller.author or ANONYMOUS
+        key = client_key(author.name, author.credential, once.client)
+        if type(once) is KeyedId:
+            return find_receipt(store, author, key)
+        known = store.clients.known_result(key, once.number, store.clock_us)
+        if isinstance(known, OutcomeUnknown) and key in caller.denied_clients:
+            return None
+        if known is None and once.number == 1 and len(caller.denied_clients) < DENIED_CLIENTS_MAX:
+            caller.denied_clients.add(key)
+        return known
+
+    def introduce(self, caller: Caller, proposals: Sequence[Proposal], proceed: Callable[[], None]) -> bool:
+        """Return whether any proposal's client has only been denied so far. If so, introduce it, and then proceed."""
+        author = caller.author or ANONYMOUS
+        introductions = []
+        for once in [each.once for each in proposals if type(each.once) is RequestId]:
+            key = client_key(author.name, author.credential, once.client)
+            if key in caller.denied_clients and once.number > 1:
+                introductions.append(Proposal((), RequestId(once.client, 1), is_transaction=True, author=caller.author))
+            caller.denied_clients.discard(key)
+        if not introductions:
+            return False
+        proceed_in_turn = partial(self._scheduler.schedule, caller.account, partial(guarded, caller, proceed))
+        batch = self._new_batch()
+        batch.add(_Introduction(caller, proceed_in_turn), introductions, len(introductions), 0)
+        self._backend.submit(batch)
+        return True
+
+
+def _denial(rights: Rights, proposal: Proposal) -> Result:
+    if proposal.is_transaction:
+        for position, command in enumerate(proposal.commands):
+            if _is_denied(rights, command):
+                return Aborted(DENIED, position)
+    return DENIED

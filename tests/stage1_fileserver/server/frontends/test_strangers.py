@@ -1,0 +1,89 @@
+"""The budget and the deadline of connections that may write nothing and haven't signed in."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import suppress
+
+import pytest
+import trio
+import trio.testing
+
+from fileserver.server.frontends.limits import Limits
+from tests.stage1_fileserver.server.frontends.loop_server import Server
+from tests.support.protocol.sessions import OK, user
+from tests.support.protocol_client import ProtocolClient, close_clients
+
+pytestmark = pytest.mark.full
+
+BUDGET_BYTES = 1 << 20
+UNFINISHED = b"write x 100000\r\n" + bytes(90_000)
+
+
+@pytest.fixture(autouse=True)
+async def _clients() -> AsyncIterator[None]:
+    yield
+    await close_clients()
+
+
+async def start(nursery: trio.Nursery, for_anyone: bytes) -> tuple[Server, ProtocolClient]:
+    """Return a server with users, and its admin."""
+    server = await Server(Limits(stranger_bytes=BUDGET_BYTES)).start(nursery)
+    root = await server.connect()
+    change = b"change-user anyone %d\r\n%b\r\n" % (len(for_anyone), for_anyone)
+    for request in (
+        user(b"add-user", b"root", b"admin"),
+        b"auth root token-of-root\r\n",
+        change if for_anyone else b"remove-user anyone\r\n",
+    ):
+        await root.send(request)
+        assert await root.reply() == OK
+    return server, root
+
+
+@pytest.mark.parametrize(("for_anyone", "is_limited"), [(b"", True), (b"read ", True), (b"write x", False)])
+async def test_unfinished_requests_share_a_budget(
+    nursery: trio.Nursery, for_anyone: bytes, *, is_limited: bool
+) -> None:
+    server, root = await start(nursery, for_anyone)
+    await root.send(UNFINISHED)
+    for _ in range(30):
+        newest = await server.connect()
+        await newest.send(UNFINISHED)
+        await server.receive_all()
+    strangers = server.loop.connections - 1
+    assert strangers <= BUDGET_BYTES // len(UNFINISHED) if is_limited else strangers == 30
+
+    await root.send(bytes(10_000) + b"\r\n")
+    assert await root.reply() == b"OK 1\r\n"
+    await newest.send(bytes(10_000) + b"\r\n")
+    assert (await newest.reply()).startswith(b"ERR_DENIED" if is_limited else b"OK")
+
+
+@pytest.mark.parametrize(("for_anyone", "is_limited"), [(b"", True), (b"read ", False)])
+async def test_idle_connections_count_only_if_they_may_do_nothing(
+    nursery: trio.Nursery, for_anyone: bytes, *, is_limited: bool
+) -> None:
+    server, _ = await start(nursery, for_anyone)
+    for _ in range(150):
+        newest = await server.connect()
+        await newest.send(b"stat x\r\n")
+        await newest.reply()
+    assert (server.loop.connections < 150) is is_limited
+    await newest.send(b"auth root token-of-root\r\n")
+    assert await newest.reply() == OK
+
+
+@pytest.mark.parametrize(("for_anyone", "is_limited"), [(b"", True), (b"read ", True), (b"write x", False)])
+async def test_a_trickle_does_not_extend_the_deadline(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock, for_anyone: bytes, *, is_limited: bool
+) -> None:
+    server, _ = await start(nursery, for_anyone)
+    client = await server.connect()
+    await client.send(b"write x 1000\r\n")
+    for second in range(0, 40, 5):
+        assert server.loop.connections == 2 or second > 30
+        with suppress(trio.BrokenResourceError, OSError):
+            await client.send(b"x")
+        await trio.sleep(5)
+    assert server.loop.connections == (1 if is_limited else 2)
