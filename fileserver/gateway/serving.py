@@ -21,6 +21,7 @@ from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.ledger import Ledger
 from fileserver.gateway.http.metrics import HttpMetrics
 from fileserver.gateway.http.port import serve_port
+from fileserver.gateway.http.stranger import Strangers
 from fileserver.gateway.http.tls import follow_certificates
 from fileserver.gateway.http.turns import Turns
 from fileserver.gateway.private_connections import connect_privately
@@ -54,7 +55,7 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     listeners: dict[str, list[socket.socket]] = {"http": [], "s3": []}
     for port, descriptor in zip(ports, descriptors, strict=False):
         listeners[port].append(socket.socket(fileno=descriptor))
-    rule_generation, disks_flag = map(SharedNumber, descriptors[len(ports) :])
+    rule_generation, disks_flag, access_generation = map(SharedNumber, descriptors[len(ports) :])
     config = attrs.evolve(parse_config(text), directory=Path(directory))
     metrics = HttpMetrics()
     probes = Probes(reader, writer, partial(text_of, metrics))
@@ -62,16 +63,16 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     connect = partial(connect_privately, channel, writer)
     upstreams = rest_upstreams(config, connect, Path(blobs))
     guard = Guard(Origins(config), upstreams.status)
-    rest = RestApi(
-        config, server_id, upstreams, guard, probes.answer, encryption.dialling("client") if encryption else None
-    )
+    dialling = encryption.dialling("client") if encryption else None
+    rest = RestApi(config, server_id, upstreams, guard, probes.answer, dialling, access_generation.get)
     limits = ConnectionLimits.of(config)
     tls = encryption.ports if encryption else {}
     logs = ExitStack()
     ledger = Ledger(partial(_report, writer), logs.enter_context(request_log(Path(blobs).parent, config)))
     budget = Budget()
     turns = Turns()
-    http_port = Shared(rest, limits, metrics.http, ledger, budget, turns, RAW_PATHS)
+    strangers = Strangers(access_generation.get)
+    http_port = Shared(rest, limits, metrics.http, ledger, budget, turns, RAW_PATHS, strangers)
     s3 = S3Api(
         config,
         s3_upstreams(config, connect, Path(blobs)),
@@ -80,7 +81,7 @@ async def serve(server_id: int, channel: socket.socket) -> None:
         probes.answer_as_minio,
         are_disks_encrypted=lambda: bool(disks_flag.get()),
     )
-    s3_port = Shared(s3, limits, metrics.s3, ledger, budget, turns, MINIO_PATHS)
+    s3_port = Shared(s3, limits, metrics.s3, ledger, budget, turns, MINIO_PATHS, strangers)
 
     def adopt_domains(encoded: bytes) -> None:
         domains = parse_domains(encoded)

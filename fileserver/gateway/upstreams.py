@@ -35,7 +35,7 @@ from fileserver.model.answers import Details, Status
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.files import Name
 from fileserver.model.health.status import ServerStatus
-from fileserver.model.queries import GetStatus, Info, Query, SignIn
+from fileserver.model.queries import GetRights, GetStatus, Info, MayWrite, Query, SignIn
 from fileserver.protocol.requests import ActAs, Request
 
 T = TypeVar("T")
@@ -93,12 +93,14 @@ class _Sender:
         self._user = (user or certified_user).decode("utf-8", "backslashreplace")
         self._claimed_user = None if sign_in is None else sign_in.name
         self.made_at: Final = time.monotonic()
+        self.writer_at: int | None = None
+        """The generation of the permissions in which the server has confirmed that the principal may write."""
         self.was_used = True
         self.is_retired = False
 
     def user(self) -> str:
         """Return the principal's user. A name beside a token counts only once the server has accepted that token."""
-        if self._claimed_user and self.counted.servers.has_greeted:
+        if self._claimed_user and (self.counted.servers.has_greeted or self.uncounted.servers.has_greeted):
             self._user = self._claimed_user.decode("utf-8", "backslashreplace")
             self._claimed_user = None
         return self._user
@@ -150,6 +152,24 @@ class Upstream:
         other.author = self.author
         other._next = self._sender.uncounted
         return other
+
+    def is_known_writer(self, generation: int | None) -> bool:
+        """Return whether everybody may write, or `require_writer` has succeeded in this generation of permissions."""
+        return generation is not None and generation in (0, self._sender.writer_at)
+
+    async def require_writer(self, generation: int | None, subject: Name) -> None:
+        """Raise DeniedError if the sender may write nothing. This doesn't count as a request.
+
+        ``subject`` is the name under which the audit log records the denial.
+        """
+        session = self._sender.uncounted
+        if not expect(Status, await session.call(GetRights())).values["write"]:
+            await session.call(MayWrite(subject))
+        self._sender.writer_at = generation
+
+    def forget_writer(self) -> None:
+        """Ask again next time. A token with an overlap expires without a new generation."""
+        self._sender.writer_at = None
 
     def call(self, request: Request, timeout_seconds: float | None = None) -> Awaitable[Reply]:
         """See `Session.call`."""

@@ -78,7 +78,7 @@ class State:
         repr=False,
     )
     on_rules_changed: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
-    """Called whenever a rule may have been added, changed or removed, before any client can see that."""
+    """Called whenever a rule or a permission may have changed, before any client can see that."""
     on_domain_changed: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
     """Called whenever `domains` may have changed."""
     on_rights_changed: Callable[[int, Proposal, Command], None] = attrs.field(default=lambda *_: None, init=False)

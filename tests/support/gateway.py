@@ -122,13 +122,16 @@ def alone() -> Iterator[int]:
 
 
 @contextmanager
-def web_next_to(client_port: int, **settings: Any) -> Iterator[Web]:
-    """Serve HTTP for a server."""
+def web_next_to(client_port: int, *, is_open: bool = False, **settings: Any) -> Iterator[Web]:
+    """Serve HTTP for a server. If that ``is_open`` to everybody, the gateway never asks whether a sender may write."""
     address = Address("127.0.0.1", client_port)
     servers = (ServerConfig(1, address, Address("127.0.0.1", 1), Address("127.0.0.1", 2)),)
     config = ClusterConfig(cluster="alone", servers=servers, **{"max_file_bytes": MAX_FILE_BYTES, **settings})
     upstreams = rest_upstreams(config, lambda *_: open_channel("127.0.0.1", client_port))
-    api = RestApi(config, 1, upstreams, Guard(Origins(config), upstreams.status), probe=None)  # Stage 4 tests probes.
+    guard = Guard(Origins(config), upstreams.status)
+    generation = 0 if is_open else None
+    # Stage 4 tests probes.
+    api = RestApi(config, 1, upstreams, guard, probe=None, access_generation=lambda: generation)
     with serving(api, ConnectionLimits.of(config), 1, upstreams.close) as (port, _):
         yield Web(port, client_port)
 

@@ -37,8 +37,9 @@ class Machine:
         file = self.directory / "cluster.json"
         file.write_text(json.dumps(json.loads(file.read_text()) | settings))
 
-    def start(self) -> None:
-        command = [sys.executable, "-m", "fileserver.cli", "fileserver", "--dir", str(self.directory)]
+    def start(self, prefix: tuple[str, ...] = ()) -> None:
+        """Start the server. ``prefix`` is a command that runs it, such as ``prlimit`` with its options."""
+        command = [*prefix, sys.executable, "-m", "fileserver.cli", "fileserver", "--dir", str(self.directory)]
         self.process = self._stack.enter_context(Process(command))
         self._stack.callback(self.process.kill)
         until(lambda: self.process.poll() is not None or self.status(), PATIENCE_SECONDS)

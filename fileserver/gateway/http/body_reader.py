@@ -33,6 +33,7 @@ class BodyReader:
     async def receive(self, body: Body) -> bytes:
         """See `Request.receive`."""
         wire = self._wire
+        body.is_wanted = True
         # Admission comes before 100 Continue, so that a client isn't invited to send a body that is then refused.
         if not body.is_complete and not self._reservation.admitted_bytes:
             missing_bytes = body.missing_bytes or STREAM_BYTES  # Assume that a chunked body is large.

@@ -182,10 +182,8 @@ class Responder:
         if body.is_complete and len(parser.requests) <= 1:
             return
         has_timed_out = parser.failure is not None and parser.failure.status == HTTPStatus.REQUEST_TIMEOUT
-        if request.is_unauthenticated or has_timed_out:
-            await self._wire.linger(LINGER_SECONDS)
-        else:
-            await self._wire.linger(REQUEST_SECONDS)
+        seconds = LINGER_SECONDS if has_timed_out else REQUEST_SECONDS
+        await self._wire.linger(seconds, ends_on_silence=request.is_unauthenticated)
 
     # Accounting
 
@@ -199,6 +197,8 @@ class Responder:
 
     def _count(self, user: str, *, is_refused: bool) -> None:
         wire = self._wire
+        if user:
+            wire.has_user = True
         who = (user, "", wire.address, self._counts.label)  # Cheaper to create than a `Who`.
         self._ledger.add(who, self._uncounted_requests, wire.uncounted_bytes, is_refused)
         self._request_bytes += wire.uncounted_bytes

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from fileserver.config import ClusterConfig
+from fileserver.gateway.http.stranger import PLAIN_BYTES, TLS_BYTES, Strangers
 from fileserver.host.http.limits import LINGER_SECONDS, REQUEST_SECONDS, ConnectionLimits
 from fileserver.host.ports.listeners import other_machine
 from fileserver.host.ports.tls import CHECK_SECONDS, Encryption, InUse
@@ -54,7 +55,14 @@ class HttpsAcceptor:
     Clients without TLS need an explanation, or are welcome during a transition.
     """
 
-    def __init__(self, port: TlsPort, limits: ConnectionLimits, make: Callable[[Handshake], asyncio.Protocol]) -> None:
+    def __init__(
+        self,
+        port: TlsPort,
+        limits: ConnectionLimits,
+        strangers: Strangers,
+        make: Callable[[Handshake], asyncio.Protocol],
+    ) -> None:
+        self._strangers: Final = strangers
         self._port: Final = port
         self._limits: Final = limits
         self._make: Final = make
@@ -103,10 +111,16 @@ class HttpsAcceptor:
                 limits.add(address)
                 handshake.callback(limits.remove, address)
             seconds = LINGER_SECONDS if is_over_limit else REQUEST_SECONDS
+            task = asyncio.current_task()
+            assert task is not None, "`_begin` has started it"
+            handshake.callback(self._strangers.budget.release, task.cancel)
             try:
+                self._charge(task, PLAIN_BYTES)
                 async with asyncio.timeout(min(seconds, limits.idle_seconds)):
                     beginning = await _first_byte(client)
                 uses_tls = beginning == bytes([FIRST_RECORD])
+                if uses_tls:
+                    self._charge(task, TLS_BYTES)
                 await loop.connect_accepted_socket(
                     partial(self._make, Handshake(handshake.close, lacks_tls=not (uses_tls or self._port.allow_plain))),
                     client,
@@ -117,6 +131,10 @@ class HttpsAcceptor:
             except BaseException:
                 client.close()
                 raise
+
+    def _charge(self, task: asyncio.Task[None], size_bytes: int) -> None:
+        if self._strangers.are_limited():
+            self._strangers.budget.hold(task.cancel, size_bytes)
 
 
 async def _first_byte(client: socket.socket) -> bytes:

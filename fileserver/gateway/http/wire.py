@@ -17,6 +17,7 @@ from typing import Final
 
 from fileserver.gateway.http.messages import Request
 from fileserver.host.http.errors import Problem
+from fileserver.host.http.limits import LINGER_SECONDS, UNAUTHENTICATED_BYTES_MAX
 from fileserver.host.http.parser import RequestParser
 from fileserver.host.ports.tls_acceptor import user_of
 from fileserver.platforms import server_sockets
@@ -61,6 +62,8 @@ class Wire:
         """Whether the current response is the last one."""
         self.has_eof = False
         """Whether the client has stopped sending. It may still be reading."""
+        self.has_user = False
+        """Whether any request so far has proved a user."""
         self.is_lost = False
         self.is_reading = True
         self.is_writable = True
@@ -112,7 +115,9 @@ class Wire:
         if parser.failure:
             wants_input = True  # The parser discards it, but only reading reveals when the client closes.
         else:
-            wants_input = not parser.unparsed and parser.body.size_bytes < _BUFFER_BYTES
+            body = parser.body
+            bytes_max = _BUFFER_BYTES if body.is_wanted else UNAUTHENTICATED_BYTES_MAX
+            wants_input = not parser.unparsed and (body.is_complete or body.size_bytes < bytes_max)
         if wants_input == self.is_reading or self.transport.is_closing():
             return
         self.is_reading = wants_input
@@ -134,22 +139,27 @@ class Wire:
             self.uncounted_bytes += len(data)
             self.transport.write(data)
 
-    async def linger(self, seconds: float) -> None:
-        """Discard input until the client closes the connection, or for a limited time.
+    async def linger(self, seconds: float, *, ends_on_silence: bool = False) -> None:
+        """Discard input until the client closes the connection, for a limited time, or until it pauses.
 
         Closing a socket with unread input resets the connection, which can destroy a response that the client hasn't
         read yet. Many clients only start reading once they have sent their whole request.
         """
         self.parser.stop(Problem(HTTPStatus.BAD_REQUEST, "the connection is closing"))
+        self.parser.drop_bodies()
         self.phase = Phase.ANSWERING
         self.deadline = NO_DEADLINE
         self.parse()
         if self.transport.can_write_eof() and not self.transport.is_closing():
             with suppress(OSError):
                 self.transport.write_eof()
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + seconds
         with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
+            async with asyncio.timeout_at(deadline) as timeout:
                 while not self.has_eof:
+                    if ends_on_silence:
+                        timeout.reschedule(min(deadline, loop.time() + LINGER_SECONDS))
                     await self.next_event()
 
     # The kernel's side of the socket

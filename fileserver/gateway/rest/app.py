@@ -15,7 +15,7 @@ from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import cors, idempotency, problems, request_rules, wrong_port
 from fileserver.gateway.rest.arguments import file_and_parameters, path_of_url, switch
-from fileserver.gateway.rest.authentication import Authenticator, principal_of
+from fileserver.gateway.rest.authentication import Authenticator, admit_change, principal_of
 from fileserver.gateway.rest.lock_saved_places import SavedPlaces
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes import (
@@ -44,10 +44,13 @@ from fileserver.gateway.s3.signatures import has_s3_signature
 from fileserver.gateway.upstreams import Connect, Upstream, Upstreams
 from fileserver.host.http import probes
 from fileserver.host.http.errors import Problem
+from fileserver.host.http.origins import CHANGING_GETS
 from fileserver.model.errors import Redirect
 
 Handler: TypeAlias = Callable[[Request, Upstream], Awaitable[Response]]
 _OTHER_HOST: Final = "Destination has the host of another cluster or an unknown proxy; send only /files/<path>"
+_FOR_NON_WRITERS: Final = ("POST /session", "DELETE /session", "POST /share/*")
+"""Besides reads, these can succeed without a permission to write. Their bodies are tiny."""
 _EXTRA_SECONDS: Final = 5.0
 """How much longer than `request_timeout` a reply may take. Normally the server says itself that time is up."""
 
@@ -70,8 +73,14 @@ class RestApi:
         guard: Guard,
         probe: Callable[[Request], Awaitable[Response]],
         tls: SSLContext | None = None,
+        access_generation: Callable[[], int | None] = lambda: None,
     ) -> None:
-        """``probe`` answers the probes. ``tls`` is for connections to other servers."""
+        """``probe`` answers the probes. ``tls`` is for connections to other servers.
+
+        ``access_generation`` changes whenever permissions do, and is 0 while everybody may write something. Without it,
+        nothing about them is cached.
+        """
+        self._access_generation: Final = access_generation
         self._upstreams: Final = upstreams
         self._guard: Final = guard
         self._probe: Final = probe
@@ -141,6 +150,12 @@ class RestApi:
             "/admin": _readable(partial(overviews.admin_view, tls=tls)),
             "/cluster": _readable(ClusterStates(config, server_id, upstreams, tls).respond),
         }
+        self._changes: Final = frozenset(
+            f"{method} {route}"
+            for route, handlers in self._routes.items()
+            for method in handlers
+            if method not in ("GET", "HEAD") or route in CHANGING_GETS
+        ).difference(_FOR_NON_WRITERS)
 
     async def handle(self, request: Request) -> Response:
         """See `Api`."""
@@ -189,10 +204,13 @@ class RestApi:
         request.cleanups.append(upstream.close)
         request.user = upstream.user
         try:
+            if operation in self._changes and not upstream.is_known_writer(generation := self._access_generation()):
+                await admit_change(request, upstream, generation)
             if idempotency.HEADER in request.headers and idempotency.applies_to(method, route):
                 return await idempotency.respond(handler, request, upstream, self._body_bytes_max)
             return await handler(request, upstream)
         except DeniedError as error:
+            upstream.forget_writer()
             raise await self._authenticator.problem_for(error, request) from None
         except NotAppliedError as error:
             if not isinstance(error.error, Redirect):

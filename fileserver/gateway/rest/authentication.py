@@ -16,18 +16,21 @@ from base64 import b64decode, urlsafe_b64decode, urlsafe_b64encode
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
+from urllib.parse import unquote_to_bytes
 
 import attrs
 
 from fileserver.client.errors import DeniedError
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest.arguments import path_of_url
+from fileserver.gateway.rest.arguments import path_of_url, stated_size
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.upstreams import Principal, Upstream, Upstreams
 from fileserver.host.http.errors import Problem
-from fileserver.host.http.limits import REQUEST_SECONDS
+from fileserver.host.http.limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX
 from fileserver.host.http.origins import CHANGING_GETS
 from fileserver.model.errors import Reason
+from fileserver.model.files import PATH_BYTES_MAX, Name
+from fileserver.model.names import name_of
 from fileserver.model.queries import GetStatus, SignIn
 from fileserver.protocol.fields import CLIENT, NAME
 
@@ -87,6 +90,24 @@ def principal_of(request: Request) -> Principal:
     if sign_in is None and "authorization" in request.headers:
         sign_in = _header_credentials(request)
     return Principal(request.address, request.certified_user, sign_in=sign_in)
+
+
+async def admit_change(request: Request, upstream: Upstream, generation: int | None) -> None:
+    """Raise DeniedError if the sender may write nothing, before the body is invited, awaited or charged.
+
+    Asking costs a read barrier, so it is skipped for a small body that is already there. The server then denies the
+    change itself, also without the log.
+    """
+    headers = request.headers
+    is_small = "transfer-encoding" not in headers and stated_size(headers) <= UNAUTHENTICATED_BYTES_MAX
+    if not (is_small and (request.has_arrived or await request.arrives_soon())):
+        await upstream.require_writer(generation, _subject_of(request))
+
+
+def _subject_of(request: Request) -> Name:
+    """Return the file that a request is about, or else its URL's path."""
+    path = unquote_to_bytes(request.raw_path)
+    return name_of((path.removeprefix(b"/files/") or path)[:PATH_BYTES_MAX])
 
 
 def _challenge(request: Request) -> str:

@@ -32,6 +32,8 @@ class Body:
     missing_bytes: int = 0
     """How much has yet to arrive, if that is known."""
     awaits_continue: bool = False
+    is_wanted: bool = False
+    """Whether the API has asked for it. Until then, its sender may be anybody."""
     is_complete: bool = False
     pieces: list[bytes] = attrs.field(factory=list)
     size_bytes: int = 0
@@ -65,6 +67,11 @@ class HeadParser:
         self._target = b""
         self._is_http_1_1 = True
         self._fields: list[tuple[bytes, bytes]] = []
+
+    @property
+    def field_count(self) -> int:
+        """How many headers of an unfinished head have arrived."""
+        return len(self._fields)
 
     def begin(self, line: bytes) -> None:
         """Parse the request line."""

@@ -63,6 +63,11 @@ class ConnectionLimits:
         """How long a client may pause within a body. The server's own timeout is longer, so the gateway can explain."""
         return 0.9 * self.unread_seconds
 
+    @property
+    def stranger_body_seconds(self) -> float:
+        """How long a whole body may take if its sender has to sign in. Forms and sign-ins have a shorter limit."""
+        return 2 * self.head_seconds
+
     def too_many(self) -> Problem:
         """Return what to tell a client that isn't admitted."""
         why = f"your address has {self.per_address} connections already (connections_per_address); close one first"

@@ -24,6 +24,8 @@ HEAD_BYTES_MAX: Final = 64 * 1024
 """The size of a request without its body. Proxies with their own sign-in add large cookies and headers."""
 _QUEUED_MAX: Final = 2
 """The request that is being answered, and the head of the next."""
+_FIELD_BYTES: Final = 150
+"""What a parsed header takes besides its text."""
 _SMALL_PIECE_BYTES: Final = 16 * 1024
 _TEXT: Final = rb"[\t -~\x80-\xff]*+"
 _match_headers: Final = re.compile(rb"(?:\S[^\r\n]*+\r?\n)*(?P<empty_line>\r?\n)?").match
@@ -60,6 +62,7 @@ class RequestParser:
         self._partial_line = b""
         self._content_bytes = 0  # Missing from the current body or chunk.
         self._framing_bytes = 0  # Parsed since the last head or piece of content.
+        self._largest_head_bytes = 0
         self._beginning = b""  # The first bytes of the newest request, even if its first line is malformed.
         self._head_parser: Final = HeadParser()
         self._trailers: list[tuple[bytes, bytes]] = []
@@ -68,6 +71,16 @@ class RequestParser:
     def is_head_request(self) -> bool:
         """Whether the unfinished or refused request has the method HEAD, whose response must have no content."""
         return self.is_in_head and self._beginning == b"HEAD "
+
+    @property
+    def held_bytes(self) -> int:
+        """Roughly how much memory the unanswered input takes."""
+        size_bytes = len(self.unparsed) + len(self._partial_line) + self._framing_bytes
+        fields = self._head_parser.field_count + len(self._trailers)
+        for head in self.requests:
+            size_bytes += head.body.size_bytes
+            fields += len(head.headers)
+        return size_bytes + len(self.requests) * self._largest_head_bytes + fields * _FIELD_BYTES
 
     def feed(self, data: bytes = b"") -> None:
         """Parse what has arrived, until `requests` is full."""
@@ -93,6 +106,12 @@ class RequestParser:
         if self.failure is None:
             self.failure = problem
         self.unparsed = b""
+
+    def drop_bodies(self) -> None:
+        """Free the content that has arrived, after `stop`, if no request will be executed any more."""
+        for head in self.requests:
+            head.body.pieces = []
+            head.body.size_bytes = 0
 
     # Each of these methods parses from ``at`` on, and returns where it has stopped. Lines must end before ``limit``.
 
@@ -161,6 +180,8 @@ class RequestParser:
             self.requests.append(head)
             self.body = head.body
             self.is_in_head = False
+            if self._framing_bytes > self._largest_head_bytes:
+                self._largest_head_bytes = self._framing_bytes
             self._framing_bytes = 0
             self._content_bytes = head.body.missing_bytes
             is_chunked = "transfer-encoding" in head.headers

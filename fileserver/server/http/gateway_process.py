@@ -121,7 +121,8 @@ class GatewayProcess:
         self._rule_changes = 0
         self._rule_generation: SharedNumber | None = None
         self._disks_flag: SharedNumber | None = None
-        """Both exist while a gateway runs."""
+        self._access_generation: SharedNumber | None = None
+        """These exist while a gateway runs."""
         self._are_disks_encrypted = config.encrypted_disks
         self._store.on_rules_changed = self._note_rules
         self.domains: Final = DomainWatch(self._store)
@@ -134,23 +135,32 @@ class GatewayProcess:
             self._disks_flag.set(are_encrypted)
 
     def _note_rules(self) -> None:
-        """Invalidate the gateway's cache of rules. The store calls this before any reply that follows their change."""
+        """Invalidate the gateway's caches of rules and permissions, before any reply that follows their change."""
         self._rule_changes += 1
         if self._rule_generation is not None:
             rules = self._store.kept.rules
             self._rule_generation.set(self._rule_changes if rules.by_prefix or rules.lifecycles else 0)
+        if self._access_generation is not None:
+            anyone_writes = bool(self._store.users.rights(None).write)
+            self._access_generation.set(0 if anyone_writes else self._rule_changes)
 
     @contextmanager
-    def _sharing_numbers(self) -> Iterator[tuple[int, int]]:
+    def _sharing_numbers(self) -> Iterator[list[int]]:
         """Publish the shared numbers during a ``with`` block, and yield their descriptors."""
-        with closing(SharedNumber()) as self._rule_generation, closing(SharedNumber()) as self._disks_flag:
+        with (
+            closing(SharedNumber()) as self._rule_generation,
+            closing(SharedNumber()) as self._disks_flag,
+            closing(SharedNumber()) as self._access_generation,
+        ):
             try:
                 self._note_rules()
                 self.note_disks(are_encrypted=self._are_disks_encrypted)
-                yield self._rule_generation.descriptor, self._disks_flag.descriptor
+                numbers = self._rule_generation, self._disks_flag, self._access_generation
+                yield [each.descriptor for each in numbers]
             finally:
                 self._rule_generation = None
                 self._disks_flag = None
+                self._access_generation = None
 
     # The gateway's life
 

@@ -108,6 +108,7 @@ def replace_secret(command: commands.ReplaceSecret, changes: Changes) -> None:
     date_us = _date_for_users(state)
     _require_room_for_users(state, changes)
     state.users.replace_secret(changes.rights, command.name, secret, deadline_us, date_us, is_key=command.is_key)
+    state.on_rules_changed()  # The old secret has lost its permissions.
 
 
 def revoke_secrets(command: commands.RevokeSecrets, changes: Changes) -> None:

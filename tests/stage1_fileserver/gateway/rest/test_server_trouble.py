@@ -45,7 +45,7 @@ def scripted(
         thread = threading.Thread(target=server.serve_forever, args=(0.02,))
         thread.start()
         try:
-            with web_next_to(server.server_address[1], **settings) as web:
+            with web_next_to(server.server_address[1], is_open=True, **settings) as web:
                 yield web
         finally:
             server.shutdown()

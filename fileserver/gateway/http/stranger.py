@@ -1,0 +1,88 @@
+"""One connection's share of the `StrangerBudget`, until a request on it has proved a user."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from http import HTTPStatus
+from time import monotonic
+from typing import Final
+
+import attrs
+
+from fileserver.gateway.http.reservation import Reservation
+from fileserver.gateway.http.wire import NO_DEADLINE, Phase, Wire
+from fileserver.host.http.errors import Problem
+from fileserver.host.ports.stranger_budget import StrangerBudget, gateway_bytes_max
+
+PLAIN_BYTES: Final = 16 * 1024
+TLS_BYTES: Final = 320 * 1024
+"""What an idle connection takes. uvloop allocates 256 KiB for TLS, which a limit counts even while it is untouched."""
+_TLS_GROWTH_FACTOR: Final = 2
+_TLS_GROWTH_BYTES_MAX: Final = 512 * 1024
+
+
+@attrs.frozen
+class Strangers:
+    """What the strangers of all ports have in common."""
+
+    are_limited: Callable[[], object] = lambda: False
+    """Returns whether clients have to sign in before they may write. Otherwise nobody is a stranger."""
+    budget: StrangerBudget = attrs.field(factory=lambda: StrangerBudget(gateway_bytes_max()))
+
+
+@attrs.define(eq=False)
+class Stranger:
+    """Charges a connection's buffers, and limits how long it may take to send a body."""
+
+    _strangers: Strangers
+    _wire: Wire
+    _reservation: Reservation
+    _cancel_request: Callable[[], object]
+    _received_bytes: int = attrs.field(default=0, init=False)
+    _request_began_at: float = attrs.field(default=0.0, init=False)
+
+    @property
+    def is_identified(self) -> bool:
+        """Whether the connection has ceased to be a stranger."""
+        wire = self._wire
+        has_user = wire.has_user or (wire.request is not None and bool(wire.request.user()))
+        return has_user or not self._strangers.are_limited()
+
+    def charge(self, received_bytes: int = 0) -> None:
+        """Account for new input. This may evict any stranger, including this one."""
+        wire = self._wire
+        if wire.is_lost or self.is_identified:
+            self.release()
+            return
+        self._received_bytes += received_bytes
+        size_bytes = wire.parser.held_bytes
+        if wire.is_encrypted:  # OpenSSL's buffers never shrink.
+            size_bytes += TLS_BYTES + min(_TLS_GROWTH_FACTOR * self._received_bytes, _TLS_GROWTH_BYTES_MAX)
+        else:
+            size_bytes += PLAIN_BYTES
+        self._strangers.budget.hold(self._evict, size_bytes)
+
+    def release(self) -> None:
+        """Return everything to the budget. The next charge makes this the newest stranger."""
+        self._strangers.budget.release(self._evict)
+
+    def begin_request(self) -> None:
+        """Start the deadline for a body."""
+        self._request_began_at = monotonic()
+
+    def enforce_deadline(self, now: float, seconds_max: float) -> None:
+        """Refuse a body that is still awaited after this long, however steadily it arrives."""
+        wire = self._wire
+        awaits_body = wire.phase is Phase.ANSWERING and wire.deadline != NO_DEADLINE
+        if awaits_body and now > self._request_began_at + seconds_max and not self.is_identified:
+            why = f"the body didn't arrive within {seconds_max:g} s; sign in if you need longer"
+            wire.refuse_input(Problem(HTTPStatus.REQUEST_TIMEOUT, why))
+
+    def _evict(self) -> None:
+        wire = self._wire
+        if self.is_identified or self._reservation.admitted_bytes:  # Public downloads are in the budget for transfers.
+            return
+        wire.transport.abort()
+        # A stranger's request changes nothing, and one with a wrong token would keep its buffers for two more seconds.
+        if wire.request is not None:
+            self._cancel_request()

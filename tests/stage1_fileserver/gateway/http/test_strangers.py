@@ -1,0 +1,89 @@
+"""The budget and the deadline of connections that haven't proved a user."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+
+import pytest
+
+from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.http.stranger import Strangers
+from fileserver.host.http.errors import Problem
+from fileserver.host.http.limits import ConnectionLimits
+from fileserver.host.ports.stranger_budget import StrangerBudget
+from tests.support.gateway import serving
+
+pytestmark = pytest.mark.full
+
+BUDGET_BYTES = 1 << 20
+LONG_HEAD = b"GET / HTTP/1.1\r\nHost: localhost\r\nCookie: " + b"x" * 60_000
+
+
+class Greeter:
+    """Receives the whole body. The header ``User`` proves a user."""
+
+    async def handle(self, request: Request) -> Response:
+        request.user = lambda: request.headers.get("user", "")
+        while await request.receive():
+            pass
+        return Response(204, {})
+
+    def error_response(self, error: Exception, _request: Request | None) -> Response:
+        assert isinstance(error, Problem)
+        return Response(error.status, {"Content-Length": "0"})
+
+
+@contextmanager
+def port_with(limits: ConnectionLimits, *, are_limited: bool = True) -> Iterator[tuple[str, int]]:
+    strangers = Strangers(lambda: are_limited, StrangerBudget(BUDGET_BYTES))
+    with serving(Greeter(), limits, 1, strangers=strangers) as (port, _):
+        yield "127.0.0.1", port
+
+
+def is_served(client: socket.socket, request: bytes = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n") -> bool:
+    with suppress(ConnectionError):
+        client.sendall(request)
+        return client.recv(1000).startswith(b"HTTP/1.1 204")
+    return False
+
+
+@pytest.mark.parametrize("are_limited", [True, False])
+def test_the_oldest_strangers_make_room_and_users_stay(*, are_limited: bool) -> None:
+    with port_with(ConnectionLimits(), are_limited=are_limited) as address, ExitStack() as stack:
+
+        def connect() -> socket.socket:
+            return stack.enter_context(socket.create_connection(address, 30))
+
+        user = connect()
+        assert is_served(user, b"GET / HTTP/1.1\r\nHost: localhost\r\nUser: anna\r\n\r\n")
+        idle = connect()
+        assert is_served(idle)
+        crowd = []
+        for _ in range(2 * BUDGET_BYTES // len(LONG_HEAD)):
+            crowd.append(connect())
+            crowd[-1].sendall(LONG_HEAD)
+            assert is_served(user)
+
+        assert is_served(connect())
+        assert is_served(crowd[-1], b"\r\n\r\n")
+        assert is_served(crowd[0], b"\r\n\r\n") is not are_limited
+        assert is_served(idle) is not are_limited
+
+
+@pytest.mark.usefixtures("running_clock")
+@pytest.mark.parametrize(("header", "status"), [(b"", b"408"), (b"User: anna\r\n", b"204")])
+def test_only_a_user_may_take_long_over_a_body(header: bytes, status: bytes) -> None:
+    with port_with(ConnectionLimits(head_seconds=0.1)) as address, socket.create_connection(address, 30) as client:
+        client.sendall(b"PUT / HTTP/1.1\r\nHost: localhost\r\n%bTransfer-Encoding: chunked\r\n\r\n" % header)
+        client.settimeout(0.05)
+        for _ in range(20 if header else 600):
+            with suppress(TimeoutError):
+                if client.recv(1, socket.MSG_PEEK):
+                    break
+            client.sendall(b"1\r\nx\r\n")
+        else:
+            client.sendall(b"0\r\n\r\n")
+        client.settimeout(30)
+        assert client.recv(12).endswith(status)
