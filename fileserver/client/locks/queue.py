@@ -36,7 +36,7 @@ class Entry(NamedTuple):
 
 
 class Place:
-    """One waiter's place in the queue of a lock."""
+    """One waiter's place in the queue of a lock. Its changes must not overlap, so leave them to one task."""
 
     def __init__(self, driver: Driver, call: Callable[[Request], Awaitable[Reply]], lock: bytes, seconds: int) -> None:
         """``call`` sends a request. The entry expires ``seconds`` after its last renewal."""
@@ -70,6 +70,8 @@ class Place:
 
     async def renew(self) -> None:
         """Keep the entry from expiring. If it is gone or was rewritten, the waiter has to `join` again."""
+        if not self.version:
+            return
         renew_at = self._next_renewal()
         try:
             commands = Check(self.entry, self.version), Touch(self.entry, self._seconds)

@@ -162,7 +162,10 @@ class LockAttempt:
                     raise _interrupted()
                 # Reset before reading, so that a change right after the read still ends the sleep.
                 waiter.woken = asyncio.get_running_loop().create_future()
-                if line.first is not waiter:
+                if waiter.must_renew:
+                    waiter.must_renew = False
+                    await self._place.renew()
+                elif line.first is not waiter:
                     self._stop_watching()  # An earlier arrival may have taken over.
                     await self._sleep_until(self._deadline)
                 elif token := await self._advance(line):
@@ -185,7 +188,7 @@ class LockAttempt:
             if monotonic() >= self._deadline:
                 raise
             return None
-        if self._lacks_entry() or self._is_closing() or line.first is not self._waiter:  # Reading takes time.
+        if self._waiter.must_renew or self._is_closing() or line.first is not self._waiter:  # Reading takes time.
             return None
         if is_free and (token := await self._take()):
             return token

@@ -6,6 +6,9 @@ the line works: it follows the queue, and renews everybody's entries in a few tr
 The requests of a burst write their entries concurrently, so the versions can differ from the order of arrival. A line
 therefore serves its earliest arrival whenever any of its entries reaches the front. That overtakes nobody, since this
 request arrived before that entry was written.
+
+Only a request's own task modifies its `Place`. By the time that the line learns about a missing entry, the request may
+have left the queue and joined it again, so the line merely asks it to check.
 """
 
 from __future__ import annotations
@@ -41,7 +44,9 @@ class Waiter:
         self.joined_version = 0
         """The version that its entry had when it joined the line; 0 without a queue."""
         self.failure: ClientError | None = None
-        """Why its entry couldn't be renewed."""
+        """Why the line has dismissed it."""
+        self.must_renew = False
+        """Whether it has to renew its own entry, because the line's transaction failed."""
         self.woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def wake(self) -> None:
@@ -129,15 +134,6 @@ async def _renew_together(upstream: Upstream, waiters: Sequence[Waiter]) -> None
     try:
         await upstream.change(*(TouchVersion(place.entry, ENTRY_SECONDS, place.version) for place in places))
     except (NoSuchFileError, VersionError):  # One missing entry fails the whole transaction.
-        await asyncio.gather(*map(_renew_alone, waiters))
-
-
-async def _renew_alone(waiter: Waiter) -> None:
-    if not waiter.place.version:
-        return
-    try:
-        await waiter.place.renew()
-    except ClientError as error:
-        waiter.failure = error
-    if waiter.failure or not waiter.place.version:
-        waiter.wake()
+        for waiter in waiters:
+            waiter.must_renew = True
+            waiter.wake()

@@ -1,5 +1,8 @@
 """Requests that wait at ``/locks``, under the settings and failures that need real servers."""
 
+import asyncio
+import resource
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
@@ -44,3 +47,32 @@ def test_a_server_without_a_majority_dismisses_all_its_waiters():
             assert all(arrivals.wait(30) for _ in waiters)
         cluster.kill(2)
         assert {waiter.result().status for waiter in waiters} <= {503, 504}
+
+
+@pytest.mark.evidence
+@pytest.mark.timeout(280)
+@pytest.mark.skipif(resource.getrlimit(resource.RLIMIT_NOFILE)[0] < 16384, reason="needs ulimit -n 16384")
+def test_thousands_of_waiters_join_and_leave_while_their_entries_vanish():
+    statuses = Counter()
+
+    async def wait_repeatedly(port, number):
+        await asyncio.sleep(number / 1000)
+        for turn in range(3):
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            target = f"/locks/job?expires_in=600&wait={1 + (number + turn) % 9}"
+            writer.write(f"POST {target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".encode())
+            statuses[int((await reader.read()).split()[1])] += 1
+            writer.close()
+
+    async def churn(web):
+        waiters = asyncio.gather(*(wait_repeatedly(web.port, number) for number in range(4000)))
+        while not (await asyncio.wait([waiters], timeout=6))[0]:
+            await asyncio.to_thread(web, "DELETE", "/files?prefix=job.waiting-0")
+        await waiters
+
+    with testing.cluster() as cluster:
+        web = web_of(cluster)
+        assert web("POST", WAITING).status == 201
+        asyncio.run(churn(web))
+    assert statuses.keys() <= {409, 503, 504}, statuses
+    assert statuses[409] > 4000, statuses
