@@ -1,4 +1,4 @@
-"""Why an attempt at a request failed, if another server may do better. Callers of the client never see these errors."""
+"""Why an attempt at a request failed, if another server may do better. Callers never see an `AttemptError`."""
 
 from __future__ import annotations
 
@@ -7,6 +7,10 @@ import math
 from fileserver.client.errors import ClientError, NotAppliedError, OutcomeUnknownError
 from fileserver.config import Address
 from fileserver.model.errors import Error
+
+
+class UntrustedClusterError(NotAppliedError):
+    """Every attempt ended in an `UntrustedServerError`, so waiting for the cluster won't help."""
 
 
 class AttemptError(Exception):
@@ -75,6 +79,10 @@ class NotAServerError(NoReplyError):
     """Something else replied, such as a web server."""
 
     patience_seconds = 2.0
+
+
+class UntrustedServerError(NotAServerError):
+    """The server's certificate is invalid, for a reason other than its dates."""
 
 
 class CertificateRefusedError(NotAServerError):

@@ -30,6 +30,8 @@ from fileserver.client.core.failures import (
     NoConnectionError,
     OtherClusterError,
     RefusedForSpaceError,
+    UntrustedClusterError,
+    UntrustedServerError,
 )
 from fileserver.client.errors import ClientError, UnreachableError
 from fileserver.config import Address
@@ -78,6 +80,7 @@ class Retries:
     """Whether the request was already retried because a server asked it to sign in."""
     _last_redirect: Address | None = None
     _failures = 0
+    _untrusted_certificates = 0
     _late_replies = 0
     _refused_uploads = 0
     _asked_pause_seconds = math.inf
@@ -170,6 +173,8 @@ class Retries:
     def _record(self, failure: AttemptError) -> None:
         """Count a failure, and note the redirect or the pause that the server has asked for."""
         self._failures += 1
+        if isinstance(failure, UntrustedServerError):
+            self._untrusted_certificates += 1
         if isinstance(failure, LateReplyError):
             self._late_replies += 1
         if self.is_long and isinstance(failure, RefusedForSpaceError):
@@ -213,6 +218,8 @@ class Retries:
     def _final_error(self) -> ClientError:
         if self._unsettled is not None:
             return self._unsettled.final()
+        if self._rounds > 0 and self._untrusted_certificates == self._failures:
+            return UntrustedClusterError(str(self._reported))
         if isinstance(self._reported, NoConnectionError):
             return UnreachableError(self.servers, str(self._reported))
         return self._reported.final()

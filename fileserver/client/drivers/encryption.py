@@ -8,13 +8,21 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, TypeAlias
 
-from fileserver.client.core.failures import CertificateRefusedError, NoConnectionError, NotAServerError, SlowSetupError
+from fileserver.client.core.failures import (
+    CertificateRefusedError,
+    NoConnectionError,
+    NotAServerError,
+    SlowSetupError,
+    UntrustedServerError,
+)
 from fileserver.config import Address
 from raftnode.network.tls.certificates import RenewedContext, client_context, explain, is_refusal
 from raftnode.network.tls.files import TlsFiles
 from raftnode.network.tls.names import certified_name
 
 Tls: TypeAlias = ssl.SSLContext | TlsFiles
+_DATE_ERRORS: Final = (9, 10)
+"""OpenSSL's codes for "not yet valid" and "expired". A routine renewal or a corrected clock cures both."""
 
 
 class Encryption:
@@ -58,6 +66,8 @@ class Encryption:
                 raise
             if refusal := self.refusal(error, server):
                 raise refusal from error
+            if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code not in _DATE_ERRORS:
+                raise UntrustedServerError(f"{server}: {explain(error)}") from error
             if isinstance(error, ssl.SSLError):
                 raise NotAServerError(f"{server}: {explain(error)}") from error
             if isinstance(error, TimeoutError):

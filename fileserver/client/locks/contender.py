@@ -15,6 +15,7 @@ from collections.abc import Awaitable
 from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.client.arguments import AnyName, Seconds, check_wait, encode_name, whole_seconds
+from fileserver.client.core.failures import UntrustedClusterError
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import (
@@ -178,6 +179,8 @@ class Contender:
                     break
                 if lock_file := await self._advance():
                     return lock_file
+            except UntrustedClusterError:
+                raise
             except (NotAppliedError, OutcomeUnknownError):  # A waiter outlasts an outage.
                 if self._now() >= self._until:
                     break

@@ -215,6 +215,25 @@ async def test_a_bad_renewal_is_not_used_on_any_port(
     assert "using changed" not in cluster.log(1)
 
 
+@pytest.mark.slow
+async def test_a_watch_outlasts_an_expired_certificate(make_cluster: MakeCluster, pki: Pki) -> None:
+    cluster = cluster_with(make_cluster, pki)
+    await cluster.start()
+    tls = TlsFiles(ca=pki.directory / "ca.pem")
+    with Client(f"127.0.0.1:{cluster.port(1)}", tls=tls) as client, client.watch("file") as changes:
+        await cluster.stop(1)
+        spoil(pki, "expired")
+        await cluster.start(1)
+        assert changes.wait(3) is None
+
+        install(pki, "good")
+        await until("it is renewed", lambda: shows(cluster, CLIENT, pki, "good"))
+        client.write("file", "content")
+        change = changes.wait(30)
+    assert change is not None
+    assert change.what == "write"
+
+
 async def test_a_new_gateway_ignores_bad_files_and_follows_good_ones(make_cluster: MakeCluster, pki: Pki) -> None:
     cluster = cluster_with(make_cluster, pki)
     await cluster.start()
