@@ -19,6 +19,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 	"unicode/utf8"
@@ -26,10 +27,13 @@ import (
 
 const (
 	firstAttempt     = 2 * time.Second
+	defaultTimeout   = 30 * time.Second
 	maxTimeout       = 30 * time.Minute // The cluster forgets a key after an hour, so retries must stop well before.
 	lockWait         = 50 * time.Second // Many proxies give up after a minute.
+	lockCleanup      = 3 * time.Second  // How long to try to learn the outcome of an interrupted wait.
 	watchSilence     = 35 * time.Second // A working server sends something every 15 seconds.
 	renewalsPerLease = 5
+	tlsAttempts      = 5 // One URL can lead to several servers, of which only one may be misconfigured.
 )
 
 var (
@@ -40,6 +44,11 @@ var (
 
 	retriedStatuses = map[int]bool{307: true, 408: true, 502: true, 503: true, 504: true}
 	digits          = regexp.MustCompile(`\d+`)
+	// The types of these errors depend on the platform and on Go's version.
+	tlsMismatch = regexp.MustCompile(`x509: |remote error: tls: .*certificate|HTTP response to HTTPS|not look like a TLS`)
+
+	transport      http.RoundTripper // All clients share their connections.
+	setUpTransport sync.Once
 )
 
 // RefusedError is an error response of the cluster.
@@ -63,7 +72,7 @@ func Status(err error) int {
 // Client is safe for concurrent use. Set its fields before the first request.
 type Client struct {
 	User, Token string
-	Timeout     time.Duration // How long to retry a request.
+	Timeout     time.Duration // How long to retry a request. A context's deadline replaces the default, 30 s.
 	HTTP        *http.Client
 
 	servers   []string
@@ -76,13 +85,22 @@ func New(servers ...string) (*Client, error) {
 		return nil, errors.New("pass at least one server's URL")
 	}
 	for _, server := range servers {
-		if parsed, err := url.Parse(server); err != nil || parsed.Host == "" {
+		parsed, err := url.Parse(server)
+		if err != nil || parsed.Host == "" || (parsed.Scheme != "http" && parsed.Scheme != "https") {
 			return nil, fmt.Errorf("%q isn't a URL such as http://localhost:8180", server)
 		}
 	}
+	setUpTransport.Do(func() {
+		if standard, ok := http.DefaultTransport.(*http.Transport); ok {
+			pooled := standard.Clone()
+			pooled.MaxIdleConnsPerHost = 100 // With the default of 2, most requests of a burst would connect again.
+			transport = pooled
+		}
+	})
 	// Fail over instead of following a redirect, for which Go would drop the credentials.
 	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return &Client{Timeout: 30 * time.Second, HTTP: &http.Client{CheckRedirect: stay}, servers: servers}, nil
+	web := &http.Client{Transport: transport, CheckRedirect: stay}
+	return &Client{Timeout: defaultTimeout, HTTP: web, servers: servers}, nil
 }
 
 // Failover
@@ -95,48 +113,96 @@ type request struct {
 	wait           time.Duration // How long the server may hold the request on purpose.
 }
 
+type outcome struct {
+	server int64
+	body   []byte
+	header http.Header
+	err    error
+}
+
 // change sends all attempts with the same key, so the cluster applies at most one of them.
 func (c *Client) change(ctx context.Context, r request) ([]byte, error) {
-	r.key = hex.EncodeToString(randomBytes(16))
+	r.key = newKey()
 	body, _, err := c.retry(ctx, r)
 	return body, err
 }
 
-// retry sends a request that is safe to repeat, until a server answers.
+// retry sends a request that is safe to repeat, until a server answers. A slow attempt continues beside the next one,
+// so that it can use all the time that is left.
 func (c *Client) retry(ctx context.Context, r request) ([]byte, http.Header, error) {
-	began := time.Now()
+	began, timeout := time.Now(), c.timeout(ctx, r.wait)
+	limit := timeout
+	if limit < firstAttempt { // A short Timeout prevents retries, but doesn't interrupt the first attempt.
+		limit = firstAttempt
+	}
+	attempts, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
 	patience := firstAttempt
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline)/4 < patience {
+	if deadline, _ := attempts.Deadline(); time.Until(deadline)/4 < patience {
 		patience = time.Until(deadline) / 4 // Leave time for other servers.
 	}
-	for {
+	outcomes := make(chan outcome)
+	mismatches := make([]int, len(c.servers))
+	inDoubt := 0 // How many attempts may have reached a server.
+	cause := errors.New("the servers are silent")
+	for attempts.Err() == nil {
 		server := c.failovers.Load()
-		body, header, err := c.attempt(ctx, server, r, r.wait+patience)
-		if err == nil || isFinal(err) {
-			return body, header, err
-		}
-		if errors.Is(err, context.DeadlineExceeded) {
+		inDoubt++
+		go func() {
+			select {
+			case outcomes <- c.attempt(attempts, server, r):
+			case <-attempts.Done():
+			}
+		}()
+		select {
+		case got := <-outcomes:
+			if got.err == nil || isFinal(got.err) {
+				c.failovers.Store(got.server) // A slow server is better than a silent one after it.
+				return got.body, got.header, got.err
+			}
+			cause = got.err
+			if isTLSMismatch(cause) {
+				inDoubt--
+			}
+			if err := c.checkTLS(mismatches, got.server, cause); err != nil {
+				if inDoubt > 0 {
+					err = fmt.Errorf("%w: %v", ErrOutcomeUnknown, err)
+				}
+				return nil, nil, err
+			}
+			c.failOver(attempts, got.server, cause)
+			if time.Since(began) > timeout {
+				cancel()
+			}
+		case <-time.After(r.wait + patience):
 			patience *= 2 // The whole cluster may just be slow.
-		}
-		if err := c.failOver(ctx, server); err != nil {
-			return nil, nil, err
-		}
-		if spent := time.Since(began); spent > r.wait+c.Timeout || spent > maxTimeout {
-			return nil, nil, fmt.Errorf("%w: %v", ErrOutcomeUnknown, err)
+			c.failovers.CompareAndSwap(server, server+1)
+		case <-attempts.Done():
 		}
 	}
+	if ctx.Err() != nil {
+		return nil, nil, ctx.Err()
+	}
+	return nil, nil, fmt.Errorf("%w: %v", ErrOutcomeUnknown, cause)
 }
 
-func (c *Client) attempt(ctx context.Context, server int64, r request, limit time.Duration) ([]byte, http.Header, error) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
+// timeout returns how long to retry, unless ctx ends sooner. A wait for a lock outlasts an outage.
+func (c *Client) timeout(ctx context.Context, wait time.Duration) time.Duration {
+	_, hasDeadline := ctx.Deadline()
+	if wait > 0 || c.Timeout > maxTimeout || (hasDeadline && c.Timeout == defaultTimeout) {
+		return maxTimeout
+	}
+	return c.Timeout
+}
+
+func (c *Client) attempt(ctx context.Context, server int64, r request) outcome {
 	response, err := c.open(ctx, server, r)
 	if err != nil {
-		return nil, nil, err
+		return outcome{server: server, err: err}
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
-	return body, response.Header, err
+	return outcome{server, body, response.Header, err}
 }
 
 // open returns a successful response, whose body the caller must close.
@@ -171,12 +237,30 @@ func (c *Client) open(ctx context.Context, server int64, r request) (*http.Respo
 	return nil, refused
 }
 
-func (c *Client) failOver(ctx context.Context, failed int64) error {
+func (c *Client) failOver(ctx context.Context, failed int64, cause error) {
 	if ctx.Err() != nil {
-		return ctx.Err()
+		return
 	}
 	c.failovers.CompareAndSwap(failed, failed+1) // Concurrent requests must not skip one server each.
-	return sleep(ctx, jitter())
+	if !isTLSMismatch(cause) {
+		_ = sleep(ctx, jitter())
+	}
+}
+
+// checkTLS counts each server's consecutive TLS mismatches, and returns an error once every server has had enough.
+func (c *Client) checkTLS(mismatches []int, server int64, err error) error {
+	index := server % int64(len(c.servers))
+	if isTLSMismatch(err) {
+		mismatches[index]++
+	} else {
+		mismatches[index] = 0
+	}
+	for _, count := range mismatches {
+		if count < tlsAttempts {
+			return nil
+		}
+	}
+	return fmt.Errorf("%w; check the URLs, and that SSL_CERT_FILE names the cluster's CA", err)
 }
 
 // Files
@@ -245,7 +329,7 @@ func (c *Client) Update(ctx context.Context, path string, edit func(old []byte) 
 		}
 		_, err = c.change(ctx, request{method: "PUT", target: target("files", path), header: header, body: content})
 		// Thanks to the key, 412 means that another writer won, and never that our own first attempt did.
-		if Status(err) != http.StatusPreconditionFailed || time.Since(began) > c.Timeout {
+		if Status(err) != http.StatusPreconditionFailed || time.Since(began) > c.timeout(ctx, 0) {
 			return err
 		}
 		if err := sleep(ctx, jitter()); err != nil {
@@ -319,10 +403,11 @@ type Lock struct {
 
 	client    *Client
 	lease     time.Duration
-	renewedAt time.Time // When the last successful renewal was first sent.
+	renewedAt time.Time // When the acquisition or the last successful renewal was first sent.
 }
 
 // WithLock waits for a lock, runs work, and releases the lock. Losing the lock cancels the context of work.
+// If the lock is granted just as ctx reaches its deadline, work still runs. After a cancellation, it doesn't.
 // ErrLockLost doesn't undo the transactions that work has committed, or that were in flight.
 func (c *Client) WithLock(ctx context.Context, path string, lease time.Duration, work func(context.Context, *Lock) error) error {
 	if lease < time.Second || lease%time.Second != 0 {
@@ -363,29 +448,104 @@ func (l *Lock) Transaction(ctx context.Context, steps ...Step) (int64, error) {
 }
 
 func (l *Lock) acquire(ctx context.Context) error {
-	holder := []byte(fmt.Sprintf("Go process %d", os.Getpid()))
 	// The first request doesn't wait, so that a silent server is skipped quickly.
-	for wait := time.Duration(0); ; wait = lockWait {
-		query := fmt.Sprintf("&expires_in=%d&wait=%d", l.lease/time.Second, wait/time.Second)
-		post := request{method: "POST", target: target("locks", l.Path) + query, body: holder, wait: wait}
-		reply, err := l.client.change(ctx, post)
-		if Status(err) == http.StatusConflict || (wait > 0 && errors.Is(err, ErrOutcomeUnknown)) {
+	for wait := time.Duration(0); ctx.Err() == nil; wait = lockWait {
+		sentAt := time.Now()
+		got := l.request(ctx, wait)
+		isOutage := wait > 0 && errors.Is(got.err, ErrOutcomeUnknown)
+		if Status(got.err) == http.StatusConflict || isOutage {
 			continue
 		}
-		if err != nil {
-			return err
+		if got.err != nil {
+			return got.err
 		}
-		var granted struct{ Token int64 }
-		if err := json.Unmarshal(reply, &granted); err != nil {
-			return err
-		}
-		l.Token = granted.Token
-		// The lease began at an unknown moment of the wait, so start it again.
-		if l.renew(ctx, time.Now().Add(l.lease)) {
+		l.Token = got.token
+		// The first waiter of a busy lock is always close to its deadline, so releasing then would waste many turns.
+		if ctx.Err() != context.Canceled && l.start(ctx, sentAt) {
 			return nil
 		}
 		l.release()
 	}
+	return ctx.Err()
+}
+
+// start reports whether enough of the lease is left. It began at an unknown moment after sentAt, so a long wait needs
+// a renewal first.
+func (l *Lock) start(ctx context.Context, sentAt time.Time) bool {
+	l.renewedAt = sentAt
+	if time.Since(sentAt) < l.lease/2 || l.renew(ctx, time.Now().Add(l.lease)) {
+		return true
+	}
+	return ctx.Err() == context.DeadlineExceeded && l.renew(context.Background(), time.Now().Add(lockCleanup))
+}
+
+// answer is the result of asking for a lock.
+type answer struct {
+	token int64
+	err   error
+}
+
+func (a answer) isDefinite() bool { return a.err == nil || Status(a.err) == http.StatusConflict }
+
+// request asks for the lock. If ctx ends or the reply is lost, it still finds out whether the lock was granted.
+func (l *Lock) request(ctx context.Context, wait time.Duration) answer {
+	parent := ctx
+	if wait > 0 { // Stay connected after ctx ends, because that is the fastest way to receive a last-moment grant.
+		parent = context.Background()
+	}
+	asking, stopAsking := context.WithCancel(parent)
+	defer stopAsking()
+	key := newKey()
+	original, settled := make(chan answer, 1), make(chan answer, 1)
+	go func() { original <- l.post(asking, key, wait) }()
+	var got answer
+	select {
+	case got = <-original:
+	case <-ctx.Done():
+		got.err = ctx.Err()
+	}
+	isInDoubt := ctx.Err() != nil || errors.Is(got.err, ErrOutcomeUnknown)
+	if got.isDefinite() || !isInDoubt {
+		return got
+	}
+
+	go func() { settled <- l.settle(key, wait) }()
+	var late answer
+	select {
+	case late = <-settled:
+	case late = <-original:
+		if !late.isDefinite() {
+			late = <-settled
+		}
+	}
+	if late.isDefinite() {
+		return late
+	}
+	return got
+}
+
+// settle ends a request that is in doubt. A request that doesn't wait uses up the key, so the original can't succeed
+// later. After 422, the original has finished already, and a repetition gets its response.
+func (l *Lock) settle(key string, wait time.Duration) answer {
+	ctx, cancel := context.WithTimeout(context.Background(), lockCleanup)
+	defer cancel()
+	if got := l.post(ctx, key, 0); Status(got.err) != http.StatusUnprocessableEntity {
+		return got
+	}
+	return l.post(ctx, key, wait)
+}
+
+func (l *Lock) post(ctx context.Context, key string, wait time.Duration) answer {
+	holder := []byte(fmt.Sprintf("Go process %d", os.Getpid()))
+	query := fmt.Sprintf("&expires_in=%d&wait=%d", l.lease/time.Second, wait/time.Second)
+	post := request{method: "POST", target: target("locks", l.Path) + query, body: holder, key: key, wait: wait}
+	reply, _, err := l.client.retry(ctx, post)
+	if err != nil {
+		return answer{err: err}
+	}
+	var granted struct{ Token int64 }
+	err = json.Unmarshal(reply, &granted)
+	return answer{granted.Token, err}
 }
 
 // keep renews the lease until ctx is done, and reports whether the lock was held all that time.
@@ -417,7 +577,11 @@ func (l *Lock) renew(ctx context.Context, deadline time.Time) bool {
 }
 
 func (l *Lock) release() {
-	ctx, cancel := context.WithTimeout(context.Background(), l.lease)
+	limit := l.lease
+	if limit > defaultTimeout {
+		limit = defaultTimeout
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	query := fmt.Sprintf("&token=%d", l.Token)
 	// If this fails, the lock expires by itself.
@@ -436,15 +600,19 @@ type Change struct {
 // A RefusedError with 410 means that the history lacks that version, as in a new cluster: list the files again.
 func (c *Client) Watch(ctx context.Context, prefix string, after int64, handle func(Change) bool) error {
 	lastID := strconv.FormatInt(after, 10)
-	for {
+	mismatches := make([]int, len(c.servers))
+	for ctx.Err() == nil {
 		server := c.failovers.Load()
-		if err := c.follow(ctx, server, prefix, &lastID, handle); err == nil || isFinal(err) {
+		err := c.follow(ctx, server, prefix, &lastID, handle)
+		if err == nil || isFinal(err) {
 			return err
 		}
-		if err := c.failOver(ctx, server); err != nil {
+		if err := c.checkTLS(mismatches, server, err); err != nil {
 			return err
 		}
+		c.failOver(ctx, server, err)
 	}
+	return ctx.Err()
 }
 
 // follow handles the complete events of one connection, and fails if the server falls silent.
@@ -501,6 +669,14 @@ func target(route, path string) string {
 
 func isFinal(err error) bool {
 	return Status(err) != 0 && !retriedStatuses[Status(err)]
+}
+
+func isTLSMismatch(err error) bool {
+	return Status(err) == 0 && tlsMismatch.MatchString(err.Error())
+}
+
+func newKey() string {
+	return hex.EncodeToString(randomBytes(16))
 }
 
 // jitter returns up to a quarter of a second, so that clients don't retry in step.

@@ -2,13 +2,19 @@
 // It handles small text files. The manual's guide "Other languages" explains the rules that it follows.
 
 import { randomUUID } from "node:crypto";
+import { setMaxListeners } from "node:events";
+import { setTimeout as delay } from "node:timers/promises";
 
 const RETRIED_STATUSES = [307, 408, 502, 503, 504];
+const TLS_MISMATCHES = /CERT|UNABLE_TO_VERIFY|UNKNOWN_CA|SSL_WRONG_VERSION|SSL_PACKET_LENGTH/; // Node's error codes.
+const TLS_ATTEMPTS = 5; // One URL can lead to several servers, of which only one may be misconfigured.
+const DEFAULT_TIMEOUT_MS = 30_000;
 const FIRST_ATTEMPT_MS = 2_000;
 const RETRY_PAUSE_MS = 200;
 const TIMEOUT_MS_MAX = 1_800_000; // The cluster forgets a key after an hour, so retries must stop well before.
 const RENEWALS_PER_LEASE = 5;
 const LOCK_WAIT_SECONDS = 50; // Many proxies give up after a minute.
+const LOCK_CLEANUP_MS = 3_000; // How long to try to learn the outcome of an interrupted wait.
 const WATCH_SILENCE_MS = 35_000; // A working server sends something every 15 seconds.
 
 /** The cluster refused a request. `problem` is the JSON body of the response. */
@@ -33,7 +39,11 @@ export class Quintet {
   #timeoutMs;
 
   /** `servers` is a list of URLs, such as ["http://localhost:8180", "http://localhost:8181"]. */
-  constructor(servers, { user, token, timeoutMs = 30_000 } = {}) {
+  constructor(servers, { user, token, timeoutMs = DEFAULT_TIMEOUT_MS, ...unknown } = {}) {
+    rejectOptions(unknown, "user, token or timeoutMs");
+    if (!Array.isArray(servers) || servers.length === 0 || !servers.every(isHttpUrl)) {
+      throw new TypeError(`${JSON.stringify(servers)} isn't a list of URLs such as ["http://localhost:8180"]`);
+    }
     this.#servers = servers.map((server) => server.replace(/\/$/, ""));
     this.#timeoutMs = Math.min(timeoutMs, TIMEOUT_MS_MAX);
     if (user !== undefined) {
@@ -46,36 +56,54 @@ export class Quintet {
   /**
    * Send a request that is safe to repeat, until a server answers. Errors throw, unless they are `expected`.
    * `waitMs` is how long the server may hold the request on purpose.
+   * A slow attempt continues beside the next one, so that it can use all the time that is left.
    */
   async request(method, target, given = {}) {
     const { headers, text, expected = [], timeoutMs = this.#timeoutMs, waitMs = 0, signal, ...unknown } = given;
-    const [mistake] = Object.keys(unknown); // Ignoring `body`, for example, would write an empty file.
-    if (mistake) throw new TypeError(`unknown option ${mistake}; use headers, text, expected, timeoutMs or signal`);
+    rejectOptions(unknown, "headers, text, expected, timeoutMs or signal");
     const body = text === undefined ? undefined : Buffer.from(text); // A string would set the file's Content-Type.
     // Fail over instead of following a redirect, for which `fetch` would drop the credentials.
     const options = { method, body, headers: withDefaults(headers, this.#credentials), redirect: "manual" };
     new Request(this.#servers[0] + target, options); // Throw now for a bad argument, which no retry can fix.
-    const deadline = performance.now() + timeoutMs + waitMs;
-    let attemptMs = Math.min(FIRST_ATTEMPT_MS, timeoutMs / 4);
-    let cause;
-    while (performance.now() < deadline) {
-      const server = this.#servers[0];
-      const limitMs = waitMs + Math.max(1, Math.min(attemptMs, deadline - performance.now()));
-      const timeout = AbortSignal.timeout(Math.ceil(limitMs));
+    signal?.throwIfAborted();
+
+    const done = new AbortController(); // Its reason is the error to throw, unless there is a reply.
+    setMaxListeners(0, done.signal);
+    const mismatches = new Map();
+    let inDoubt = 0; // How many attempts may have reached a server.
+    let reply, cause;
+    const giveUp = () => done.abort(new OutcomeUnknownError(`no server answered ${method} ${target}`, { cause }));
+    const attempt = async (server) => {
       try {
-        const response = await fetch(server + target, { ...options, signal: AbortSignal.any([timeout, signal ?? timeout]) });
-        await throwIfRefused(response, expected);
-        const bytes = Buffer.from(await response.arrayBuffer());
-        return { status: response.status, headers: response.headers, version: versionOf(response), bytes };
+        inDoubt++;
+        reply = await send(server + target, { ...options, signal: done.signal }, expected);
+        done.abort();
+        // A slow server is better than a silent one after it.
+        while (this.#servers[0] !== server) this.#servers.push(this.#servers.shift());
       } catch (error) {
-        signal?.throwIfAborted();
-        if (isFinal(error)) throw error;
-        if (timeout.aborted) attemptMs *= 2; // The whole cluster may just be slow.
-        cause = error;
+        if (isFinal(error)) done.abort(error);
+        if (isTlsMismatch(error)) inDoubt--;
+        const hopeless = this.#checkTls(mismatches, server, error);
+        cause = hopeless ?? error;
+        if (hopeless && inDoubt === 0) done.abort(hopeless);
+        else if (hopeless) giveUp();
       }
-      await this.#failOver(server);
+    };
+
+    const timer = setTimeout(giveUp, Math.min(timeoutMs + waitMs, TIMEOUT_MS_MAX));
+    const cancel = () => done.abort(signal.reason);
+    signal?.addEventListener("abort", cancel);
+    let patienceMs = Math.min(FIRST_ATTEMPT_MS, timeoutMs / 4);
+    while (!done.signal.aborted) {
+      const server = this.#servers[0];
+      const silence = sleep(waitMs + patienceMs, done.signal).then(() => "silent");
+      if ((await Promise.race([attempt(server), silence])) === "silent") patienceMs *= 2; // All may just be slow.
+      if (!done.signal.aborted) await this.#failOver(server, mismatches, done.signal);
     }
-    throw new OutcomeUnknownError(`no server answered ${method} ${target}`, { cause });
+    clearTimeout(timer);
+    signal?.removeEventListener("abort", cancel);
+    if (reply === undefined) throw done.signal.reason;
+    return reply;
   }
 
   /** Send a change. All attempts carry the same key, so the cluster applies at most one of them. */
@@ -84,16 +112,26 @@ export class Quintet {
     return this.request(method, target, { ...options, headers });
   }
 
-  async #failOver(failed) {
+  async #failOver(failed, mismatches, signal) {
     // Concurrent requests fail together, and must not skip one server each.
     if (this.#servers[0] === failed) this.#servers.push(this.#servers.shift());
-    await sleepUpTo(RETRY_PAUSE_MS);
+    if (!mismatches.has(failed)) await sleepUpTo(RETRY_PAUSE_MS, signal);
+  }
+
+  /** Count each server's consecutive TLS mismatches, and return an error once every server has had enough. */
+  #checkTls(mismatches, server, error) {
+    if (isTlsMismatch(error)) mismatches.set(server, (mismatches.get(server) ?? 0) + 1);
+    else mismatches.delete(server);
+    if (!this.#servers.every((each) => mismatches.get(each) >= TLS_ATTEMPTS)) return null;
+    const advice = "check the URLs, and that NODE_EXTRA_CA_CERTS names the cluster's CA";
+    return new Error(`TLS failed with ${server}: ${error.cause.message.trim()}; ${advice}`, { cause: error.cause });
   }
 
   // Files
 
   /** Return `{text, version}`, or null for a missing file. Content that isn't UTF-8 throws a TypeError. */
-  async read(path) {
+  async read(path, unknown) {
+    rejectOptions(unknown);
     const reply = await this.request("GET", urlOf("files", path), { expected: [404] });
     if (reply.status === 404) return null;
     const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(reply.bytes);
@@ -101,7 +139,8 @@ export class Quintet {
   }
 
   /** Return `{files, version}`. A watch after that version misses no change. */
-  async list(prefix) {
+  async list(prefix, unknown) {
+    rejectOptions(unknown);
     const target = `/files?prefix=${encodeURIComponent(prefix)}`;
     let page = await this.#getJson(target);
     const listing = { files: page.files.map(withoutName), version: page.version };
@@ -118,7 +157,8 @@ export class Quintet {
   }
 
   /** Apply all steps or none, and return the last version. A failed condition throws a RefusedError with 412. */
-  async transaction(steps) {
+  async transaction(steps, unknown) {
+    rejectOptions(unknown);
     for (const [field, value] of steps.flatMap(Object.entries)) {
       // JSON omits such a field, so a step would lose its condition, or add 1 instead of its amount.
       if (value === undefined) throw new TypeError(`a step's ${field} is undefined; give it a value, or leave it out`);
@@ -129,7 +169,8 @@ export class Quintet {
   }
 
   /** Replace a file's text with `edit(text)`, and return that. `edit` gets null for a new file, and may run again. */
-  async update(path, edit) {
+  async update(path, edit, unknown) {
+    rejectOptions(unknown);
     const deadline = performance.now() + this.#timeoutMs;
     while (true) {
       const old = await this.read(path);
@@ -152,9 +193,11 @@ export class Quintet {
 
   /**
    * Wait for a lock, return the result of `work(lock)`, and release the lock. `signal` aborts the wait.
+   * If the lock is granted just as `signal` times out, `work` still runs. After any other abort, it doesn't.
    * A LockLostError doesn't undo the transactions that `work` has already committed.
    */
-  async withLock(path, work, { leaseSeconds = 10, signal } = {}) {
+  async withLock(path, work, { leaseSeconds = 10, signal, ...unknown } = {}) {
+    rejectOptions(unknown, "leaseSeconds or signal");
     const lock = await this.#acquire(path, leaseSeconds, signal);
     try {
       const result = await work(lock);
@@ -166,20 +209,45 @@ export class Quintet {
   }
 
   async #acquire(path, leaseSeconds, signal) {
+    // The first waiter of a busy lock is always close to its deadline, so releasing after a timeout would waste turns.
+    const isCancelled = () => signal?.aborted && signal.reason?.name !== "TimeoutError";
     // The first request doesn't wait, so that a silent server is skipped quickly.
     for (let wait = 0; ; wait = LOCK_WAIT_SECONDS) {
-      const target = `${urlOf("locks", path)}&expires_in=${leaseSeconds}&wait=${wait}`;
-      const options = { text: `Node.js process ${process.pid}`, waitMs: wait * 1000, signal };
-      try {
-        const reply = await this.change("POST", target, options);
-        const lock = new Lock(this, path, JSON.parse(reply.bytes).token, leaseSeconds);
-        await lock.renew(); // The lease began at an unknown moment of the wait, so start it again.
-        if (lock.isHeld) return lock;
-        await lock.release();
-      } catch (error) {
-        const isOutage = wait > 0 && error instanceof OutcomeUnknownError;
-        if (error.status !== 409 && !isOutage) throw error;
-      }
+      signal?.throwIfAborted();
+      const sentAt = performance.now();
+      const reply = await this.#requestLock(`${urlOf("locks", path)}&expires_in=${leaseSeconds}`, wait, signal);
+      if (reply?.status !== 201) continue;
+      const lock = new Lock(this, path, JSON.parse(reply.bytes).token, leaseSeconds);
+      if (!isCancelled()) await lock.start(sentAt);
+      if (!isCancelled() && lock.isHeld) return lock;
+      await lock.release();
+    }
+  }
+
+  /** Return the reply, even if `signal` aborts meanwhile. Return null if an outage hides it. */
+  async #requestLock(target, wait, signal) {
+    const done = new AbortController();
+    const same = { text: `Node.js process ${process.pid}`, headers: { "Idempotency-Key": randomUUID() } };
+    const post = (seconds, limits) =>
+      this.request("POST", `${target}&wait=${seconds}`, { ...same, ...limits, expected: [409], signal: done.signal });
+    const timeoutMs = wait > 0 ? TIMEOUT_MS_MAX : this.#timeoutMs; // A waiter outlasts an outage.
+    const original = post(wait, { waitMs: wait * 1000, timeoutMs });
+    try {
+      return await unlessAborted(original, signal);
+    } catch (error) {
+      if (!signal?.aborted && !(error instanceof OutcomeUnknownError)) throw error;
+      // The original may win the lock at any moment. A request that doesn't wait uses up the key, so the original
+      // can't succeed later. After 422, it has finished already, and a repetition gets its response.
+      const briefly = { timeoutMs: LOCK_CLEANUP_MS };
+      const settled = post(0, briefly)
+        .catch((refusal) => (refusal.status === 422 ? post(wait, briefly) : null))
+        .catch(() => null);
+      // The original stays connected, because that is the fastest way to receive a last-moment grant.
+      const reply = await Promise.race([settled, original.catch(() => settled)]);
+      if (reply === null && wait === 0) throw error;
+      return reply;
+    } finally {
+      done.abort();
     }
   }
 
@@ -189,7 +257,9 @@ export class Quintet {
    * Yield each change after a version, once and in order, until `signal` aborts.
    * A RefusedError with 410 means that the history lacks that version, as in a new cluster: list the files again.
    */
-  async *watch(prefix, after, { signal } = {}) {
+  async *watch(prefix, after, { signal, ...unknown } = {}) {
+    rejectOptions(unknown, "signal");
+    const mismatches = new Map();
     while (!signal?.aborted) {
       const server = this.#servers[0];
       const url = `${server}/watch?prefix=${encodeURIComponent(prefix)}`;
@@ -199,10 +269,13 @@ export class Quintet {
           after = event.id ?? after; // The id advances even while the prefix is quiet.
           if (event.data !== undefined) yield withoutName(JSON.parse(event.data));
         }
+        mismatches.delete(server);
       } catch (error) {
         if (isFinal(error)) throw error;
+        const hopeless = this.#checkTls(mismatches, server, error);
+        if (hopeless) throw hopeless;
       }
-      await this.#failOver(server);
+      if (!signal?.aborted) await this.#failOver(server, mismatches, signal);
     }
   }
 }
@@ -211,7 +284,7 @@ export class Quintet {
 class Lock {
   #client;
   #leaseMs;
-  #safeUntil = Infinity; // The first renewal sets this, before anybody gets the lock.
+  #safeUntil = Infinity; // `start` sets this, before anybody gets the lock.
   #timer;
 
   constructor(client, path, token, leaseSeconds) {
@@ -231,10 +304,10 @@ class Lock {
   }
 
   /** Apply steps only if the lock is still held when they commit. */
-  async transaction(steps) {
+  async transaction(steps, unknown) {
     const fence = { do: "check", path: this.path, version: this.token };
     try {
-      return await this.#client.transaction([fence, ...steps]);
+      return await this.#client.transaction([fence, ...steps], unknown);
     } catch (error) {
       if (error.status !== 412 || error.problem.path !== this.path) throw error;
       this.#safeUntil = 0;
@@ -245,24 +318,35 @@ class Lock {
   async release() {
     this.#safeUntil = 0;
     clearTimeout(this.#timer);
-    await this.#askAsHolder("DELETE", ""); // If this fails, the lock expires by itself.
+    await this.#askAsHolder("DELETE", "", DEFAULT_TIMEOUT_MS); // If this fails, the lock expires by itself.
+  }
+
+  /** Begin to renew the lease. It began at an unknown moment after `sentAt`, so a long wait needs a renewal first. */
+  async start(sentAt) {
+    if (performance.now() - sentAt < this.#leaseMs / 2) this.#countLeaseFrom(sentAt);
+    else await this.renew(DEFAULT_TIMEOUT_MS);
   }
 
   /** Extend the lease, and schedule the next renewal. */
-  async renew() {
+  async renew(limitMs = Infinity) {
     const sentAt = performance.now(); // Count from the first attempt, since the cluster may have applied that one.
-    const isRenewed = await this.#askAsHolder("PATCH", `&expires_in=${this.#leaseMs / 1000}`);
-    this.#safeUntil = isRenewed && this.isHeld ? sentAt + this.#leaseMs : 0;
+    const isRenewed = await this.#askAsHolder("PATCH", `&expires_in=${this.#leaseMs / 1000}`, limitMs);
+    if (isRenewed && this.isHeld) this.#countLeaseFrom(sentAt);
+    else this.#safeUntil = 0;
+  }
+
+  #countLeaseFrom(sentAt) {
+    this.#safeUntil = sentAt + this.#leaseMs;
     const pauseMs = sentAt + this.#leaseMs / RENEWALS_PER_LEASE - performance.now();
     clearTimeout(this.#timer);
     if (this.isHeld) this.#timer = setTimeout(() => this.renew(), Math.max(0, pauseMs));
   }
 
   /** Return whether a request succeeded. It needs no key, because it can't affect a later holder. */
-  async #askAsHolder(method, query) {
+  async #askAsHolder(method, query, limitMs) {
     const target = `${urlOf("locks", this.path)}&token=${this.token}${query}`;
     try {
-      await this.#client.request(method, target, { timeoutMs: this.#leaseMs });
+      await this.#client.request(method, target, { timeoutMs: Math.min(this.#leaseMs, limitMs) });
       return true;
     } catch {
       return false;
@@ -300,6 +384,13 @@ function parseEvent(block) {
   return event;
 }
 
+async function send(url, options, expected) {
+  const response = await fetch(url, options);
+  await throwIfRefused(response, expected);
+  const bytes = Buffer.from(await response.arrayBuffer());
+  return { status: response.status, headers: response.headers, version: versionOf(response), bytes };
+}
+
 async function throwIfRefused(response, expected) {
   if (!response.ok && !expected.includes(response.status)) {
     throw new RefusedError(response.status, await response.text());
@@ -308,6 +399,21 @@ async function throwIfRefused(response, expected) {
 
 function isFinal(error) {
   return error instanceof RefusedError && !RETRIED_STATUSES.includes(error.status);
+}
+
+function isTlsMismatch(error) {
+  return TLS_MISMATCHES.test(error?.cause?.code);
+}
+
+/** `fetch` refuses a URL with credentials. */
+function isHttpUrl(server) {
+  return /^https?:\/\/[^@]+$/i.test(server) && URL.canParse(server);
+}
+
+/** Ignoring an option would hide a mistake: `body` instead of `text`, for example, would write an empty file. */
+function rejectOptions(unknown, known) {
+  const [name] = Object.keys(unknown ?? {});
+  if (name) throw new TypeError(`unknown option ${name}; ${known ? `use ${known}` : "this method takes none"}`);
 }
 
 /** Put the path into the query, where neither `fetch` nor a proxy rewrites `..` or `//`. */
@@ -336,7 +442,21 @@ function withDefaults(given, defaults) {
   return headers;
 }
 
+/** Return the result of `promise`, or throw as soon as `signal` aborts. */
+function unlessAborted(promise, signal) {
+  return new Promise((resolve, reject) => {
+    const abort = () => reject(signal.reason);
+    signal?.addEventListener("abort", abort);
+    promise.then(resolve, reject).finally(() => signal?.removeEventListener("abort", abort));
+  });
+}
+
 /** Sleep for a random time, so that clients don't retry in step. */
-function sleepUpTo(ms) {
-  return new Promise((resolve) => setTimeout(resolve, Math.random() * ms));
+function sleepUpTo(ms, signal) {
+  return sleep(Math.random() * ms, signal);
+}
+
+/** Sleep until the time is up or `signal` aborts. */
+function sleep(ms, signal) {
+  return delay(ms, undefined, { signal }).catch(() => {});
 }
