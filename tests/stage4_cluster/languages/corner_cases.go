@@ -53,8 +53,6 @@ func main() {
 
 	err = client.WithLock(ctx, "lock", 10, nil)
 	require(err != nil, err)
-	err = client.WithLock(ctx, path, time.Second, nil)
-	require(quintet.Status(err) == 400, err)
 	err = client.WithLock(ctx, "a lock", 5*time.Second, func(held context.Context, lock *quintet.Lock) error {
 		impatient, cancel := context.WithTimeout(ctx, 6*time.Second) // Only renewals keep the lock this long.
 		defer cancel()

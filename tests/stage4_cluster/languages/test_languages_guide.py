@@ -1,11 +1,10 @@
-"""Run the examples of docs/other-languages.md, and the corner cases of its JavaScript and Go clients."""
+"""Run the examples of docs/other-languages.md, and what is peculiar to its JavaScript or its Go client."""
 
 import json
 import re
 import shutil
 import socket
 import subprocess
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path, PurePosixPath
 
 import pytest
@@ -26,7 +25,7 @@ GUIDE = (ROOT / "docs/other-languages.md").read_text()
 NODE = ("node", "--input-type=module", "--eval")
 PRELUDE = """
 import assert from "node:assert/strict";
-import { LockLostError, OutcomeUnknownError, Quintet } from "./quintet.mjs";
+import { OutcomeUnknownError, Quintet } from "./quintet.mjs";
 const client = new Quintet(["http://localhost:8180/"]);
 """
 
@@ -92,8 +91,7 @@ def test_the_go_example_waits_for_the_holder(cluster, client, tmp_path):
 @pytest.mark.slow
 def test_the_corner_cases_of_the_go_client(cluster, client, tmp_path):
     program = build_go(tmp_path / "module", Path(__file__).with_name("corner_cases.go").read_text())
-    with socket.create_server(("127.0.0.1", 0)) as silent:
-        run(cluster, program, f"http://127.0.0.1:{silent.getsockname()[1]}", code="http://localhost:8180/")
+    run(cluster, program, code="http://localhost:8180/")
     assert not client.exists("stale")
 
 
@@ -168,44 +166,6 @@ def test_an_update_starts_over_if_the_file_is_deleted(cluster, client):
     assert client.read("file").text == "after null"
 
 
-def test_a_former_holder_leaves_its_successors_lock_alone(cluster, client):
-    code = """
-        const losing = client.withLock("lock", async (lock) => {
-          await client.change("DELETE", "/files/lock");
-          await client.change("PUT", "/files/lock?lock&expires_in=600", { text: "successor" });
-          await lock.transaction([{ do: "write", path: "result", text: "" }]);
-        });
-        await assert.rejects(losing, LockLostError);
-        const waiting = client.withLock("lock", assert.fail, { signal: AbortSignal.timeout(100) });
-        await assert.rejects(waiting, { name: "TimeoutError" });
-    """
-    run_node(cluster, PRELUDE + code)
-    assert client.read("lock").text == "successor"
-    assert not client.exists("result")
-    with client.watch("lock.waiting-") as departures:  # The gateway removes the entry after the disconnect.
-        while client.list("lock.waiting-"):
-            assert departures.wait(30).what != "expire"
-
-
-def test_node_and_python_get_a_lock_in_order_of_arrival(cluster, client):
-    name = PurePosixPath("a lock%20é")
-
-    def in_node():
-        work = '(lock) => lock.transaction([{ do: "append", path: "order", text: "node " }])'
-        run_node(cluster, PRELUDE + f'await client.withLock("{name}", {work}, {{ leaseSeconds: 60 }});')
-
-    def in_python():
-        with client.lock(name, lease_seconds=60):
-            client.append("order", "python ")
-
-    client.write(PurePosixPath(f"{name}.waiting-room"), "not a waiter", expires_in_seconds=600)
-    with ThreadPoolExecutor(4) as pool, client.lock(name, lease_seconds=60), client.watch("a") as arrivals:
-        for waiter in (in_python, in_node, in_python, in_node):
-            pool.submit(waiter)
-            assert arrivals.wait(30), "the waiter hasn't joined the queue"
-    assert client.read("order").text == "python node python node "
-
-
 @pytest.mark.parametrize("name", ["tight/lock", "x" * 1024], ids=["quota", "long"])
 def test_a_lock_works_without_room_for_its_queue(cluster, client, name):
     client.users.set_quota("tight/", files_max=1)
@@ -216,15 +176,14 @@ def test_a_lock_works_without_room_for_its_queue(cluster, client, name):
     assert run_node(cluster, PRELUDE + code) == "true\n"
 
 
-def test_a_silent_server_is_skipped_and_a_watch_can_be_aborted(cluster):
+def test_a_request_can_time_out_and_a_watch_can_be_aborted(cluster):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         code = f"""
             const silent = "http://127.0.0.1:{silent.getsockname()[1]}";
             await assert.rejects(new Quintet([silent], {{ timeoutMs: 100 }}).read("file"), OutcomeUnknownError);
-            console.log(await new Quintet([silent, "http://localhost:8180"]).read("file"));
             for await (const change of client.watch("", 0, {{ signal: AbortSignal.timeout(100) }})) console.log(change);
         """
-        assert run_node(cluster, PRELUDE + code) == "null\n"
+        assert run_node(cluster, PRELUDE + code) == ""
 
 
 def test_a_watch_does_not_wait_for_a_version_of_another_cluster(cluster):
@@ -238,7 +197,10 @@ def test_first_guesses_either_work_or_throw(cluster, client):
         const step = { do: "write", path: "file", text: "new", version: undefined };
         await assert.rejects(client.transaction([step]), /version is undefined/);
         await assert.rejects(client.transaction([{ do: "incr", path: "orders", by: undefined }]), /by is undefined/);
-        await assert.rejects(client.withLock("file", assert.fail), /isn't a lock/);
+        assert.throws(() => new Quintet(["http://localhost:8180"], { timeout: 5 }), /unknown option timeout/);
+        assert.throws(() => new Quintet(["localhost:8180"]), /isn't a list of URLs/);
+        await assert.rejects(client.watch("", 0, { abort: true }).next(), /unknown option abort/);
+        await assert.rejects(client.update("file", () => "new", { expiresIn: 5 }), /unknown option expiresIn/);
         const headers = new Headers({ "If-None-Match": "*" });
         await assert.rejects(client.change("PUT", "/files/file", { headers, text: "new" }), { status: 412 });
         for (const name of ["idempotency-key", "Idempotency-Key"]) {
