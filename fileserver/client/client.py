@@ -200,10 +200,10 @@ class Client:
     ) -> int:
         """Create or replace a file and return its version.
 
-        Here and in `cas` and `append`, the content can be a binary file object, which is sent in constant memory.
+        Here and in `cas`, `append` and `patch`, the content can be a binary file object, sent in constant memory.
 
-        Here and in `cas`, ``keep_expiry`` preserves the file's exact deadline, and a new file never expires. Combining
-        it with ``expires_in_seconds`` raises ValueError.
+        Here and in `cas`, an expiry of 0 or None means never. ``keep_expiry`` preserves the file's exact deadline
+        instead, and a new file never expires. Combining it with ``expires_in_seconds`` raises ValueError.
         """
         return run(
             self._core.write(

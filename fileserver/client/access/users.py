@@ -94,7 +94,7 @@ class AsyncUsers:
     ) -> str:
         """Add a user and return the token, which is random unless one is given, and can't be retrieved later.
 
-        Without a token, the user needs a certificate.
+        ``read``, ``write`` and ``admin`` are lists of prefixes. Without a token, the user needs a certificate.
         """
         if token is not None:
             check_secret(token, is_key=False)
@@ -212,7 +212,7 @@ class Users:
     ) -> str:
         """Add a user and return the token, which is random unless one is given, and can't be retrieved later.
 
-        Without a token, the user needs a certificate.
+        ``read``, ``write`` and ``admin`` are lists of prefixes. Without a token, the user needs a certificate.
         """
         return run(
             self._core.add(
