@@ -67,7 +67,7 @@ BUNDLES: Final = {
     "atheris": Bundle(_libraries_from_pypi, ["atheris==3.0.0"], {"PYTHONPATH": "."}),
     "node-packages": Bundle(
         _from_npm,
-        ["typescript@7.1.2", "aws-sdk@2", "minio@8", *(f"@aws-sdk/{name}@3" for name in _AWS_SDK)],
+        ["typescript@7.1.2", "axe-core@4.14.1", "aws-sdk@2", "minio@8", *(f"@aws-sdk/{name}@3" for name in _AWS_SDK)],
         {"PATH": "node_modules/.bin", "NODE_PATH": "node_modules"},
     ),
 }

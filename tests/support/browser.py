@@ -15,3 +15,9 @@ Visit = Callable[..., Page]
 def button(within: Page | Locator, name: str) -> Locator:
     """Return the button with exactly this name."""
     return within.get_by_role("button", name=name, exact=True)
+
+
+def choose(page: Page, name: str) -> None:
+    """Click an item in the menu above the list of files."""
+    button(page, "More").click()
+    page.get_by_role("menuitem", name=name, exact=True).click()

@@ -5,6 +5,11 @@ export function folderAddress(folder) {
   return `#/files/${readable(folder)}`;
 }
 
+/** Return the address of a bucket's settings. */
+export function bucketAddress(bucket) {
+  return `#/bucket/${readable(bucket)}`;
+}
+
 /** Return the address of a file; `tab` may be "history". */
 export function fileAddress(path, tab = "") {
   return `#/file/${readable(path)}${tab && `?${tab}`}`;
@@ -17,7 +22,7 @@ export function pastAddress(folder, at = "") {
 
 /**
  * Return what the present address asks for: "#/overview", "#/files/<folder>", "#/file/<path>?<tab>",
- * "#/past/<folder>?<tab>", "#/changes" or "#/admin".
+ * "#/bucket/<folder>", "#/past/<folder>?<tab>", "#/changes" or "#/admin".
  */
 export function currentAddress() {
   const [, kind = "", encoded = "", tab = ""] = /^#\/([a-z]*)\/?([^?]*)\??(.*)$/.exec(location.hash) ?? [];

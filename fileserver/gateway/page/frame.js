@@ -12,8 +12,8 @@ import { askForName } from "./user.js";
 export function createFrame(page, { OverviewView, FilesView, ChangesView, AdminView }) {
   const links = new Map(
     [
+      [FilesView, "#/files/", "bucket", "Buckets"],
       [OverviewView, "#/overview", "overview", "Overview"],
-      [FilesView, "#/files/", "files", "Files"],
       [ChangesView, "#/changes", "changes", "Changes"],
       [AdminView, "#/admin", "user", "Admin"],
     ].map(([View, href, symbol, text]) => [View, element("a", { href }, icon(symbol), element("span", {}, text))]),

@@ -1,8 +1,10 @@
 /** Starts the page: creates the parts that all views share, and shows the view that the address asks for. */
 
-import { currentAddress } from "./addresses.js";
+import { currentAddress, folderAddress } from "./addresses.js";
 import { AdminView } from "./admin/view.js";
 import { createBanner } from "./banner.js";
+import { Buckets } from "./buckets/requests.js";
+import { BucketView } from "./buckets/view.js";
 import { ChangesView } from "./changes/view.js";
 import { Cluster } from "./connection/cluster.js";
 import { History } from "./connection/history.js";
@@ -25,6 +27,7 @@ const VIEWS = {
   overview: OverviewView,
   files: FilesView,
   file: FilesView,
+  bucket: BucketView,
   past: PastView,
   changes: ChangesView,
   admin: AdminView,
@@ -38,24 +41,25 @@ const cluster = new Cluster(servers);
 const history = new History(servers);
 const files = new Files(servers, settings);
 const kept = new Kept(servers, files);
+const buckets = new Buckets(servers, files);
 const uploads = new Uploads(servers, cluster, files);
 const users = new Users(servers);
 
 /** What every view gets. */
-const page = { settings, login, servers, rights, cluster, history, files, kept, uploads, users };
+const page = { settings, login, servers, rights, cluster, history, files, kept, buckets, uploads, users };
 
 let shown = null;
 
 /** Show what the address asks for. */
 function route() {
   const address = currentAddress();
-  const View = VIEWS[address.kind] ?? OverviewView;
+  const View = VIEWS[address.kind] ?? FilesView;
   if (!(shown instanceof View)) {
     shown?.close();
     shown = new View(page);
     document.getElementById("view").replaceChildren(shown.element);
   }
-  frame.mark(View === PastView ? FilesView : View, shownPath(address.path));
+  frame.mark([PastView, BucketView].includes(View) ? FilesView : View, shownPath(address.path));
   shown.show(address);
 }
 
@@ -67,6 +71,14 @@ function restart() {
   history.start();
 }
 
+/** Leave nothing of the user's files in the browser. An editor stores its draft when it closes, so that comes first. */
+function forgetUser() {
+  shown.close();
+  settings.dropAllDrafts();
+  window.history.replaceState(null, "", folderAddress(""));
+  location.reload();
+}
+
 const frame = createFrame(page, { OverviewView, FilesView, ChangesView, AdminView });
 createBanner(page);
 handleShortcuts(page);
@@ -75,6 +87,7 @@ addEventListener("beforeunload", (event) => {
   if (settings.hasUnstoredDraft) event.preventDefault();
 });
 login.addEventListener("switch", restart);
+login.addEventListener("sign-out", forgetUser);
 route();
 cluster.start();
 history.start();

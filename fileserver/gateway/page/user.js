@@ -1,5 +1,6 @@
 /** The dialog for the user's name. */
 
+import { someOf } from "./files/questions.js";
 import { ask } from "./parts/dialogs.js";
 import { element } from "./parts/elements.js";
 import { whyInvalidName } from "./parts/settings.js";
@@ -7,9 +8,14 @@ import { whyInvalidName } from "./parts/settings.js";
 export async function askForName({ settings, login, servers }) {
   const user = await login.user(servers);
   if (user.name !== null) {
+    const drafts = user.canSignOut ? settings.draftPaths : [];
+    const warnings = drafts.length > 0 ? [`Signing out discards your unsaved text for ${someOf(drafts)}.`] : [];
     const pressed = await ask({
       title: "You are signed in",
-      content: [element("p", {}, `Your changes are recorded as those of ${user.name}.`)],
+      content: [
+        element("p", {}, `Your changes are recorded as those of ${user.name}.`),
+        ...warnings.map((text) => element("p", { class: "note warn" }, text)),
+      ],
       buttons: [
         user.canSignOut ? { name: "sign-out", text: "Sign out" } : { name: "sign-in", text: "Sign in as another user" },
       ],

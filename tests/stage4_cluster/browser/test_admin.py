@@ -128,7 +128,7 @@ def test_a_reader_sees_sizes_and_is_offered_no_changes(browser: Browser, aged: A
         with signed_in(browser, aged, UPGRADED, "anna", token) as page:
             expect(page.get_by_role("row").filter(has_text="team/")).to_contain_text("5 bytes")
             root.write("team/reports/old", b"123")
-            # The page waits 50 times as long as its last request took, which can be a second on a busy machine.
+            # The page waits 100 times as long as its last request took, which can be a second on a busy machine.
             expect(page.get_by_role("row").filter(has_text="team/")).to_contain_text("8 bytes", timeout=90_000)
             expect(page.get_by_role("link", name="Admin")).to_have_count(0)
             assert page.evaluate("fetch('admin').then((answer) => answer.status)") == 403
@@ -139,7 +139,7 @@ def test_a_reader_sees_sizes_and_is_offered_no_changes(browser: Browser, aged: A
                 expect(panel.get_by_role("button", name="Download")).to_be_visible()
                 expect(panel.get_by_role("link", name="Edit")).to_have_count(offers)
                 expect(panel.get_by_role("button", name="Delete")).to_have_count(offers)
-                expect(page.get_by_role("button", name="New file")).to_have_count(offers)
+                expect(page.get_by_role("button", name="Upload", exact=True)).to_have_count(offers)
                 page.get_by_label(f"Select {name}", exact=True).check()
                 expect(page.get_by_role("group", name="Selection").get_by_text("Delete")).to_be_visible(
                     visible=bool(offers)

@@ -1,5 +1,6 @@
 """The settings of buckets, and what will happen to their files."""
 
+import gzip
 import json
 import re
 from datetime import UTC, datetime
@@ -9,7 +10,7 @@ from playwright.sync_api import expect
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.support.browser import button
+from tests.support.browser import button, choose
 from tests.support.s3_clients import s3_client
 
 
@@ -56,13 +57,13 @@ def test_the_top_level_shows_each_buckets_settings(page, s3, client):
     s3.put_bucket_versioning(Bucket="drafts", VersioningConfiguration={"Status": "Enabled"})
     page.goto("/#/files/")
     expect(badges(page, "site/")).to_have_text(["Public"])
-    expect(badges(page, "drafts/")).to_have_text(["Versioned"])
+    expect(badges(page, "drafts/")).to_have_text(["Keeps versions"])
     expect(badges(page, "plain/")).to_have_count(0)
 
     expire_after_days(s3, "drafts", 7)
     client.users.set_quota("drafts/", bytes_max=2048)
     client.write("drafts/a", bytes(512))
-    expect(badges(page, "drafts/")).to_have_text(["Versioned", "Expiring", "25% used of 2.0 KB"])
+    expect(badges(page, "drafts/")).to_have_text(["Keeps versions", "Expiring", "25% used of 2.0 KB"])
 
 
 def test_a_refused_bucket_name_can_be_corrected(page, s3):
@@ -75,14 +76,14 @@ def test_a_refused_bucket_name_can_be_corrected(page, s3):
         expect(page.get_by_role("alert")).to_contain_text(problem)
     page.get_by_label("Name", exact=True).fill("my-photos/")
     page.keyboard.press("Enter")
-    expect(page.get_by_text("This bucket isn't versioned")).to_be_visible()
+    expect(page.get_by_text("This bucket is private, and has no retention rule")).to_be_visible()
     assert "my-photos" in [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
 
 
 def test_a_retention_and_a_legal_hold_are_shown_on_their_version(page, s3):
     s3.create_bucket(Bucket="vault", ObjectLockEnabledForBucket=True)
     page.goto("/#/files/vault/")
-    expect(page.get_by_text("This folder is empty")).to_be_visible()
+    expect(page.get_by_text("This bucket is empty")).to_be_visible()
     retention = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": datetime(2090, 6, 15, 12, tzinfo=UTC)}
     s3.put_object(Bucket="vault", Key="ledger", Body=b"1", ObjectLockLegalHoldStatus="ON", **retention)
     protected = ["Legal hold", "Protected until 15 Jun 2090"]
@@ -121,9 +122,103 @@ def test_renaming_a_folder_names_the_settings_that_stay_behind(page, client):
     question = page.get_by_role("dialog", name="Leave these settings behind?")
     for answer in ("Cancel", "Move anyway"):
         assert client.read("backups/monday").text == "good"
-        button(page, "Rename this folder").click()
+        choose(page, "Rename")
         page.keyboard.type("archive\n")
         expect(question.get_by_role("listitem")).to_contain_text(["locked retention rule for backups/", "quota"])
         button(question, answer).click()
     expect(page.get_by_text("Renamed backups to archive")).to_be_visible()
     assert client.read("archive/monday").text == "good"
+
+
+def listed_by(s3):
+    return [f"{bucket['Name']}/" for bucket in s3.list_buckets()["Buckets"]]
+
+
+def test_the_top_level_lists_the_buckets_of_s3_and_then_the_rest(page, s3, client):
+    client.keep("emptied/")
+    for name in ("emptied/file", "/nameless", "a-loose-file", "implied/file"):
+        client.write(name, "1")
+    client.delete_all("emptied/")
+    assert "emptied/" in listed_by(s3)
+    page.set_viewport_size({"width": 1000, "height": 1400})
+    page.goto("/#/files/")
+    names = page.get_by_role("grid", name="Files").get_by_role("link")
+    expect(names).to_have_text([*listed_by(s3), "/", "a-loose-file"])
+
+
+def test_custom_settings_are_shown_and_survive_other_changes(page, s3, client):
+    s3.create_bucket(Bucket="custom")
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::custom/www/*"}
+    policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    rules = [{"ID": "tidy", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 7}}]
+    s3.put_bucket_policy(Bucket="custom", Policy=policy)
+    s3.put_bucket_lifecycle_configuration(Bucket="custom", LifecycleConfiguration={"Rules": rules})
+    page.goto("/#/bucket/custom/")
+    settings = page.get_by_role("region", name="Settings")
+    expect(settings).to_contain_text("arn:aws:s3:::custom/www/*")
+    expect(settings).to_contain_text("tidy: for tmp/, deletes files after 7 days")
+    expect(settings.get_by_role("button")).to_have_text(["Set retention", "Protect versions", "Set quota"])
+    for action, outcome in (("Set retention", "kept for 5 days"), ("Set quota", "of 5.0 GB used")):
+        button(page, action).click()
+        page.locator("dialog input").first.fill("5")
+        page.keyboard.press("Enter")
+        expect(settings).to_contain_text(outcome)
+    assert s3.get_bucket_policy(Bucket="custom")["Policy"] == policy
+    assert s3.get_bucket_lifecycle_configuration(Bucket="custom")["Rules"] == rules
+
+
+def test_making_a_bucket_public_says_what_that_exposes(page, s3, client):
+    client.write("gallery/a", "12345")
+    page.goto("/#/bucket/gallery/")
+    button(page, "Make public").click()
+    question = page.get_by_role("dialog")
+    expect(question).to_contain_text("The bucket has 1 file (5 bytes). Everybody")
+    button(question, "Make public").click()
+    expect(button(page, "Make private")).to_be_focused()
+    assert s3.get_bucket_policy_status(Bucket="gallery")["PolicyStatus"]["IsPublic"]
+
+
+def test_a_bucket_without_a_marker_is_deleted_with_its_settings(page, s3, client):
+    client.write("implicit/a", "1")
+    client.keep("implicit/")
+    page.goto("/#/files/")
+    page.get_by_label("Select implicit/").check()
+    button(page, "Delete").click()
+    page.get_by_label("Type the bucket's name").fill("implicit")
+    page.keyboard.press("Enter")
+    expect(page.get_by_text("Deleted the bucket implicit")).to_be_visible()
+    expect(page.get_by_role("link", name="implicit/")).to_have_count(0)
+    assert "implicit/" not in listed_by(s3)
+    assert not client.rules("implicit/")
+
+
+def test_a_protected_bucket_is_not_emptied(page, s3, client):
+    s3.create_bucket(Bucket="held", ObjectLockEnabledForBucket=True)
+    s3.put_object(Bucket="held", Key="evidence", Body=b"1", ObjectLockLegalHoldStatus="ON")
+    page.goto("/#/files/held/")
+    choose(page, "Delete this bucket")
+    expect(page.get_by_role("alert")).to_contain_text("it has protected files: held/evidence")
+    assert client.exists("held/evidence")
+
+
+def test_sizes_follow_the_pages_own_changes(page, client):
+    client.write("sized/inner/a", "1")
+    page.add_init_script("performance.now = () => 0")  # The pause after other people's changes never ends.
+    page.goto("/#/files/sized/")
+    row = page.get_by_role("row", name="inner/")
+    expect(row).to_contain_text("1 byte")
+    client.write("sized/inner/b", bytes(2047))
+    with page.expect_file_chooser() as chooser:
+        button(page, "Upload").click()
+    chooser.value.set_files({"name": "c", "mimeType": "text/plain", "buffer": b"1"})
+    expect(row).to_contain_text("2.0 KB")
+
+
+def test_download_saves_the_stored_bytes_of_an_encoded_file(page, s3):
+    content = gzip.compress(b"monday\n") + gzip.compress(b"tuesday\n")
+    s3.create_bucket(Bucket="exports")
+    s3.put_object(Bucket="exports", Key="week.csv.gz", Body=content, ContentEncoding="gzip")
+    page.goto("/#/file/exports/week.csv.gz")
+    with page.expect_download() as download:
+        button(page.get_by_role("article"), "Download").click()
+    assert download.value.path().read_bytes() == content

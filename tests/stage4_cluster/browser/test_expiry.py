@@ -9,7 +9,7 @@ from playwright.sync_api import Browser, Locator, Page, Route, expect
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.support.browser import PATIENCE_SECONDS
+from tests.support.browser import PATIENCE_SECONDS, choose
 from tests.support.gateway import Web
 
 
@@ -57,7 +57,7 @@ def ttl(web: Web, name: str) -> int:
 def restore_oldest_version(page: Page, name: str) -> None:
     page.goto(f"/#/file/{name}?history")
     page.get_by_role("list", name="Versions").get_by_role("button").last.click()
-    press(page, "Restore this version")
+    press(page, "Revert to this version")
 
 
 def test_an_upload_respects_a_touch_during_its_question(page: Page, client: Client, web: Web) -> None:
@@ -123,13 +123,26 @@ def test_a_restored_file_is_not_silently_permanent(page: Page, client: Client, w
     restore_oldest_version(page, "token")
     expect_notice(page, "It has no expiry")
     press(page.locator("#notices"), "Close")
+    client.touch("token", 100)  # The history doesn't tell the page about this.
     press(page, "Delete")
     press(page, "Undo")
-    expect_notice(page, "Restored token. It has no expiry")
+    expect_notice(page, "Undid the deletion of token. It has no expiry")
     press(page, "Set an expiry")
     with page.expect_response(lambda response: response.request.method == "PATCH"):
         press(page, "Set")
     assert ttl(web, "token") > 3000
+
+
+def test_undoing_the_deletion_of_permanent_files_mentions_no_expiry(page: Page, client: Client) -> None:
+    client.write("lasting/a", "x")
+    page.goto("/#/file/lasting/a")
+    press(page, "Delete")
+    press(page, "Undo")
+    expect(page.locator("#notices")).to_have_text("Undid the deletion of lasting/a")
+    choose(page, "Delete all files")
+    press(page.get_by_role("dialog"), "Delete")
+    press(page, "Undo")
+    expect(page.get_by_text("Undid the deletion of 1 file", exact=True)).to_be_visible()
 
 
 def test_a_file_that_replaces_its_permanent_successor_is_not_silently_permanent(page: Page, client: Client) -> None:
@@ -148,16 +161,16 @@ def test_locks_are_not_brought_back(page: Page, client: Client, web: Web) -> Non
     page.goto("/#/file/single-lock")
     press(page, "Delete")
     expect_notice(page, "Deleted single-lock")
-    assert page.get_by_role("button", name="Undo").count() == 0
+    assert page.get_by_role("button", name="Undo", exact=True).count() == 0
     page.goto("/#/files/jobs/")
-    press(page, "Delete this folder")
+    choose(page, "Delete all files")
     press(page.get_by_role("dialog"), "Delete")
     press(page, "Undo")
-    expect_notice(page, "Restored 1 file. 1 file came back with no expiry")
+    expect_notice(page, "Undid the deletion of 1 file. 1 file came back with no expiry")
     assert not client.exists("jobs/lock")
     assert ttl(web, "jobs/data") == 0
     restore_oldest_version(page, "jobs/lock")
-    expect_notice(page, "A lock can't be restored")
+    expect_notice(page, "A lock can't be reverted")
     assert not client.exists("jobs/lock")
 
 
@@ -166,7 +179,7 @@ def test_a_held_lock_is_not_replaced(page: Page, client: Client, web: Web) -> No
     client.delete("held")
     with client.lock("held"):
         restore_oldest_version(page, "held")
-        expect_notice(page, "A lock can't be restored or replaced")
+        expect_notice(page, "A lock can't be reverted or replaced")
         assert web("GET", "/files/held").body != b"data"
 
 
@@ -194,8 +207,8 @@ def test_the_notice_says_whether_a_kept_file_got_an_expiry(page: Page, client: C
     client.write("kept/token", "x", expires_in_seconds=5000)
     client.delete("kept/token")
     page.goto("/#/past/kept/")
-    press(page, "Restore token")
-    expect_notice(page, "Restored kept/token")
+    press(page, "Undo the deletion of token")
+    expect_notice(page, "Undid the deletion of kept/token")
     is_told = "no expiry" in page.locator("#notices").inner_text()
     is_permanent = ttl(web, "kept/token") == 0
     assert is_told == is_permanent

@@ -1,8 +1,14 @@
-"""A new admin of ``standalone`` sets everything up with only the page, by keyboard and at a phone's width."""
+"""A new admin sets everything up with only the page, by keyboard and at a phone's width."""
 
 import json
+import os
+import re
+import shutil
+import subprocess
+import sys
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from subprocess import PIPE
 
 import boto3
@@ -16,11 +22,14 @@ from fileserver.setup.standalone.volume import open_volume
 from tests.support.browser import PHONE
 from tests.support.clusters import program_command, program_environment
 from tests.support.ports import free_cluster
+from tests.support.prepared_servers import Site
 from tests.support.processes import Process
 
 pytestmark = [pytest.mark.slow, pytest.mark.in_every_sample]
 SECRET = "7c1e94b0d3a85f26e07b49c2"
-TABS_MAX = 40
+TABS_MAX = 60
+AXE = Path(os.environ.get("NODE_PATH", ""), "axe-core", "axe.min.js")
+BOTO3 = "import boto3; boto3.client('s3').put_object(Bucket='photos', Key='from-boto3', Body=b'3')"
 
 
 @pytest.fixture
@@ -65,8 +74,9 @@ def enter(page, label, text):
 
 
 def copy(page, name):
-    press(page, f"Copy the {name}")
-    expect(page.get_by_role("button", name=f"Copy the {name}")).to_have_text("Copied")
+    tab_to(page.get_by_role("dialog").get_by_role("button", name=name))
+    page.keyboard.press("Enter")
+    expect(page.locator(":focus")).to_have_text("Copied")
     return page.evaluate("navigator.clipboard.readText()")
 
 
@@ -82,13 +92,12 @@ def test_a_protected_bucket_and_a_key_for_an_application(browser, url):
 
         press(page, "New bucket")
         enter(page, "Name", "backups\n")
-        press(page, "Set retention")
-        enter(page, "Days after a version is replaced or deleted", "30")
-        tab_to(page.get_by_label("Protect the versions"))
-        page.keyboard.press("Space")
-        press(page, "Save")
-        press(page, "Save and lock")
-        expect(page.get_by_role("group", name="Bucket")).to_contain_text("Protected for 30 days")
+        press(page, "Settings", "link")
+        press(page, "Protect versions")
+        enter(page, "Days after a version is replaced or deleted", "30\n")
+        expect(page.get_by_role("dialog").last).to_contain_text("run quintet-fs members restrict")
+        press(page, "Save and protect")
+        expect(page.get_by_role("region", name="Settings")).to_contain_text("remove a version for 30 days")
 
         press(page, "Admin", "link")
         press(page, "Add a user")
@@ -96,7 +105,7 @@ def test_a_protected_bucket_and_a_key_for_an_application(browser, url):
         enter(page, "Bucket or folder", "backups/")
         press(page, "Add")
         endpoint, region, access_key, key = (
-            copy(page, name) for name in ("endpoint", "region", "access key", "secret key")
+            copy(page, f"Copy the {name}") for name in ("endpoint", "region", "access key", "secret key")
         )
         press(page, "Done")
         expect(page.locator("dialog")).to_have_count(0)
@@ -109,7 +118,7 @@ def test_a_protected_bucket_and_a_key_for_an_application(browser, url):
             with pytest.raises(ClientError, match="AccessDenied"):
                 s3.create_bucket(Bucket="another")
 
-            press(page, "Files", "link")
+            press(page, "Buckets", "link")
             expect(page.get_by_role("row", name="backups/")).to_contain_text("Protected")
             press(page, "Files", "grid")
             expect(page.get_by_role("row", name="monday.tar")).to_contain_text("Protected")
@@ -119,9 +128,110 @@ def test_a_protected_bucket_and_a_key_for_an_application(browser, url):
             assert day in {f"{date.day} {date:%b %Y}" for date in (earliest, in_30_days())}
 
             press(page, "Admin", "link")
-            press(page, "Revoke: nightly")
-            press(page, "Revoke")
+            press(page, "Revoke key and links: nightly")
+            press(page, "Revoke key and links")
             expect(page.get_by_role("listitem").filter(has_text="nightly")).to_contain_text("No S3 key")
             with pytest.raises(ClientError, match="InvalidAccessKeyId"):
                 s3.put_object(Bucket="backups", Key="tuesday.tar", Body=b"more")
+        assert page.page_errors() == []
+
+
+def check_view(page):
+    """Check that the page fits the screen, and that axe-core finds nothing on it."""
+    assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
+    if not page.evaluate("'axe' in window"):
+        page.evaluate(AXE.read_text())
+    violations = page.evaluate("axe.run()")["violations"]
+    assert [(each["id"], [node["html"] for node in each["nodes"]]) for each in violations] == []
+
+
+def run_in_shell(directory, settings, command):
+    """Paste the page's settings into a new shell, and run a command there."""
+    environment = {"PATH": os.environ["PATH"], "HOME": str(directory), "AWS_EC2_METADATA_DISABLED": "true"}
+    script = ["sh", "-ec", settings + command]
+    return subprocess.run(script, cwd=directory, env=environment, capture_output=True, text=True, check=False)
+
+
+def configure_bucket(page):
+    press(page, "Settings", "link")
+    press(page, "Set retention")
+    check_view(page)
+    enter(page, "Days after a version is replaced or deleted", "30\n")
+    press(page, "Set quota")
+    enter(page, "Maximum size", "2\n")
+    press(page, "Set expiry")
+    enter(page, "Days after a file is written", "90\n")
+    expect(page.get_by_role("dialog", name="Delete files after 90 days?")).to_contain_text("No file is that old")
+    press(page, "Let files expire")
+    for text in ("kept for 30 days", "of 2.0 GB used", "deleted 90 days after"):
+        expect(page.get_by_role("region", name="Settings")).to_contain_text(text)
+    check_view(page)
+
+
+def use_key(directory, for_aws, for_rclone):
+    (directory / "picture").write_text("1")
+    for settings, command in (
+        (for_aws, "aws s3 cp picture s3://photos/from-aws"),
+        (for_aws, f'{sys.executable} -c "{BOTO3}"'),
+        (for_aws + for_rclone, "rclone copyto picture quintet:photos/from-rclone"),
+    ):
+        done = run_in_shell(directory, settings, command)
+        assert done.returncode == 0, done.stderr
+    assert run_in_shell(directory, for_rclone, "rclone lsf quintet:").stdout == "photos/\n"
+    for command in ("rclone cat quintet:photos-private/diary", "rclone touch --retries 1 quintet:photos-private/new"):
+        done = run_in_shell(directory, for_rclone, command)
+        assert (done.stdout, "403" in done.stderr) == ("", True), done.stderr
+
+
+@pytest.mark.skipif(not shutil.which("aws"), reason="aws isn't installed")
+@pytest.mark.skipif(not shutil.which("rclone"), reason="rclone isn't installed")
+@pytest.mark.skipif(not AXE.exists(), reason="not in NODE_PATH: axe-core")
+@pytest.mark.timeout(280)
+def test_the_life_of_a_bucket_on_a_server_from_init(browser, tmp_path, released_only):
+    options = {"viewport": PHONE, "ignore_https_errors": True, "permissions": ["clipboard-read", "clipboard-write"]}
+    with Site(tmp_path) as site, browser.new_page(**options) as page:
+        machine = site.found()
+        printed = machine.prepare("init").stdout.decode()
+        machine.start()
+        page.goto(re.search(r"https://\S+", printed)[0])
+        enter(page, "User", "admin")
+        enter(page, "Token", f"{site.admin_token}\n")
+        expect(page.get_by_role("heading", name="No buckets yet")).to_be_visible()
+        check_view(page)
+        press(page, "Create the first bucket")
+        enter(page, "Name", "photos\n")
+        configure_bucket(page)
+
+        press(page, "Connect an application")
+        press(page, "Create the key")
+        for_aws = copy(page, "Copy as environment variables")
+        for_rclone = copy(page, "Copy for rclone")
+        with page.expect_download() as download:
+            press(page.get_by_role("dialog"), "Download the CA certificate")
+        assert download.value.path().read_text() == site.tls.ca.read_text()
+        check_view(page)
+        press(page, "Done")
+        expect(page.get_by_role("region", name="Users")).to_contain_text("photos-appwrite photos/")
+        with site.admin(machine) as admin:
+            admin.write("photos-private/diary", "secret")
+        use_key(tmp_path, for_aws, for_rclone)
+
+        press(page, "Browse files", "link")
+        names = page.get_by_role("grid", name="Files").get_by_role("link")
+        expect(names).to_have_count(3)
+        assert run_in_shell(tmp_path, for_aws, "aws s3 rm --recursive s3://photos").returncode == 0
+        expect(page.get_by_text("This bucket is empty")).to_be_visible()
+        press(page, "Undo a deletion")
+        press(page, "Undo")
+        expect(names).to_have_text(["from-aws", "from-boto3", "from-rclone"])
+        expect(page.locator("#notices")).to_have_text("Undid the deletion of 3 files")
+
+        press(page, "More")
+        check_view(page)
+        page.keyboard.press("End")
+        page.keyboard.press("Enter")
+        enter(page, "Type the bucket's name to confirm", "photos\n")
+        expect(names).to_have_text(["photos-private/"])
+        check_view(page)
+        assert run_in_shell(tmp_path, for_rclone, "rclone lsf quintet:").stdout == ""
         assert page.page_errors() == []

@@ -15,7 +15,7 @@ from playwright.sync_api import Browser, Download, Locator, Page, Route, expect
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.support.browser import PATIENCE_SECONDS, Visit, button
+from tests.support.browser import PATIENCE_SECONDS, Visit, button, choose
 from tests.support.clients.http import http
 from tests.support.clusters import ProcessCluster
 
@@ -129,12 +129,12 @@ def test_dates_are_those_of_the_files(cluster: ProcessCluster, visit: Visit) -> 
 @pytest.mark.slow
 def test_an_empty_folder_stays_and_can_be_renamed(cluster: ProcessCluster, visit: Visit) -> None:
     page = visit("#/files/empty/")
-    button(page, "New folder").click()
+    choose(page, "New folder")
     page.get_by_label("Name", exact=True).fill("my drafts")
     page.keyboard.press("Enter")
     expect(page).to_have_url(re.compile("/empty/my%20drafts/$"))
     expect(page.get_by_text("This folder is empty")).to_be_visible()
-    button(page, "Rename this folder").click()
+    choose(page, "Rename")
     page.keyboard.type("final")
     page.keyboard.press("Enter")
     expect(page).to_have_url(re.compile("/empty/final/$"))
@@ -239,7 +239,7 @@ def test_downloads_files_and_folders(cluster: ProcessCluster, visit: Visit) -> N
         assert [archive.read(name) for name in archive.namelist()] == [b"get/my photos/a b", b"get/my photos/inner/c"]
     button(page, "Clear the selection").click()
     with page.expect_download() as whole:
-        button(page, "Download this folder as a zip file").click()
+        choose(page, "Download as a zip file")
     with zipfile.ZipFile(whole.value.path()) as archive:
         assert len(archive.namelist()) == 4
 
@@ -251,7 +251,7 @@ def choose_folder(page: Page, directory: Path) -> dict[str, str]:
         (directory / path).parent.mkdir(parents=True, exist_ok=True)
         (directory / path).write_text(text)
     with page.expect_file_chooser() as chooser:
-        button(page, "Upload folder").click()
+        choose(page, "Upload folder")
     chooser.value.set_files(directory / "album")
     return files
 
@@ -311,10 +311,10 @@ def test_restores_content_that_is_older_than_the_history(browser: Browser, forge
         page.goto(f"{forgetful.url()}/#/file/old/replaced?history")
         expect(page.locator("del")).to_have_text("ancient")
         page.get_by_role("button", name="Before that").click()
-        button(page, "Restore this version").click()
+        button(page, "Revert to this version").click()
         expect(page.get_by_role("list", name="Versions").get_by_role("listitem")).to_have_count(3)
-        button(page, "Restore deleted files").click()
-        button(page, "Restore").click()
+        button(page, "Undo a deletion").click()
+        button(page, "Undo").click()
         expect(names(page)).to_have_text(["deleted", "replaced"])
         assert client.read("old/replaced").content == b"ancient\n"
         assert client.read("old/deleted").content == b"also ancient\n"
@@ -350,5 +350,5 @@ def test_a_private_file_stays_private(cluster: ProcessCluster, visit: Visit) -> 
 
         page = visit(f"#/file/{name}?history")
         page.get_by_role("list", name="Versions").get_by_role("button").last.click()
-        button(page, "Restore this version").click()
+        button(page, "Revert to this version").click()
         assert attributes_after_the_next_write() == {**private, "mtime": "1"}

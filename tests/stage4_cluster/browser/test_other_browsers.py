@@ -37,6 +37,7 @@ def client(cluster):
 def test_creating_renaming_moving_and_deleting(window, cluster, client):
     client.write("shop/other", "")
     window.open(f"{cluster.url()}/#/files/shop/")
+    window.click("More")
     window.click("New file")
     window.type(FIELD, f"old.txt{ENTER}")
     window.type("textarea", "hello")
@@ -54,7 +55,7 @@ def test_creating_renaming_moving_and_deleting(window, cluster, client):
     window.open(f"{cluster.url()}/#/file/shop/archive/new.txt")
     window.click("Delete")
     window.click("Undo")
-    window.expect("Restored shop/archive/new.txt")
+    window.expect("Undid the deletion of shop/archive/new.txt")
     assert client.read("shop/archive/new.txt").content == b"hello"
 
 
@@ -90,7 +91,7 @@ def test_uploading_searching_and_restoring(window, cluster, client, tmp_path):
     window.open(f"{cluster.url()}/#/file/holiday%20film?history")
     window.expect("a mistake")
     window.send("ElementClick", id=window.find("[aria-label=Versions] li:nth-child(2) button"))
-    window.click("Restore this version")
+    window.click("Revert to this version")
     until(lambda: client.read(stored.name).content == upload.read_bytes(), window.text)
 
 

@@ -7,7 +7,7 @@ from fileserver import testing
 from fileserver.client import Client
 
 pytestmark = pytest.mark.slow
-VIEWS = ("overview", "changes", "admin", "past/notes/", "file/notes/today", "files/", "files/notes/")
+VIEWS = ("overview", "changes", "admin", "past/notes/", "bucket/notes/", "file/notes/today", "files/", "files/notes/")
 
 
 def test_every_view_reports_an_outage_until_it_ends(browser):
@@ -16,7 +16,7 @@ def test_every_view_reports_an_outage_until_it_ends(browser):
             client.write("notes/today", "call the bank")
         banner, connection = page.get_by_role("status", name="State of the cluster"), page.locator("#connection")
         page.goto(f"{cluster.url()}/#/files/nothing/")
-        expect(page.get_by_text("This folder is empty")).to_be_visible()
+        expect(page.get_by_text("This bucket is empty")).to_be_visible()
         expect(connection).to_have_text("Connected to server 1")
 
         cluster.kill(3)
@@ -30,7 +30,15 @@ def test_every_view_reports_an_outage_until_it_ends(browser):
             page.goto(f"{cluster.url()}/#/{view}")
             expect(banner).to_contain_text("Too many servers are down")
             expect(connection).to_have_text("Unavailable")
-            for claim in ("No files", "is empty", "No changes", "No deleted files", "no users", "no such file"):
+            for claim in (
+                "No files",
+                "No buckets",
+                "is empty",
+                "No changes",
+                "No deleted files",
+                "no users",
+                "no such file",
+            ):
                 expect(page.get_by_role("main")).not_to_contain_text(claim)
 
         cluster.restart(2, 3)

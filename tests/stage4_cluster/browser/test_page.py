@@ -16,7 +16,7 @@ from playwright.sync_api import expect
 from fileserver.client import Client
 from fileserver.client.session import run
 from fileserver.model.commands import NoteStandby, RetireStandby
-from tests.support.browser import Visit
+from tests.support.browser import Visit, choose
 from tests.support.clients.http import http
 from tests.support.clusters import ROOT, ProcessCluster, noise
 from tests.support.line_client import change, connected
@@ -29,7 +29,7 @@ def write(cluster: ProcessCluster, name: str, text: str, client: str = "ben") ->
 
 
 def test_the_overview_shows_a_healthy_cluster(cluster: ProcessCluster, visit: Visit) -> None:
-    page = visit()
+    page = visit("#/overview")
     expect(page.get_by_role("heading", level=1)).to_have_text("All is well")
     expect(page.get_by_text("2 of 5 servers can fail")).to_be_visible()
     leader = trio.run(cluster.leader)
@@ -43,7 +43,7 @@ def test_the_overview_shows_a_healthy_cluster(cluster: ProcessCluster, visit: Vi
 def test_the_overview_shows_a_stopped_standby_until_it_is_retired(cluster: ProcessCluster, visit: Visit) -> None:
     with Client([f"127.0.0.1:{cluster.port(1)}"]) as client:
         run(client.session.call_idempotent([NoteStandby(b"", b"far:8080", b"id", version=0, clock_us=1, date_us=1)]))
-        page = visit()
+        page = visit("#/overview")
         expect(page.get_by_text(re.compile(r"Standby far:8080: .* behind"))).to_be_visible()
         expect(page.get_by_text("standby at far:8080 is more than 5 minutes behind").first).to_be_visible()
         expect(page.get_by_text("members remove far:8080").first).to_be_visible()
@@ -130,7 +130,7 @@ def test_what_is_typed_during_a_save_stays_in_the_editor(cluster: ProcessCluster
 
 def test_a_new_file_exists_once_it_is_saved(cluster: ProcessCluster, visit: Visit) -> None:
     page = visit("#/files/", expected=("404", "412"))
-    page.get_by_role("button", name="New file").click()
+    choose(page, "New file")
     page.get_by_label("Name", exact=True).fill("new/first")
     page.get_by_role("button", name="Continue").click()
     expect(page.get_by_text("A new file: save it to create it.")).to_be_visible()
@@ -251,7 +251,7 @@ def test_a_flood_of_changes_is_shown_in_part_and_no_file_is_missed(cluster: Proc
     trio.run(write_many)
     expect(page.get_by_role("row", name=f"flood/{count - 1}")).to_be_visible()
     expect(page.get_by_text(re.compile("others came too fast to be shown"))).to_be_visible()
-    page.get_by_role("link", name="Files", exact=True).click()
+    page.get_by_role("link", name="Buckets", exact=True).click()
     page.get_by_role("searchbox").fill("flood/0")
     expect(page.get_by_text("1,000 files found")).to_be_visible()
 
@@ -265,7 +265,7 @@ def test_restores_an_earlier_version_and_a_deleted_file(cluster: ProcessCluster,
     expect(page.locator("ins")).to_have_text("second")
     versions.nth(1).click()
     expect(versions.nth(1)).to_be_focused()
-    page.get_by_role("button", name="Restore this version").click()
+    page.get_by_role("button", name="Revert to this version").click()
     expect(versions).to_have_count(3)
     assert http(cluster, "GET", "/files/old-times") == b"first\n"
     page.get_by_role("button", name="Delete", exact=True).click()
@@ -295,13 +295,13 @@ def test_the_many_versions_of_a_busy_file_are_shown_in_parts(cluster: ProcessClu
 @pytest.mark.slow
 def test_deleting_a_folder_leaves_similar_names_alone(cluster: ProcessCluster, visit: Visit) -> None:
     for name in ("test/a", "test/b/c", "test2/a", "test"):
-        write(cluster, name, "x")
-    page = visit("#/files/test/")
-    page.get_by_role("button", name="Delete this folder").click()
+        write(cluster, f"similar/{name}", "x")
+    page = visit("#/files/similar/test/")
+    choose(page, "Delete this folder")
     page.get_by_role("button", name="Delete", exact=True).click()
-    expect(page.get_by_text("Deleted 2 files in test/")).to_be_visible()
-    left = http(cluster, "GET", "/files?prefix=test").decode()
-    assert re.findall(r'"name": "([^"]*)"', left) == ["test", "test2/a"]
+    expect(page.get_by_text("Deleted 2 files in similar/test/")).to_be_visible()
+    left = http(cluster, "GET", "/files?prefix=similar/").decode()
+    assert re.findall(r'"name": "([^"]*)"', left) == ["similar/test", "similar/test2/a"]
 
 
 @pytest.mark.slow
@@ -312,22 +312,22 @@ def test_a_deleted_folder_is_restored_at_once_without_overwriting_newer_files(
         write(cluster, name, f"{name} before")
     http(cluster, "DELETE", "/files/trip/old", Client_Name="ben")
     page = visit("#/files/trip/", expected=("412",), client_name="anna")
-    page.get_by_role("button", name="Delete this folder").click()
+    choose(page, "Delete all files")
     page.get_by_role("button", name="Delete", exact=True).click()
-    page.get_by_role("button", name="Undo").click()
-    expect(page.get_by_text("Restored 3 files")).to_be_visible()
+    page.get_by_role("button", name="Undo", exact=True).click()
+    expect(page.get_by_text("Undid the deletion of 3 files")).to_be_visible()
 
     for name in ("plan", "photos/a", "photos/b"):
         http(cluster, "DELETE", f"/files/trip/{name}", Client_Name="carla")
     write(cluster, "trip/plan", "newer")
     page.goto(page.url.partition("#")[0] + "#/files/trip/")
-    page.get_by_title("Restore deleted files").click()  # An empty folder shows another such button for a moment.
+    page.get_by_role("button", name="Undo a deletion").click()
     options = page.get_by_label("Which").get_by_role("option")
     expect(options).to_have_text([re.compile("2 files, deleted .* by carla"), re.compile("1 file, deleted .* by ben")])
     expect(page.get_by_role("dialog")).to_contain_text("trip/photos/b, trip/photos/a")
     write(cluster, "trip/photos/b", "newer")  # while the question is open
-    page.get_by_role("button", name="Restore", exact=True).click()
-    expect(page.get_by_text("Restored 1 file")).to_be_visible()
+    page.get_by_role("button", name="Undo", exact=True).click()
+    expect(page.get_by_text("Undid the deletion of 1 file")).to_be_visible()
     expect(page.get_by_text("there are new files with these names: trip/photos/b")).to_be_visible()
     contents = {"plan": b"newer", "photos/a": b"trip/photos/a before", "photos/b": b"newer"}
     assert {name: http(cluster, "GET", f"/files/trip/{name}") for name in contents} == contents
@@ -335,7 +335,7 @@ def test_a_deleted_folder_is_restored_at_once_without_overwriting_newer_files(
 
 @pytest.mark.slow
 def test_everything_works_with_the_keyboard(cluster: ProcessCluster, visit: Visit) -> None:
-    page = visit(expected=("404",))
+    page = visit("#/overview", expected=("404",))
     keyboard = page.keyboard
     keyboard.press("/")
     expect(page.get_by_role("searchbox")).to_be_focused()
@@ -372,7 +372,7 @@ def test_every_view_fits_its_window(cluster: ProcessCluster, visit: Visit, optio
     write(cluster, name, "a line that is too long for a phone " * 20)
     page = visit(**options)
     views = ("#/overview", "#/files/", "#/files/views/", f"#/file/{name}", f"#/file/{name}?history", "#/changes")
-    for address in (*views, "#/admin"):
+    for address in (*views, "#/admin", "#/bucket/views/"):
         page.goto(page.url.partition("#")[0] + address)
         expect(page.get_by_role("main")).not_to_be_empty()
         width = page.evaluate("document.documentElement.scrollWidth - innerWidth")

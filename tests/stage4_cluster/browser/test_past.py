@@ -59,7 +59,7 @@ def test_restores_a_kept_version_that_the_history_has_lost(server: testing.Clust
     versions = page.get_by_role("list", name="Versions").get_by_role("button")
     expect(versions).to_have_text([re.compile("ben wrote"), re.compile(r"\d\d:\d\danna wrote.*kept")])
     versions.last.click()
-    button(page, "Restore this version").click()
+    button(page, "Revert to this version").click()
     expect(versions).to_have_count(3)
     with urlopen(f"{server.url()}/files/old/a") as response:
         assert (response.read(), response.headers.get_content_type()) == (b"first", "text/csv")
@@ -71,8 +71,8 @@ def test_adds_a_rule_and_restores_deleted_files(server: testing.Cluster, page: P
     for name in ("a", "b", "sub/c"):
         http(server, "PUT", f"/files/bin/{name}", b"12345")
     page.goto(f"{server.url()}/#/files/bin/")
-    button(page, "Show this folder's past").click()
-    button(page, "Add a rule").click()
+    button(page, "History").click()
+    button(page, "Set retention").click()
     page.get_by_label("Days after").fill("30")
     button(page, "Save").click()
     expect(page.get_by_text("Versions in bin/ are kept for 30 days: 0 kept versions")).to_be_visible()
@@ -85,28 +85,28 @@ def test_adds_a_rule_and_restores_deleted_files(server: testing.Cluster, page: P
         line.sendall(b"mark-deleted bin/a\r\nmark-deleted bin/never\r\n")  # S3 deletes what doesn't exist.
         assert [replies.readline()[:2] for _ in range(2)] == [b"OK", b"OK"]
     http(server, "DELETE", "/files?prefix=bin/")
-    expect(page.get_by_text("This folder is empty")).to_be_visible()
+    expect(page.get_by_text("This bucket is empty")).to_be_visible()
 
-    button(page, "Show this folder's past").click()
+    button(page, "History").click()
     expect(names(page, "Earlier files")).to_have_text(["b", "sub/c", "a"])
     expect(page.get_by_text("3 kept versions, 15 bytes")).to_be_visible()
-    button(page, "Restore b").click()
+    button(page, "Undo the deletion of b").click()
     expect(names(page, "Earlier files")).to_have_text(["sub/c", "a"])
-    button(page, "Restore all").click()
-    button(page, "Restore").click()
+    button(page, "Undo all deletions").click()
+    button(page, "Undo").click()
     expect(page.get_by_role("heading", name="No deleted files")).to_be_visible()
     assert [http(server, "GET", f"/files/bin/{name}") for name in ("a", "b", "sub/c")] == [b"12345"] * 3
     for answer, days in (("Cancel", 30), ("Save and remove", 3)):
-        button(page, "Change the rule").click()
+        button(page, "Change retention").click()
         page.get_by_label("Days after").fill("3")
         page.keyboard.press("Enter")
         expect(page.get_by_role("dialog")).to_contain_text("were kept for 30 days, and will be kept for 3 days")
         expect(page.get_by_role("dialog")).to_contain_text("Saving removes 0 kept versions")
         button(page, answer).click()
         expect(page.get_by_text(f"Versions in bin/ are kept for {days} days")).to_be_visible()
-    button(page, "Change the rule").click()
+    button(page, "Change retention").click()
     button(page, "End the rule").click()
-    expect(page.get_by_text("This folder's rule has ended. It still has 3 kept versions")).to_be_visible()
+    expect(page.get_by_text("This folder's retention rule has ended. It still has 3 kept versions")).to_be_visible()
 
 
 def test_reverts_a_folder_to_an_earlier_state_and_undoes_that(server: testing.Cluster, page: Page) -> None:
@@ -157,17 +157,17 @@ def test_reverts_the_known_part_of_a_folder(server: testing.Cluster, page: Page)
 def test_locks_a_rule_after_asking(server: testing.Cluster, page: Page) -> None:
     http(server, "PUT", "/files/vault/a", b"12345")
     page.goto(f"{server.url()}/#/files/vault/")
-    button(page, "Show this folder's past").click()
-    for answer in ("Cancel", "Save and lock"):
-        button(page, "Add a rule").click()
-        page.get_by_label("Lock the rule, so").check()
+    button(page, "History").click()
+    for answer in ("Cancel", "Save and protect"):
+        button(page, "Set retention").click()
+        page.get_by_label("Protect the versions, so").check()
         button(page, "Save").click()
         expect(page.get_by_role("dialog")).to_contain_text("needs a number of days")
         page.get_by_label("Days after").fill("30")
         button(page, "Save").click()
-        button(page.get_by_role("dialog", name="Lock the rule?"), answer).click()
-    expect(page.get_by_text("A locked rule protects them for 30 days")).to_be_visible()
-    button(page, "Change the rule").click()
+        button(page.get_by_role("dialog", name="Protect the versions?"), answer).click()
+    expect(page.get_by_text("They are protected for 30 days")).to_be_visible()
+    button(page, "Change retention").click()
     expect(button(page, "End the rule")).to_have_count(0)
     page.get_by_label("Days after").fill("3")
     button(page, "Save").click()

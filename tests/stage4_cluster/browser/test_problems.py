@@ -56,6 +56,6 @@ def test_only_admins_see_a_wrong_clock(cluster: ProcessCluster, visit: Visit) ->
             expect(problems).to_contain_text("The clock of server 1 is 3,600 s ahead of the cluster's date. Check the")
         expect(title).to_have_text("Something needs attention")
         expect(problems).to_have_count(int(user == "root"))
-        page.get_by_role("link", name="Files", exact=True).click()
+        page.get_by_role("link", name="Buckets", exact=True).click()
         detail = "The clock of server 1" if user == "root" else "A server reports a problem"
         expect(page.locator("#banner")).to_contain_text(f"Something needs attention. {detail}")

@@ -47,6 +47,28 @@ def test_signing_in_and_out(cluster: ProcessCluster, visit: Visit, token: str) -
     expect(dialog).to_contain_text("This cluster shows its files only to its users.")
 
 
+def test_signing_out_removes_the_drafts_of_every_tab(cluster: ProcessCluster, visit: Visit, token: str) -> None:
+    with Client(f"127.0.0.1:{cluster.port(1)}", auth=("operator", read_operator_token(cluster.place(1)))) as admin:
+        admin.users.change("anna", write=["conf/"])
+    editor = visit("#/file/conf/app?edit", expected=("401",))
+    editor.get_by_label("User").fill("anna")
+    editor.get_by_label("Token").fill(token)
+    with editor.expect_response("**/files/conf*") as read:
+        editor.keyboard.press("Enter")
+    assert read.value.headers["cache-control"] == "no-store"
+    editor.get_by_label("Text").fill("private")
+    until_stored = "() => JSON.stringify(localStorage).includes('private')"
+    editor.wait_for_function(until_stored)
+    other = editor.context.new_page()
+    other.goto(editor.url.partition("#")[0])
+    other.get_by_role("button", name="anna").click()
+    expect(other.get_by_role("dialog")).to_contain_text("discards your unsaved text for conf/app")
+    other.get_by_role("button", name="Sign out").click()
+    for page in (editor, other):
+        expect(page.get_by_label("Token")).to_be_visible()
+        assert "conf" not in page.url + page.evaluate("JSON.stringify([localStorage, sessionStorage])")
+
+
 @pytest.mark.slow
 def test_the_user_stays_signed_in_with_a_server_on_another_host(
     cluster: ProcessCluster, visit: Visit, token: str
@@ -76,7 +98,7 @@ def test_the_views_ask_a_signed_out_visitor_to_sign_in(visit: Visit, token: str)
     for view in ("files/", "changes", "admin", "past/conf/", "file/conf/app?edit"):
         page.evaluate(f"location.hash = '#/{view}'")
         expect(page.get_by_role("main")).to_contain_text("You need to sign in first.")
-        expect(page.get_by_role("button", name="New file")).to_have_count(0)
+        expect(page.get_by_role("button", name="Upload", exact=True)).to_have_count(0)
     expect(page.get_by_role("button", name="Add your name")).to_have_count(0)
     page.get_by_role("button", name="Sign in").click()
     page.get_by_label("User").fill("anna")

@@ -10,7 +10,7 @@ from playwright.sync_api import Browser, Locator, Page, Route, expect
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.support.browser import PATIENCE_SECONDS, PHONE, button
+from tests.support.browser import PATIENCE_SECONDS, PHONE, button, choose
 
 
 @pytest.fixture(scope="module")
@@ -112,10 +112,10 @@ def test_undoing_a_deletion_in_batches_leaves_the_changes_between_them_alone(pag
 
     page.route("**/transaction", interfere)
     page.goto("/#/files/many/")
-    button(page, "Delete this folder").click()
+    choose(page, "Delete all files")
     answer(page, "Delete")
     button(notices(page), "Undo").click()
-    expect(notices(page)).to_contain_text("Restored 501 files")
+    expect(notices(page)).to_contain_text("Undid the deletion of 501 files")
     assert (len(client.list("many/")), client.exists("many/b99"), client.exists("many/upload")) == (502, False, True)
 
 
@@ -123,7 +123,7 @@ def test_undoing_a_move_leaves_newer_files_where_they_are(page: Page, client: Cl
     for name in "ab":
         client.write(f"work/old/{name}", name)
     page.goto("/#/files/work/old/")
-    button(page, "Rename this folder").click()
+    choose(page, "Rename")
     page.get_by_label("New name").fill("new")
     answer(page, "Rename")
     expect(notices(page)).to_contain_text("Renamed old to new")
@@ -154,9 +154,9 @@ def test_a_file_that_was_deleted_twice_comes_back_as_it_was_last(page: Page, cli
         client.write(f"twice/{name}", text)
         client.delete(f"twice/{name}")
     page.goto("/#/files/twice/")
-    page.get_by_title("Restore deleted files").click()
-    answer(page, "Restore")
-    expect(notices(page)).to_contain_text("Restored 3 files")
+    page.get_by_role("button", name="Undo a deletion").click()
+    answer(page, "Undo")
+    expect(notices(page)).to_contain_text("Undid the deletion of 3 files")
     assert texts(client, "twice/") == {"stays": "x", "other": "only", "a": "second", "last": "only"}
 
 
@@ -181,4 +181,4 @@ def test_a_deletion_that_the_history_is_too_small_for_is_confirmed(page: Page, c
     for _ in range(2):  # The page has handled one answer by the time it asks again.
         page.wait_for_event("response", lambda response: response.url.endswith("/cluster"))
     button(page, "Delete").click()
-    expect(page.get_by_role("dialog")).to_contain_text("it may be impossible to bring the file back")
+    expect(page.get_by_role("dialog")).to_contain_text("it may be impossible to undo this")

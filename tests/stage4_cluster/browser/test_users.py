@@ -98,13 +98,14 @@ def test_a_refused_user_can_be_corrected(page, operator):
         ("", "my docs/", "Give the user a name"),
         ("an na", "my docs/", "can't contain spaces"),
         ("..", "my docs/", "just dots"),
+        ("anna", "", "Choose a bucket or All files"),
         ("anna", "docs/*", "isn't a folder"),
         ("anna", "s3://docs/", "isn't a folder"),
         ("root", "my docs/", "already a user named root"),
     ):
         dialog.get_by_label("Name").fill(name)
         dialog.get_by_label("Bucket or folder").fill(folder)
-        button(page, "Add").click()
+        page.keyboard.press("Enter")
         expect(dialog.get_by_role("alert")).to_contain_text(problem)
     dialog.get_by_label("Name").fill("<b>/é?#")
     dialog.get_by_label("Create an S3 key").uncheck()
@@ -115,15 +116,51 @@ def test_a_refused_user_can_be_corrected(page, operator):
     assert names(operator) == ["<b>/é?#", "root"]
 
 
+def test_buckets_and_all_files_are_chosen_from_a_list(page, operator):
+    for name in ("photos/a", "photos-private/a"):
+        operator.write(name, "")
+    with page.expect_response("**/buckets"):
+        button(page, "Add a user").click()
+    page.keyboard.type("anna")
+    page.get_by_label("Bucket or folder").click()
+    choices = page.get_by_role("listbox").get_by_role("option")
+    expect(choices).to_have_text(["photos-private/", "photos/", "All files"])
+    choices.nth(1).click()
+    button(page, "Add a permission").click()
+    page.keyboard.press("Tab")
+    page.keyboard.type("all")
+    for key in ("ArrowDown", "Enter", "Enter"):
+        page.keyboard.press(key)
+    button(page, "Done").click()
+    assert [(user.read, user.write) for user in operator.users.list() if user.name == "anna"] == [
+        ((b"",), (b"photos/",))
+    ]
+    operator.delete_all("photos/")
+    operator.delete_all("photos-private/")
+
+
+def test_a_replaced_key_can_stay_valid_for_a_while(page, server, operator):
+    operator.users.add("app", read=["app/"])
+    old_key = operator.users.new_key("app")
+    button(page, "New S3 key: app").click()
+    page.get_by_label("The current key stops working").select_option("In 1 hour")
+    button(page, "Replace the key").click()
+    for key in (shown(page, "Secret key"), old_key):
+        with s3_client(server.address(port="s3").port, "app", key) as s3:
+            s3.list_buckets()
+    button(page, "Done").click()
+    expect(row(page, "app")).to_contain_text("Old key valid until")
+
+
 def test_only_taking_access_away_asks(page, operator):
-    operator.users.add("anna", read=["a%20b/", "tab%09/", "100%2520/"])
+    operator.users.add("anna", read=["a%20b/", "tab%09/", "100%2520/", "team-"])
     (before,) = (user.read for user in operator.users.list() if user.name == "anna")
     button(page, "Permissions: anna").click()
     button(page, "Add a permission").click()
     page.get_by_label("Access").last.select_option("write")
     page.get_by_label("Bucket or folder").last.fill("shop")
-    expect(page.get_by_role("dialog")).to_contain_text("such as shop-old/")
-    page.keyboard.type("/\n")
+    expect(page.get_by_role("dialog")).to_contain_text("the files in shop/. There is no such bucket yet")
+    page.keyboard.press("Enter")
     expect(row(page, "anna")).to_contain_text("write shop/")
     expect(button(page, "Permissions: anna")).to_be_focused()
     assert [user.read for user in operator.users.list() if user.name == "anna"] == [before]
@@ -151,7 +188,8 @@ def test_names_that_a_proxy_would_resolve_are_never_sent(page, operator):
     for name in ("team/../root", "root/", "./root", ".."):
         operator.users.add(name, read=["team/"])
     for name in ("team/../root", "root/", "./root", ".."):
-        button(page, f"New S3 key: {name}").click()
+        button(page, f"New token: {name}").click()
+        button(page, "Replace the token").click()
         expect(page.get_by_role("alert").last).to_contain_text(f"the name {name}. Use quintet-fs users")
     assert changes == []
 

@@ -7,6 +7,8 @@ import { UserList } from "../users/list.js";
 import { Table } from "./table.js";
 
 const AGAIN_MS = 2000;
+/** The pauses grow with the lists, so that an open page is never a burden. */
+const [AGAIN_MS_PER_USER, AGAIN_MS_PER_SETTING] = [30, 5];
 
 const who = ({ user, name }) => user || (name ? `(${name})` : "–");
 const prefixOf = (prefix) => shownPath(prefix) || "all files";
@@ -16,6 +18,7 @@ export class AdminView {
   #servers;
   #users;
   #sections;
+  #usersDueAtMs = 0;
   #closed = new AbortController();
   #note = element("p", { class: "note warn", role: "status", hidden: true });
   /** By their keys in the server's answer. */
@@ -32,7 +35,7 @@ export class AdminView {
       Mounts: (each) => count(each.mounts),
       Locks: (each) => count(each.locks),
     }),
-    locks: new Table("Locks", "No client holds a lock. Retention and legal holds are shown on each file, under Files.", {
+    locks: new Table("Locks", "No client holds a lock. Protection is shown on each file, under Buckets.", {
       File: (each) => each.path,
       User: who,
       Address: (each) => each.address || "–",
@@ -76,8 +79,9 @@ export class AdminView {
   async #follow() {
     const { signal } = this.#closed;
     while (!signal.aborted) {
+      let settings = 0;
       try {
-        if (!document.hidden) await this.#load(signal);
+        if (!document.hidden) settings = await this.#load(signal);
       } catch (error) {
         this.#say(error.message);
         if ([401, 403].includes(error.status)) {
@@ -85,15 +89,23 @@ export class AdminView {
           return; // Asking again would only fill the audit log.
         }
       }
-      await new Promise((resolve) => setTimeout(resolve, AGAIN_MS));
+      await new Promise((resolve) => setTimeout(resolve, AGAIN_MS + AGAIN_MS_PER_SETTING * settings));
     }
   }
 
+  /** Update the view, and return how many quotas and public prefixes there are. */
   async #load(signal) {
-    const request = this.#servers.request("admin", { as: "json", signal });
-    const [{ body: answer }] = await Promise.all([request, this.#users.load()]);
+    const request = this.#servers.request("admin?without_users", { as: "json", signal });
+    const [{ body: answer }] = await Promise.all([request, this.#loadUsers()]);
     for (const [key, table] of Object.entries(this.#tables)) table.show(answer[key]);
     this.#say(answer.missing.map(({ server, why }) => `Server ${server} is left out: ${why}.`).join(" "));
+    return answer.quotas.length + answer.public.length;
+  }
+
+  async #loadUsers() {
+    if (performance.now() < this.#usersDueAtMs) return;
+    await this.#users.load();
+    this.#usersDueAtMs = performance.now() + AGAIN_MS_PER_USER * this.#users.count;
   }
 
   #say(text) {

@@ -2,23 +2,26 @@
 
 import { count, plural, size } from "../parts/format.js";
 
-const AGAIN_MS = 5000;
+/** The pause grows with the number of buckets, so that an open page is never a burden. */
+const [AGAIN_MS, AGAIN_MS_PER_BUCKET] = [5000, 30];
 const NEARLY_FULL = 0.9;
 
 /** Events: `change` when the settings have changed. */
 export class BucketSettings extends EventTarget {
   /** Whether the server has told the settings. */
   isKnown = false;
-  #servers;
+  /** The buckets of which only kept versions are left. A listing of files omits them. */
+  emptied = [];
+  #buckets;
   /** As in the answer of `/buckets`, the longest prefix first. */
   #settings = [];
-  #askedAtMs = -Infinity;
-  #isBusy = false;
+  #dueAtMs = 0;
+  #latest = null;
   #isDenied = false;
 
-  constructor(servers) {
+  constructor(buckets) {
     super();
-    this.#servers = servers;
+    this.#buckets = buckets;
   }
 
   /** Return the badges of a bucket. */
@@ -29,40 +32,42 @@ export class BucketSettings extends EventTarget {
 
   /** Load the settings if they are old. Changes to them aren't part of the history. */
   refreshIfOld() {
-    const isOld = performance.now() - this.#askedAtMs > AGAIN_MS;
     // Asking again after a denial would only fill the audit log.
-    if (isOld && !this.#isBusy && !this.#isDenied && !document.hidden) this.refresh();
+    if (performance.now() >= this.#dueAtMs && !this.#isDenied && !document.hidden) this.refresh();
   }
 
   async refresh() {
-    this.#isBusy = true;
-    try {
-      const { ok, body } = await this.#servers.request("buckets", { as: "json", accept: [401, 403, 404] });
-      this.#settings = ok ? body.settings.sort((one, other) => other.prefix.length - one.prefix.length) : [];
-      [this.isKnown, this.#isDenied] = [ok, !ok];
-      this.dispatchEvent(new Event("change"));
-    } catch {
-      // The banner reports an outage, and the next call tries again.
-    }
-    [this.#askedAtMs, this.#isBusy] = [performance.now(), false];
+    const question = this.#buckets.list();
+    this.#latest = question;
+    this.#dueAtMs = Infinity;
+    const found = await question.catch(() => undefined); // The banner reports an outage.
+    if (question !== this.#latest) return;
+    this.#dueAtMs = performance.now() + AGAIN_MS + AGAIN_MS_PER_BUCKET * (found?.buckets?.length ?? 0);
+    if (found === undefined) return;
+    this.#settings = found?.settings.sort((one, other) => other.prefix.length - one.prefix.length) ?? [];
+    this.emptied = found?.emptied ?? [];
+    this.isKnown = found !== null;
+    this.#isDenied = found === null;
+    this.dispatchEvent(new Event("change"));
   }
 }
 
 /** Protection implies that versions are kept, so one badge covers both. */
 function retentionBadge({ versioned, locked_days: lockedDays, object_lock: hasObjectLock, default_retention: preset }) {
   const sentences = [
-    lockedDays && `A locked rule protects each version for ${plural(lockedDays, "day")} after it is replaced.`,
-    preset && `New versions get a ${preset.mode} retention of ${plural(preset.days, "day")}.`,
+    lockedDays && `Each version is protected for ${plural(lockedDays, "day")} after it is replaced.`,
+    preset && `New versions are protected for ${plural(preset.days, "day")}, in ${preset.mode} mode.`,
   ].filter(Boolean);
   if (sentences.length > 0) {
     const detail = `for ${plural(lockedDays ?? preset.days, "day")}`;
     return { symbol: "shield", text: "Protected", detail, title: sentences.join(" "), level: "good" };
   }
   if (hasObjectLock) {
-    const title = "Versions are kept, and S3 clients can give them a retention or a legal hold.";
+    const title = "Versions are kept, and S3 clients can protect them.";
     return { symbol: "shield", text: "Object Lock", title };
   }
-  return versioned && { symbol: "history", text: "Versioned", title: "Replaced and deleted versions are kept." };
+  const title = "A retention rule keeps replaced and deleted versions.";
+  return versioned && { symbol: "history", text: "Keeps versions", title };
 }
 
 function publicBadge({ public: extent }) {

@@ -4,6 +4,7 @@
  * Browsers don't send that cookie to servers on other hosts. For these, the token stays in memory until the page closes.
  *
  * Events: `switch` when the user has signed in unprompted, so that no refused request is waiting to be repeated.
+ * `sign-out` when the user has signed out, in any tab.
  */
 
 import { ask } from "../parts/dialogs.js";
@@ -20,10 +21,12 @@ export class Login extends EventTarget {
   #credentials = null;
   /** Settled once `switchTo` has ended. */
   #switching = null;
+  #signOuts = new BroadcastChannel(`quintet sign-out ${location.pathname}`);
 
   constructor(settings) {
     super();
     this.#settings = settings;
+    this.#signOuts.addEventListener("message", () => this.dispatchEvent(new Event("sign-out")));
   }
 
   /** Ask for a user and a token. Return whether the user has signed in. They are asked once, unless `again` is true. */
@@ -111,7 +114,8 @@ export class Login extends EventTarget {
     this.authorization = {};
     this.#credentials = null;
     this.#settings.clientName = "";
-    location.reload();
+    this.#signOuts.postMessage(null);
+    this.dispatchEvent(new Event("sign-out"));
   }
 }
 

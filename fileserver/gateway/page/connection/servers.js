@@ -1,13 +1,14 @@
 /**
  * Sends requests to one server of the cluster, and goes on with another one when that fails.
  *
- * Events: `change` when `state` or `currentId` may have changed.
+ * Events: `change` when `state` or `currentId` may have changed. `edit` shortly after the last of the user's own changes.
  */
 
 import { sentence } from "../parts/format.js";
 
 const PROBE_TIMEOUT_MS = 3000;
 const SEARCH_AGAIN_MS = 1000;
+const EDIT_PAUSE_MS = 300;
 const BUSY_TRIES = 5;
 const BUSY_MS_MAX = 5000;
 const ROUTES_WITH_KEYS = /^(files|revert|transaction|undo|versions)\b/;
@@ -41,6 +42,7 @@ export class Servers extends EventTarget {
   #search = null;
   #clusterId = null;
   #login;
+  #editTimer = null;
 
   /** @param {Login} login signs the user in when a server asks for it */
   constructor(login) {
@@ -64,16 +66,22 @@ export class Servers extends EventTarget {
       // Cookies aren't sent to another host. The page's own server may be behind a proxy that needs this header itself.
       ...(base.origin !== location.origin && this.#login.authorization),
       // Behind a proxy that replaces Host, only this tells the server that a change comes from its own page.
-      ...(!["GET", "HEAD"].includes(method) && { "X-Requested-With": "quintet" }),
+      ...(isChange(method) && { "X-Requested-With": "quintet" }),
     };
   }
 
   /** Return the header that makes a change of files safe to repeat; null for other requests. */
   newKey(path, method = "GET") {
-    const changesFiles = !["GET", "HEAD"].includes(method) && ROUTES_WITH_KEYS.test(path);
+    const changesFiles = isChange(method) && ROUTES_WITH_KEYS.test(path);
     if (!changesFiles) return null;
     // `crypto.randomUUID` is missing on pages without HTTPS.
     return { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
+  }
+
+  /** Take note that the user has changed something. A series of changes causes one event. */
+  noteEdit() {
+    clearTimeout(this.#editTimer);
+    this.#editTimer = setTimeout(() => this.dispatchEvent(new Event("edit")), EDIT_PAUSE_MS);
   }
 
   /** Ask the user to sign in; return whether they have. */
@@ -126,6 +134,7 @@ export class Servers extends EventTarget {
         key = null; // A revert or an undo in several transactions can't have one.
         continue;
       }
+      if (response.ok && isChange(options.method) && path !== "session") this.noteEdit();
       if (response.ok || accept.includes(response.status)) return response;
       if (response.status === 401 && maySignIn && (await this.#login.recover(this, authorization))) continue;
       // 503: nothing was changed. 502 (from a proxy) and 504: unknown, which the key or the condition takes care of.
@@ -186,6 +195,10 @@ export class Servers extends EventTarget {
     this.state = state;
     this.dispatchEvent(new Event("change"));
   }
+}
+
+function isChange(method = "GET") {
+  return !["GET", "HEAD"].includes(method);
 }
 
 /** Return the server if it can serve, else throw. From here, a learned address may lead to another cluster. */

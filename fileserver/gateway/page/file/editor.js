@@ -9,7 +9,7 @@ import { keyName } from "../parts/keys.js";
 import { Conflict } from "../files/requests.js";
 import { conflictView } from "./conflict.js";
 import { UTF_8, decode, describeEncoding, encode } from "./encodings.js";
-import { notifyRestored } from "./expiry.js";
+import { notifyBack } from "./expiry.js";
 import { ENDING_NAMES, endingsIn, normalized, restoreEndings } from "./line_endings.js";
 import { askAbout, findMistake, firstConflict } from "./mistakes.js";
 import { NumberedField } from "./numbered_field.js";
@@ -295,7 +295,7 @@ export class Editor {
       this.#keep();
       fill(this.#note);
       const notice = `Saved ${shownPath(this.#path)}`;
-      if (wasGone) notifyRestored(this.#page, this.#path, notice, { isBackPermanent: true });
+      if (wasGone) notifyBack(this.#page, this.#path, notice, { isBackPermanent: true });
       else notify(notice);
       this.#onsave(version, bytes);
       return true;

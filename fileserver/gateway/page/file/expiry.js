@@ -28,17 +28,17 @@ export function expiryButton(page, path) {
 }
 
 /** Report that a version is back. Say so if the file will expire, or may have lost its expiry. */
-export function notifyRestored(page, path, text, { hasExpiry, isBackPermanent }) {
+export function notifyBack(page, path, text, { hasExpiry, isBackPermanent }) {
   if (hasExpiry) return notify(`${text}. It will expire.`);
   if (!isBackPermanent) return notify(text);
   const action = { text: "Set an expiry", run: () => changeExpiry(page, path, null) };
   notify(`${text}. It has no expiry.`, { action });
 }
 
-/** Add to a notice how many files may have lost or gained an expiry, and how many weren't restored. */
+/** Add to a notice how many files may have lost or gained an expiry, and how many didn't come back. */
 export function withExpiryNotes(text, { withoutExpiry, expiring = 0, expired = 0, blocked = 0 }) {
   const notes = [];
-  if (withoutExpiry > 0) notes.push(`${plural(withoutExpiry, "file")} came back with no expiry.`);
+  if (withoutExpiry > 0) notes.push(`${plural(withoutExpiry, "file")} came back with no expiry, but may have had one.`);
   if (expiring > 0) notes.push(`${plural(expiring, "file")} will expire.`);
   if (expired > 0) notes.push(`Skipped ${plural(expired, "expired file")}.`);
   if (blocked > 0) notes.push(`A lock is in the way of ${plural(blocked, "file")}. Delete it, and try again.`);

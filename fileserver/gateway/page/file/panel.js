@@ -8,7 +8,7 @@ import { folderOf, shownPath } from "../files/paths.js";
 import { badgeList, showBadges } from "../parts/badges.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { date, exactTime, size } from "../parts/format.js";
-import { icon, iconButton } from "../parts/icons.js";
+import { icon, labelledButton } from "../parts/icons.js";
 import { Content } from "./content.js";
 import { Details } from "./details.js";
 import { Editor } from "./editor.js";
@@ -244,11 +244,11 @@ export class FilePanel {
           element("span", {}, file ? "Edit" : "Write it"),
         ),
       file && [
-        iconButton("download", "Download", () => download(page, [entry])),
-        iconButton("link", "Share", () => share(page, this.path)),
-        mayChange && iconButton("rename", "Rename", () => rename(page, entry), { "data-key": "f2" }),
-        mayChange && iconButton("move", "Move", () => move(page, [entry], folderOf(this.path)), { "data-key": "m" }),
-        mayChange && iconButton("trash", "Delete", () => deleteFile(page, entry)),
+        labelledButton("download", "Download", () => download(page, [entry])),
+        labelledButton("link", "Share", () => share(page, this.path)),
+        mayChange && labelledButton("rename", "Rename", () => rename(page, entry), { "data-key": "f2" }),
+        mayChange && labelledButton("move", "Move", () => move(page, [entry], folderOf(this.path)), { "data-key": "m" }),
+        mayChange && labelledButton("trash", "Delete", () => deleteFile(page, entry)),
       ],
     );
   }

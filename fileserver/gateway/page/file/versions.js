@@ -9,14 +9,14 @@ import { ago, date, exactTime, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
 import { mayUndo, undoChange } from "../past/undo.js";
 import { comparison } from "./comparison.js";
-import { notifyRestored } from "./expiry.js";
+import { notifyBack } from "./expiry.js";
 import { protectionBadges } from "./fate.js";
 import { imageType, textOf } from "./kinds.js";
 import { picture } from "./picture.js";
 
 /** A busy file can have hundreds of thousands of versions. */
 const SHOWN_AT_ONCE = 200;
-const RESTORE_HINT = "Discards everybody's later changes to this file";
+const REVERT_HINT = "Discards everybody's later changes to this file";
 
 export const WHAT = { write: "wrote", append: "appended", delete: "deleted", expire: "expired" };
 
@@ -145,9 +145,9 @@ export class Versions {
         canRestore &&
           element(
             "button",
-            { class: "main", title: RESTORE_HINT, onclick: () => this.#restore(change) },
+            { class: "main", title: REVERT_HINT, onclick: () => this.#revert(change) },
             icon("history"),
-            "Restore this version",
+            "Revert to this version",
           ),
       ),
       !isPresent && showBadges(badgeList(), protectionBadges(change.fate)), // The panel shows the present one's.
@@ -165,7 +165,7 @@ export class Versions {
   #difference(before, after, previous, change) {
     if (after?.gone) return element("p", { class: "hint" }, "The content of this version is no longer kept.");
     if (after === null)
-      return element("p", { class: "hint" }, "The file was removed. Choose an earlier version to restore it.");
+      return element("p", { class: "hint" }, "The file was removed. Choose an earlier version to revert to.");
     if (after.bytes.length < after.size)
       return element("p", { class: "hint" }, `Too large to show: ${size(after.size)}`);
     const image = imageType(this.#path, after.bytes);
@@ -181,18 +181,18 @@ export class Versions {
     );
   }
 
-  async #restore(change) {
+  async #revert(change) {
     await attempt(async () => {
       const present = this.#file?.version ?? null;
       const { kept } = this.#page;
       const isHeld = Boolean(this.#file?.expiresAtMs) && (await kept.isLock(this.#path, present));
       if (isHeld || (await kept.isLock(this.#path, change.version))) {
-        throw new Error("A lock can't be restored or replaced, because it belongs to a running process.");
+        throw new Error("A lock can't be reverted or replaced, because it belongs to a running process.");
       }
       const reverted = await kept.revert(this.#path, change.version, present);
       if (reverted === null) throw new Error("The content of this version is no longer kept.");
       const text = `${shownPath(this.#path)} is as it was in version ${change.version}`;
-      notifyRestored(this.#page, this.#path, text, reverted);
+      notifyBack(this.#page, this.#path, text, reverted);
     });
   }
 }

@@ -1,7 +1,7 @@
 /** Creating files and folders, and deleting single files. */
 
 import { currentAddress, fileAddress, folderAddress } from "../addresses.js";
-import { notifyRestored } from "../file/expiry.js";
+import { notifyBack } from "../file/expiry.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { size } from "../parts/format.js";
@@ -52,16 +52,18 @@ export async function createFolder({ files }, parent) {
   });
 }
 
-/** Delete a file if it still has the version of its entry, and offer to bring it back. */
+/** Delete a file if it still has the version of its entry, and offer to undo that. */
 export async function deleteFile(page, { path, version, size: bytes }) {
   const { cluster, files, history, kept, settings } = page;
   const name = shownPath(path);
   const isLarge = bytes > Math.min(UNDO_BYTES_MAX, (cluster.state?.history_bytes ?? Infinity) / 2);
   const why = history.keepsHistory ? `It has ${size(bytes)}` : "This cluster keeps no history";
-  const warning = `${why}, so it may be impossible to bring the file back.`;
+  const warning = `${why}, so it may be impossible to undo this.`;
   if ((isLarge || !history.keepsHistory) && !(await confirmDeletion(`Delete ${name}?`, warning))) return;
   await attempt(async () => {
     const canUndo = (await isRecorded(page, path)) && !(await kept.isLock(path, version));
+    // The history records no expiry, so only the page can know that an undo loses none.
+    const hadExpiry = (await files.info(path))?.expiresAtMs !== null;
     const removal = await files.remove([{ path, version }]);
     if (removal.changed.length > 0) throw new Conflict(version);
     settings.dropDraft(path);
@@ -69,8 +71,8 @@ export async function deleteFile(page, { path, version, size: bytes }) {
     const periods = canUndo && removal.version !== null ? [periodOf(removal.version, [path])] : [];
     const report = (total) => {
       if (total.undone === 0) return notifyUndone("", total);
-      const expiry = { hasExpiry: total.expiring > 0, isBackPermanent: total.withoutExpiry > 0 };
-      notifyRestored(page, path, `Restored ${name}`, expiry);
+      const expiry = { hasExpiry: total.expiring > 0, isBackPermanent: hadExpiry && total.withoutExpiry > 0 };
+      notifyBack(page, path, `Undid the deletion of ${name}`, expiry);
     };
     notify(`Deleted ${name}`, { action: undoAction(page, periods, report) });
   });

@@ -1,11 +1,12 @@
-/** Deleting and restoring many files at once. Files that somebody else changes meanwhile are left as they are. */
+/** Deleting many files at once, and undoing that. Files that somebody else changes meanwhile are left as they are. */
 
 import { currentAddress, folderAddress, pastAddress } from "../addresses.js";
+import { isBucket } from "../buckets/requests.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, count, plural, size } from "../parts/format.js";
 import { complain, isRecorded, notifyUndone, periodOf, undoAction, undoDeletions } from "../past/undo.js";
-import { parentOf, shownPath } from "./paths.js";
+import { folderOf, parentOf, shownPath } from "./paths.js";
 import { confirmDeletion, someOf } from "./questions.js";
 
 /** Files that the same person deletes within this time of each other are offered together. */
@@ -13,28 +14,49 @@ const TOGETHER_MS = 60_000;
 /** An undo takes back this many files atomically. */
 const DELETED_AT_ONCE = 500;
 
-/** Delete files, and folders with everything in them, after a question. */
+/** Delete files, and folders with everything in them, after a question. A bucket keeps its marker, and so stays. */
 export async function deleteEntries(page, entries) {
   const { files } = page;
-  const all = await attempt(() => filesOf(files, entries));
-  if (all === undefined) return;
+  const found = await attempt(() => filesOf(files, entries));
+  if (found === undefined) return;
+  const all = found.filter(({ path, size: bytes }) => !isBucket(path) || bytes > 0);
   const folder = entries.length === 1 ? entries[0].path : null;
-  const title = folder ? `Delete the folder ${shownPath(folder)}?` : `Delete ${plural(entries.length, "item")}?`;
   const bytes = all.reduce((sum, each) => sum + each.size, 0);
   const text = `${plural(countFiles(all), "file")} with ${size(bytes)} will be deleted.`;
-  if (!(await confirmDeletion(title, folder ? null : someOf(entries.map(({ path }) => path)), text))) return;
-  if (currentAddress().path === folder) location.hash = folderAddress(parentOf(folder));
+  const names = folder ? null : someOf(entries.map(({ path }) => path));
+  if (!(await confirmDeletion(titleFor(entries), names, text))) return;
+  if (currentAddress().path === folder && !isBucket(folder)) location.hash = folderAddress(parentOf(folder));
   const canUndo = await attempt(() => isRecorded(page, entries[0].path));
+  const expiring = await countExpiring(files, entries).catch(() => Infinity);
   const { done, changed, periods } = await removeAll(files, all);
   const markers = done.length - countFiles(done);
-  const report = (total) => notifyUndone(`Restored ${plural(Math.max(0, total.undone - markers), "file")}`, total);
+  const report = (total) => {
+    const undone = plural(Math.max(0, total.undone - markers), "file");
+    notifyUndone(`Undid the deletion of ${undone}`, { ...total, withoutExpiry: Math.min(total.withoutExpiry, expiring) });
+  };
   const action = undoAction(page, canUndo ? periods : [], report);
   notify(`Deleted ${plural(countFiles(done), "file")}${folder ? ` in ${shownPath(folder)}` : ""}`, { action });
   complain("Not deleted, because somebody has just changed them", changed);
 }
 
+function titleFor(entries) {
+  if (entries.length > 1) return `Delete ${plural(entries.length, "item")}?`;
+  const [{ path }] = entries;
+  return isBucket(path) ? `Delete all files in ${shownPath(path)}?` : `Delete the folder ${shownPath(path)}?`;
+}
+
+/** Count the files that have an expiry. The history records none, so only the page knows that an undo loses none. */
+async function countExpiring(files, entries) {
+  const chosen = new Set(entries.filter(({ isFolder }) => !isFolder).map(({ path }) => path));
+  const current = await filesOf(files, entries.filter(({ isFolder }) => isFolder));
+  for (const folder of new Set([...chosen].map(folderOf))) {
+    for (const entry of await files.list(folder)) if (chosen.has(entry.path)) current.push(entry);
+  }
+  return current.filter(({ expiresAtMs }) => expiresAtMs).length;
+}
+
 /** Delete files in batches up to the first error. Return those that are `done`, the `changed` paths, and `periods`. */
-async function removeAll(files, all) {
+export async function removeAll(files, all) {
   const [done, changed, periods] = [[], [], []];
   const pathsOf = (entries) => entries.map(({ path }) => path);
   const remove = async (batch) => {
@@ -70,12 +92,12 @@ async function filesOf(files, entries) {
 }
 
 /** Count files, except for those that stand for folders. */
-function countFiles(files) {
+export function countFiles(files) {
   return files.filter(({ path, size: bytes }) => !path.endsWith("/") || bytes > 0).length;
 }
 
-/** Ask which of the deleted files in a folder to restore, and do it. */
-export async function restoreDeleted(page, folder) {
+/** Ask which of the recent deletions in a folder to undo, and do it. */
+export async function chooseDeletionToUndo(page, folder) {
   const where = folder === "" ? "" : ` in ${shownPath(folder)}`;
   const deletions = deletionsIn((await attempt(() => page.files.changes(folder))) ?? []);
   if (deletions.length === 0) {
@@ -95,14 +117,14 @@ export async function restoreDeleted(page, folder) {
   );
   showNames();
   const pressed = await ask({
-    title: `Restore deleted files${where}?`,
+    title: `Undo a deletion${where}?`,
     content: [
       element("label", { for: "deletion" }, "Which"),
       choice,
       names,
       element("p", { class: "hint" }, "Files that exist again are left as they are."),
     ],
-    buttons: [{ name: "restore", text: "Restore", kind: "main" }],
+    buttons: [{ name: "undo", text: "Undo", kind: "main" }],
   });
   if (!pressed) return;
   const { client, files } = deletions[choice.selectedIndex];

@@ -18,22 +18,25 @@ export async function download({ servers }, entries, { isExact = false } = {}) {
     for (const { path, isFolder, version } of entries) {
       const name = baseName(path).replace(/\/$/, "");
       if (isFolder) await save(servers, zipTarget(path), `${name || "files"}.zip`);
-      else await save(servers, fileTarget(path, isExact ? { version } : {}), name);
+      else await save(servers, fileTarget(path, { download: true, version: isExact ? version : null }), name);
       await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
     }
   });
 }
 
 async function save(servers, target, name) {
-  const link = element("a", { href: servers.url(target), download: name });
+  const url = servers.url(target);
   // Browsers only save links to the page's own server.
-  if (link.origin !== location.origin) {
-    const { body } = await servers.request(target, { as: "blob" });
-    // The URL has the page's origin, so it gets a type that browsers only save, and never show.
-    link.href = URL.createObjectURL(new Blob([body], { type: "application/octet-stream" }));
-    setTimeout(() => URL.revokeObjectURL(link.href), KEEP_BLOB_MS);
-  }
-  link.click();
+  if (url.origin === location.origin) element("a", { href: url, download: name }).click();
+  else saveBlob((await servers.request(target, { as: "blob" })).body, name);
+}
+
+/** Save content that the page already has. */
+export function saveBlob(content, name) {
+  // The URL has the page's origin, so it gets a type that browsers only save, and never show.
+  const href = URL.createObjectURL(new Blob([content], { type: "application/octet-stream" }));
+  setTimeout(() => URL.revokeObjectURL(href), KEEP_BLOB_MS);
+  element("a", { href, download: name }).click();
 }
 
 function confirmMany(number) {

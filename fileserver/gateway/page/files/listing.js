@@ -10,6 +10,8 @@ import { WILDCARD, matcherOf } from "./patterns.js";
 const AGAIN_MS = 1000;
 /** Before a list is loaded again it waits in proportion to its length, so that an open page is never a burden. */
 const [RELOAD_MS_MIN, RELOAD_MS_PER_ENTRY, RELOAD_MS_MAX] = [200, 1, 60_000];
+/** A deletion in any bucket reloads the top level, so that happens all the time on a busy cluster. */
+const RELOAD_MS_PER_BUCKET = 10;
 const CHECK_EXPIRY_MS = 2000;
 const CHECKED_AT_ONCE = 20;
 /** A file that is written all the time is asked about only this often. */
@@ -143,9 +145,12 @@ export class Listing extends EventTarget {
     }
   }
 
-  /** List the files again, because something has changed that the history doesn't record. */
+  /** List the files again without a pause. */
   reload() {
-    this.#reloadSoon();
+    clearTimeout(this.#timer);
+    this.#timer = null;
+    if (this.#waiting === null) this.#load();
+    else this.#isStale = true;
   }
 
   #insert(entry) {
@@ -171,9 +176,11 @@ export class Listing extends EventTarget {
 
   #reloadSoon() {
     this.#isStale = true;
-    if (this.#waiting !== null) return;
-    const delay = Math.min(RELOAD_MS_MAX, RELOAD_MS_MIN + RELOAD_MS_PER_ENTRY * this.entries.length);
-    this.#timer ??= setTimeout(() => this.#load(), this.isComplete ? delay : 0);
+    if (this.#waiting !== null || this.#timer !== null) return;
+    const buckets = this.folder === "" ? this.entries.filter(({ isFolder }) => isFolder).length : 0;
+    const growthMs = RELOAD_MS_PER_ENTRY * this.entries.length + RELOAD_MS_PER_BUCKET * buckets;
+    const delay = Math.min(RELOAD_MS_MAX, RELOAD_MS_MIN + growthMs);
+    this.#timer = setTimeout(() => this.#load(), this.isComplete ? delay : 0);
   }
 
   /** Ask about files that should have expired: the time of a lock, for example, is extended without a new version. */

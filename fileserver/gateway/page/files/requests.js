@@ -157,7 +157,8 @@ export class Files {
 
   /** Return a version of a file as a Blob, which the browser keeps on disk if it is large; null if it isn't kept. */
   async readBlob(path, version) {
-    const answer = await this.#servers.request(fileTarget(path, { version }), { as: "blob", accept: [404, 410] });
+    const options = { headers: STORED_BYTES, as: "blob", accept: [404, 410] };
+    const answer = await this.#servers.request(fileTarget(path, { version }), options);
     return answer.ok ? answer.body : null;
   }
 
@@ -234,10 +235,6 @@ export class Files {
     const options = { as: "json", accept: [401, 403, 404] };
     const { ok, body } = await this.#servers.request(`left-behind${queryOf({ from, to })}`, options);
     return ok ? body : { settings: [], is_complete: false };
-  }
-
-  async createBucket(name) {
-    await this.#servers.request(`buckets/${encodeURIComponent(name)}`, { method: "PUT", headers: this.clientName() });
   }
 
   /** Change when a file expires, and nothing else. */

@@ -1,6 +1,7 @@
 /** Rows of the list of files: one for a file, one for a folder. */
 
 import { fileAddress, folderAddress } from "../addresses.js";
+import { isBucket } from "../buckets/requests.js";
 import { describeDeletion, disappearsAtMs, protectionBadges } from "../file/fate.js";
 import { badgeList, showBadges } from "../parts/badges.js";
 import { element, setText } from "../parts/elements.js";
@@ -29,7 +30,7 @@ export function makeRow(entry, { shown, isSelected, onselect, changeOf, sizeOf, 
   const href = isFolder ? folderAddress(path) : fileAddress(path);
   const link = element("a", { tabindex: "-1", class: "name", href, title: shownPath(path) });
   const cells = { size: cell("size"), expiry: cell("expiry"), changed: cell("changed") };
-  const symbol = icon(isFolder ? "folder" : IMAGE.test(path) ? "image" : "file");
+  const symbol = icon(symbolOf(entry));
   const badges = badgeList();
   const row = element(
     "div",
@@ -68,6 +69,11 @@ export function makeRow(entry, { shown, isSelected, onselect, changeOf, sizeOf, 
   }
 
   return { row, update };
+}
+
+function symbolOf({ path, isFolder }) {
+  if (isFolder) return isBucket(path) ? "bucket" : "folder";
+  return IMAGE.test(path) ? "image" : "file";
 }
 
 function cell(kind) {

@@ -4,7 +4,7 @@ import { size } from "../parts/format.js";
 import { queryOf } from "./requests.js";
 
 /** After a change, wait many times as long as the last answer took, so that an open page is never a burden. */
-const [PAUSE_MS_MIN, PAUSE_FACTOR] = [2000, 50];
+const [PAUSE_MS_MIN, PAUSE_FACTOR] = [2000, 100];
 
 export class FolderSizes {
   #servers;
@@ -13,7 +13,9 @@ export class FolderSizes {
   #sizes = new Map();
   #unfinished = null;
   #isStale = true;
-  #isBusy = false;
+  /** When the next request is allowed. */
+  #dueAtMs = 0;
+  #latest = null;
   #closed = new AbortController();
 
   constructor({ servers, history }, folder, onchange) {
@@ -21,6 +23,14 @@ export class FolderSizes {
     const isBelow = ({ path }) => path.startsWith(folder) && path.includes("/", folder.length);
     const changed = ({ detail }) => (this.#isStale ||= detail === null || detail.some(isBelow));
     history.addEventListener("change", changed, { signal: this.#closed.signal });
+    // The user expects to see the effect of their own changes, so these end the pause.
+    servers.addEventListener("edit", () => this.#reloadNow(), { signal: this.#closed.signal });
+  }
+
+  #reloadNow() {
+    this.#isStale = true;
+    this.#dueAtMs = 0;
+    this.#onchange();
   }
 
   close() {
@@ -29,22 +39,26 @@ export class FolderSizes {
 
   /** Return the size of a folder as text, which is empty until it is known. Only this makes the page ask. */
   textOf(path) {
-    if (this.#isStale && !this.#isBusy && !document.hidden) this.#load();
+    if (this.#isStale && performance.now() >= this.#dueAtMs && !document.hidden) this.#load();
     if (!this.#sizes.has(path)) return "";
     return `${path === this.#unfinished ? "over " : ""}${size(this.#sizes.get(path))}`;
   }
 
   async #load() {
-    [this.#isStale, this.#isBusy] = [false, true];
+    this.#isStale = false;
+    this.#dueAtMs = Infinity;
     const beganMs = performance.now();
-    try {
-      const options = { as: "json", accept: [401, 403, 404], signal: this.#closed.signal };
-      const { ok, body } = await this.#servers.request(`sizes${queryOf({ prefix: this.#folder })}`, options);
-      if (ok) [this.#sizes, this.#unfinished] = [new Map(Object.entries(body.sizes)), body.unfinished];
-      this.#onchange();
-    } catch {
-      this.#isStale = true;
-    }
-    setTimeout(() => (this.#isBusy = false), Math.max(PAUSE_MS_MIN, PAUSE_FACTOR * (performance.now() - beganMs)));
+    const options = { as: "json", accept: [401, 403, 404], signal: this.#closed.signal };
+    const question = this.#servers.request(`sizes${queryOf({ prefix: this.#folder })}`, options);
+    this.#latest = question;
+    const answer = await question.catch(() => null);
+    if (question !== this.#latest) return;
+    const pauseMs = Math.max(PAUSE_MS_MIN, PAUSE_FACTOR * (performance.now() - beganMs));
+    if (this.#dueAtMs === Infinity) this.#dueAtMs = performance.now() + pauseMs;
+    if (answer === null) this.#isStale = true;
+    if (!answer?.ok) return;
+    this.#sizes = new Map(Object.entries(answer.body.sizes));
+    this.#unfinished = answer.body.unfinished;
+    this.#onchange();
   }
 }

@@ -134,6 +134,7 @@ export class Uploads {
     while (status === 401 && (await servers.signIn()));
     // Without a key, the 412 may be due to an attempt whose connection was lost.
     if (status >= 400 && !(status === 412 && (await files.has(path, file)))) throw new Error(explain(status));
+    servers.noteEdit();
   }
 }
 

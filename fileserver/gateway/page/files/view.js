@@ -1,24 +1,29 @@
-/** The view of all files: folders on the left, and the open file next to them if there is room. */
+/** The view of the buckets and their files: a list on the left, and the open file next to them if there is room. */
 
-import { folderAddress, pastAddress } from "../addresses.js";
+import { folderAddress } from "../addresses.js";
 import { BucketBar } from "../buckets/bar.js";
+import { firstSteps } from "../buckets/creation.js";
+import { deleteBucket } from "../buckets/deletion.js";
+import { isBucket } from "../buckets/requests.js";
 import { disappearsAtMs } from "../file/fate.js";
 import { FilePanel } from "../file/panel.js";
 import { isOutage } from "../health.js";
+import { attempt } from "../parts/dialogs.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { count, plural, size } from "../parts/format.js";
-import { icon, iconButton } from "../parts/icons.js";
+import { icon, iconButton, labelledButton } from "../parts/icons.js";
 import { keyName } from "../parts/keys.js";
 import { LongList } from "../parts/long_list.js";
-import { createFile, createFolder, deleteFile } from "./actions.js";
-import { deleteEntries, restoreDeleted } from "./bulk.js";
+import { deleteFile } from "./actions.js";
+import { deleteEntries } from "./bulk.js";
 import { download } from "./downloads.js";
 import { Listing, keyOf } from "./listing.js";
 import { move, rename } from "./moves.js";
-import { asFolder, folderOf, parentOf, shownPath } from "./paths.js";
+import { asFolder, folderOf, naturalOrder, parentOf, shownPath } from "./paths.js";
 import { makeRow } from "./rows.js";
 import { Selection } from "./selection.js";
 import { FolderSizes } from "./sizes.js";
+import { Toolbar } from "./toolbar.js";
 
 const COLUMNS = { name: "Name", size: "Size", expiry: "Expires in", changed: "Modified" };
 /** How files are compared. Equal ones, and folders, stay in the order of their names. */
@@ -38,6 +43,9 @@ export class FilesView {
   #everything = null;
   #sizes = null;
   #bucketBar;
+  #toolbar;
+  /** How many folders the top level had when it was last shown. */
+  #topFolders = 0;
   /** The row where the keyboard goes on once it has been loaded. */
   #wantedKey = null;
   #selection = new Selection(() => this.#showSelection());
@@ -72,26 +80,10 @@ export class FilesView {
     element("div", { class: "select" }, element("label", {}, this.#selectAll)),
     this.#columns,
   );
-  #folderTools = {
-    past: iconButton("calendar", "Show this folder's past", () => (location.hash = pastAddress(this.#folder))),
-    restore: iconButton("history", "Restore deleted files", () => restoreDeleted(this.#page, this.#folder)),
-    download: iconButton("download", "Download this folder as a zip file", () => download(this.#page, [this.#own])),
-    rename: iconButton("rename", "Rename this folder", () => rename(this.#page, this.#own)),
-    move: iconButton("move", "Move this folder", () => move(this.#page, [this.#own], parentOf(this.#folder))),
-    remove: iconButton("trash", "Delete this folder", () => deleteEntries(this.#page, [this.#own])),
-  };
-  #addTools = element(
-    "div",
-    { class: "group" },
-    tool("upload", "Upload", () => this.#page.uploads.choose(this.#folder), { "data-key": "u" }),
-    tool("folder-up", "Upload folder", () => this.#page.uploads.choose(this.#folder, { isFolder: true })),
-    tool("folder-plus", "New folder", () => createFolder(this.#page, this.#folder)),
-    tool("plus", "New file", () => createFile(this.#page, this.#folder), { class: "main", "data-key": "n" }),
-  );
   #selected = element("strong", {});
-  #renameSelected = tool("rename", "Rename", () => this.#act("rename"), { "data-key": "f2" });
-  #moveSelected = tool("move", "Move", () => this.#act("move"), { "data-key": "m" });
-  #deleteSelected = tool("trash", "Delete", () => this.#act("remove"), { "data-key": "delete" });
+  #renameSelected = labelledButton("rename", "Rename", () => this.#act("rename"), { "data-key": "f2" });
+  #moveSelected = labelledButton("move", "Move", () => this.#act("move"), { "data-key": "m" });
+  #deleteSelected = labelledButton("trash", "Delete", () => this.#act("remove"), { "data-key": "delete" });
   #selectionTools = element(
     "div",
     { class: "group selection", role: "group", "aria-label": "Selection", hidden: true },
@@ -99,7 +91,7 @@ export class FilesView {
     this.#selected,
     this.#renameSelected,
     this.#moveSelected,
-    tool("download", "Download", () => this.#act("download")),
+    labelledButton("download", "Download", () => this.#act("download")),
     this.#deleteSelected,
   );
   #detail = element("section", { class: "detail", "aria-label": "File", hidden: true });
@@ -107,8 +99,10 @@ export class FilesView {
   constructor(page) {
     this.#page = page;
     const { signal } = this.#closed;
-    this.#bucketBar = new BucketBar(page, () => this.#listing.reload(), signal);
-    this.#bucketBar.settings.addEventListener("change", () => this.list.refresh());
+    this.#toolbar = new Toolbar(page);
+    this.#bucketBar = new BucketBar(page, signal);
+    this.#bucketBar.settings.addEventListener("change", () => signal.aborted || this.#update());
+    page.servers.addEventListener("edit", () => this.#folder === "" && this.#listing.reload(), { signal });
     const rows = {
       shown: () => ({ folder: this.#folder, words: this.#words(), open: this.#open }),
       isSelected: (entry) => this.#selection.has(entry),
@@ -119,7 +113,7 @@ export class FilesView {
       },
       changeOf: (version) => page.history.change(version),
       sizeOf: (path) => (this.#isSearching() ? "" : this.#sizes.textOf(path)),
-      badgesOf: (path) => (parentOf(path) === "" ? this.#bucketBar.settings.badgesOf(path) : []),
+      badgesOf: (path) => (isBucket(path) ? this.#bucketBar.settings.badgesOf(path) : []),
       loadFate: (entry) => (this.#everything ?? this.#listing).loadFate(entry),
     };
     this.list = new LongList({
@@ -137,18 +131,7 @@ export class FilesView {
         { class: "browser", "aria-label": "All files" },
         element("h1", { class: "unseen" }, "Files"),
         element("div", { class: "search" }, icon("search"), this.#search),
-        element(
-          "div",
-          { class: "tools" },
-          element(
-            "div",
-            { class: "place" },
-            this.#path,
-            element("div", { class: "folder-tools" }, Object.values(this.#folderTools)),
-          ),
-          this.#addTools,
-          this.#selectionTools,
-        ),
+        element("div", { class: "tools" }, this.#path, this.#toolbar.element, this.#selectionTools),
         this.#bucketBar.element,
         this.#head,
         this.list.element,
@@ -271,8 +254,17 @@ export class FilesView {
     if (action === "rename" && only) await this.#rename(only);
     else if (action === "move") await move(page, entries, this.#folder);
     else if (action === "download") await download(page, isWholeFolder ? [this.#own] : entries);
-    else if (action === "remove")
-      await (only?.isFolder === false ? deleteFile(page, only) : deleteEntries(page, entries));
+    else if (action === "remove") await (only?.isFolder === false ? deleteFile(page, only) : this.#remove(entries));
+  }
+
+  /** Delete entries. Each bucket has its own question, and declining one ends the series. */
+  async #remove(entries) {
+    const page = this.#page;
+    for (const { path } of entries.filter(standsForBucket)) {
+      if (!(await attempt(() => deleteBucket(page, path)))) return;
+    }
+    const others = entries.filter((entry) => !standsForBucket(entry));
+    if (others.length > 0) await deleteEntries(page, others);
   }
 
   async #rename(entry) {
@@ -292,7 +284,7 @@ export class FilesView {
   }
 
   #update() {
-    const { history, rights } = this.#page;
+    const { history } = this.#page;
     const isSearching = this.#isSearching();
     if (isSearching) this.#everything ??= this.#list("", { isRecursive: true });
     else {
@@ -300,7 +292,7 @@ export class FilesView {
       this.#everything = null;
     }
     const listing = this.#everything ?? this.#listing;
-    const entries = this.#sorted(isSearching ? listing.search(this.#search.value) : listing.entries);
+    const entries = this.#sorted(isSearching ? listing.search(this.#search.value) : this.#entries());
     this.#isOutage = isOutage(this.#page);
     const problem = this.#isOutage ? "The cluster is unavailable." : (listing.problem ?? history.problem);
     const isEmpty = entries.length === 0 && (listing.isComplete || problem !== null);
@@ -315,24 +307,32 @@ export class FilesView {
     if (problem) setText(this.#summary, isEmpty ? "" : `This list may be out of date. ${problem}`);
     else if (!listing.isComplete) setText(this.#summary, `Loading: ${count(listing.loaded)} so far…`);
     else setText(this.#summary, isSearching ? `${plural(entries.length, "file")} found` : summaryOf(entries));
-    for (const [name, button] of Object.entries(this.#folderTools)) {
-      const isForAnyFolder = ["past", "restore", "download"].includes(name);
-      button.hidden = isSearching || (!isForAnyFolder && (this.#folder === "" || !rights.mayChange(this.#folder)));
-    }
-    this.#folderTools.restore.hidden ||= !rights.mayChangeIn(this.#folder);
+    this.#toolbar.show(this.#folder, { isEmpty, isSearching });
     this.#showTools();
-    this.#folderTools.download.hidden ||= isEmpty;
-    this.#folderTools.restore.hidden ||= !history.keepsHistory || (isEmpty && this.#folder !== "");
     this.#showPath(isSearching);
     this.#bucketBar.show(isSearching || !history.isReady || problem ? null : this.#folder);
   }
 
-  /** Return a copy of the entries in the chosen order. Folders always come first. */
+  /** Return the entries of the folder. The top level also has the buckets of which only versions are left. */
+  #entries() {
+    const { entries } = this.#listing;
+    if (this.#folder !== "") return entries;
+    const { settings } = this.#bucketBar;
+    const folders = entries.filter(({ isFolder }) => isFolder).length;
+    if (folders < this.#topFolders) settings.refresh(); // A bucket may just have lost its last file.
+    this.#topFolders = folders;
+    const emptied = settings.emptied.map((path) => ({ path, isFolder: true }));
+    const unlisted = emptied.filter((entry) => !entries.some(({ path }) => path === entry.path));
+    return unlisted.length === 0 ? entries : [...entries, ...unlisted].sort(naturalOrder);
+  }
+
+  /** Return a copy of the entries in the chosen order. Buckets always come first, and then other folders. */
   #sorted(entries) {
     const [folders, files] = [entries.filter(({ isFolder }) => isFolder), entries.filter(({ isFolder }) => !isFolder)];
     if (this.#order !== "name") files.sort(ORDERS[this.#order]);
     else if (this.#isReversed) folders.reverse();
-    return folders.concat(this.#isReversed ? files.reverse() : files);
+    const otherFolders = folders.filter((entry) => !standsForBucket(entry));
+    return folders.filter(standsForBucket).concat(otherFolders, this.#isReversed ? files.reverse() : files);
   }
 
   #showSelection() {
@@ -350,13 +350,13 @@ export class FilesView {
   #showTools() {
     const { entries } = this.#selection;
     this.#selectionTools.hidden = entries.length === 0;
-    this.#addTools.hidden = entries.length > 0 || !this.#page.rights.mayChangeIn(this.#folder);
+    this.#toolbar.element.hidden = entries.length > 0;
     const mayChange = this.#mayChange(entries);
     for (const button of [this.#renameSelected, this.#moveSelected, this.#deleteSelected]) button.hidden = !mayChange;
   }
 
   #showPath(isSearching) {
-    const parts = [element("a", { href: folderAddress("") }, "All files")];
+    const parts = [element("a", { href: folderAddress("") }, "All buckets")];
     let folder = "";
     for (const part of this.#folder.split("/").slice(0, -1)) {
       folder += `${part}/`;
@@ -387,18 +387,11 @@ export class FilesView {
     } else if (this.#folder !== "") {
       fill(
         this.#empty,
-        element("h2", {}, "This folder is empty"),
-        element("p", {}, "Drop files here, or use the buttons above."),
-        this.#page.history.keepsHistory &&
-          element("button", { onclick: () => restoreDeleted(this.#page, this.#folder) }, "Restore deleted files"),
+        element("h2", {}, `This ${isBucket(this.#folder) ? "bucket" : "folder"} is empty`),
+        element("p", {}, "Drop files here, or choose Upload."),
       );
     } else {
-      fill(
-        this.#empty,
-        element("h2", {}, "No files yet"),
-        element("p", {}, "Create a bucket, drop files here, or write one in a terminal:"),
-        element("pre", {}, "echo hello | bin/fs write greeting"),
-      );
+      fill(this.#empty, firstSteps(this.#page));
     }
   }
 
@@ -416,16 +409,18 @@ export class FilesView {
   }
 }
 
-function tool(symbol, text, onclick, properties = {}) {
-  return element("button", { onclick, ...properties }, icon(symbol), element("span", {}, text));
+function standsForBucket({ path, isFolder }) {
+  return isFolder && isBucket(path);
 }
 
-/** Return "2 folders, 3 files (1.4 MB)". */
+/** Return "1 bucket, 2 folders, 3 files (1.4 MB)". */
 function summaryOf(entries) {
   const files = entries.filter(({ isFolder }) => !isFolder);
-  const folders = entries.length - files.length;
+  const buckets = entries.filter(standsForBucket).length;
+  const folders = entries.length - buckets - files.length;
   const bytes = files.reduce((sum, each) => sum + each.size, 0);
   const parts = [
+    buckets && plural(buckets, "bucket"),
     folders && plural(folders, "folder"),
     files.length && `${plural(files.length, "file")} (${size(bytes)})`,
   ];

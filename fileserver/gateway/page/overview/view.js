@@ -1,4 +1,4 @@
-/** The first view: how the cluster is, how busy it is, and what its servers do. */
+/** The overview: how the cluster is, how busy it is, and what its servers do. */
 
 import { emblem } from "../emblem.js";
 import { currentHealth } from "../health.js";

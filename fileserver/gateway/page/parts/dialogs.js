@@ -14,7 +14,7 @@ let dialogs = 0;
  * @param {string} options.title
  * @param {(Node|string)[]} options.content
  * @param {{name: string, text: string, kind?: string}[]} options.buttons the last one is for Enter
- * @param {() => string|null} options.check returns why the answer isn't valid yet, or null
+ * @param {(name: string) => string|null} options.check returns why the answer isn't valid yet, or null
  * @param {(name: string) => Promise} options.run acts on a valid answer. If it throws or returns false, the dialog stays
  *   open with what the user has entered.
  * @param {boolean} options.canCancel whether there is another button to do nothing
@@ -51,7 +51,7 @@ export function ask({ title, content, buttons, check = () => null, run = null, .
     }
   };
   form.addEventListener("submit", (event) => {
-    const why = check();
+    const why = check(event.submitter.value);
     fill(problem, why);
     if (why !== null || run !== null) event.preventDefault();
     if (why === null && run !== null) running ??= runAndClose(event.submitter.value).finally(() => (running = null));

@@ -5,6 +5,7 @@
  */
 
 const NAME_BYTES_MAX = 64;
+const DRAFT = "quintet.draft.";
 
 export class Settings extends EventTarget {
   /** Only what the storage has refused. The rest is read from there each time, since other tabs change it too. */
@@ -40,29 +41,40 @@ export class Settings extends EventTarget {
 
   /** Return the unsaved text of a file: `{text, version, atMs}`, `version` being the one that was edited; or null. */
   draft(path) {
-    const stored = this.#get(`quintet.draft.${path}`);
+    const stored = this.#get(DRAFT + path);
     return stored === null ? null : JSON.parse(stored);
   }
 
   /** Remember unsaved text. Return false if it is only kept until the page is closed. */
   keepDraft(path, text, version) {
-    return this.#set(`quintet.draft.${path}`, JSON.stringify({ text, version, atMs: Date.now() }));
+    return this.#set(DRAFT + path, JSON.stringify({ text, version, atMs: Date.now() }));
   }
 
   /** Whether closing the page would lose unsaved text, because the storage is full or disabled. */
   get hasUnstoredDraft() {
-    return [...this.#memory].some(([key, value]) => key.startsWith("quintet.draft.") && value !== null);
+    return [...this.#memory].some(([key, value]) => key.startsWith(DRAFT) && value !== null);
   }
 
   dropDraft(path) {
-    this.#set(`quintet.draft.${path}`, null);
+    this.#set(DRAFT + path, null);
+  }
+
+  /** The paths of the files that have unsaved text. */
+  get draftPaths() {
+    const keys = new Set([...this.#memory.keys(), ...storedKeys()]);
+    const drafts = [...keys].filter((key) => key.startsWith(DRAFT) && this.#get(key) !== null);
+    return drafts.map((key) => key.slice(DRAFT.length));
+  }
+
+  dropAllDrafts() {
+    for (const path of this.draftPaths) this.dropDraft(path);
   }
 
   /** Let unsaved text follow a file that was renamed. Its version can only be read under the draft's `oldPath`. */
   moveDraft(from, to) {
     const draft = this.draft(from);
     if (draft === null) return;
-    this.#set(`quintet.draft.${to}`, JSON.stringify({ oldPath: from, ...draft }));
+    this.#set(DRAFT + to, JSON.stringify({ oldPath: from, ...draft }));
     this.dropDraft(from);
   }
 
@@ -85,6 +97,14 @@ export class Settings extends EventTarget {
       this.#memory.set(key, value);
       return false;
     }
+  }
+}
+
+function storedKeys() {
+  try {
+    return Object.keys(localStorage);
+  } catch {
+    return [];
   }
 }
 

@@ -92,6 +92,11 @@ export class Kept {
     await this.#change("DELETE", `rules${queryOf({ prefix })}`, { accept: [404] });
   }
 
+  /** Remove all kept versions in a folder for good. */
+  async purge(prefix) {
+    await this.#change("DELETE", `versions${queryOf({ prefix })}`);
+  }
+
   /** Return a file's current version, kept versions and kept deletions among its newest `count`, as changes. */
   async versions(path, count, signal = null) {
     const found = [];
@@ -114,7 +119,7 @@ export class Kept {
       }));
   }
 
-  /** Return whether a version of a file is a lock. That stands for a running process, so it is never restored. */
+  /** Return whether a version of a file is a lock. That stands for a running process, so it never comes back. */
   async isLock(path, version) {
     const target = fileTarget(path, { before: version + 1, limit: 1 }, "versions");
     const { ok, body } = await this.#servers.request(target, { as: "json", accept: TOO_OLD });

@@ -21,19 +21,26 @@ export async function loadRules({ kept }, folder, signal = null) {
   return { rule, locked, own: rules.find(({ prefix }) => prefix === folder), hasInner, isAdmin };
 }
 
-/** Say in a sentence or two what is kept, and what that costs. */
-export function describeRules({ rule, own, locked, hasInner }) {
+/** Say what is kept, what that costs, and what protects it. */
+export function describeRules(rules) {
+  const { rule, locked } = rules;
+  const sentences = [describeRule(rules, "folder")];
+  if (rule?.state === "keeping" && locked) sentences.push(`They are protected ${describeLimits(locked)}, even from admins.`);
+  if (rule?.object_lock) sentences.push("The bucket has S3 Object Lock.");
+  return sentences.join(" ");
+}
+
+/** Say what is kept of a "folder" or "bucket", and what that costs. */
+export function describeRule({ rule, own, hasInner }, noun) {
   const cost = (of) => `${plural(of.kept_versions, "kept version")}, ${size(of.kept_bytes)}`;
-  if (!rule && own) return `This folder's rule has ended. It still has ${cost(own)}.`;
-  if (!rule) return `No rule keeps this folder's versions${hasInner ? ", but some parts of it have rules" : ""}.`;
+  const inner = hasInner ? ", but some parts of it have rules" : "";
+  if (!rule && own) return `This ${noun}'s retention rule has ended. It still has ${cost(own)}.`;
+  if (!rule) return `No retention rule keeps this ${noun}'s versions${inner}.`;
   const where = rule.prefix === "" ? "of all files" : `in ${shownPath(rule.prefix)}`;
   // The server reports 0 to users who may read only a part of what the rule covers.
   const held = rule.prefix === own?.prefix || rule.kept_versions ? `: ${cost(rule)}` : "";
   if (rule.state === "suspended") return `Keeping versions ${where} is suspended${held}.`;
-  const sentences = [`Versions ${where} are kept ${describeLimits(rule)}${held}.`];
-  if (locked) sentences.push(`A locked rule protects them ${describeLimits(locked)}, even from admins.`);
-  if (rule.object_lock) sentences.push("The bucket has S3 Object Lock.");
-  return sentences.join(" ");
+  return `Versions ${where} are kept ${describeLimits(rule)}${held}.`;
 }
 
 function describeLimits(rule) {
@@ -54,35 +61,51 @@ async function confirmLimits(kept, folder, limits, { rule, own }) {
   return confirmDanger("Remove versions for good?", "Save and remove", [effect]);
 }
 
-/** Return whether to lock a rule, or to lengthen a locked one. */
-function confirmLock(limits) {
-  const effect = `Replaced and deleted versions will be protected ${describeLimits(limits)}, even if the disks fill up.`;
-  const finality = "No admin can shorten or end the rule afterwards. Only the operator, on a server's machine, can.";
-  return confirmDanger("Lock the rule?", "Save and lock", [effect, finality]);
+/** Return whether to protect versions, or to protect them for longer. */
+function confirmProtection({ state }, limits) {
+  const isUnrestricted = state?.servers.some(({ status }) => status?.members_restricted === false);
+  const loophole = element(
+    "p",
+    { class: "note warn" },
+    element(
+      "span",
+      {},
+      "An admin of all files can still add a server, and lift this protection as its operator. To prevent that, run ",
+      element("code", {}, "quintet-fs members restrict"),
+      ".",
+    ),
+  );
+  return confirmDanger("Protect the versions?", "Save and protect", [
+    `Replaced and deleted versions will be protected ${describeLimits(limits)}, even if the disks fill up.`,
+    "Afterwards, only the operator on a server's machine can shorten or end the retention rule.",
+    isUnrestricted && loophole,
+  ]);
 }
 
-/** Ask for the limits of a folder's own rule, and set or end it. */
-export async function changeRule({ kept }, folder, rules) {
+/** Ask for the limits of a folder's own rule, and set or end it. `protects` preselects its protection. */
+export async function changeRule({ kept, cluster }, folder, rules, { protects = false } = {}) {
   const own = rules.rule?.prefix === folder ? rules.rule : undefined;
   const field = (id, value, properties) => element("input", { type: "number", id, value, ...properties });
   const days = field("days", rules.rule?.days, { min: "0", step: "any", placeholder: "For ever", autofocus: true });
   const versions = field("versions", rules.rule?.versions, { min: "1", placeholder: "Any number" });
   const limitIn = ({ value }) => (value === "" ? null : Number(value));
   const wasLocked = Boolean(own?.locked);
-  const lock = element("input", { type: "checkbox", id: "lock", checked: wasLocked, disabled: wasLocked });
+  const lock = element("input", { type: "checkbox", id: "lock", checked: wasLocked || protects, disabled: wasLocked });
   const locks = () => lock.checked && !wasLocked;
-  const check = () => {
+  const check = (name) => {
+    if (name === "end") return null;
     if (limitIn(days) === 0) return "Give more than 0 days, or leave the field empty.";
-    if (locks() && limitIn(days) === null) return "A locked rule needs a number of days.";
-    if (lock.checked && limitIn(versions) !== null) return "A locked rule can't limit the number of versions.";
+    if (locks() && limitIn(days) === null) return "Protection needs a number of days.";
+    if (lock.checked && limitIn(versions) !== null) return "Protection keeps every version, so leave their number empty.";
     return null;
   };
-  const protection = "Protect the versions: lock the rule, so that not even admins can remove them";
+  const protection = "Protect the versions, so that not even admins can remove them";
   const ending = own && !wasLocked ? [{ name: "end", text: "End the rule" }] : [];
   const pressed = await ask({
     title: folder === "" ? "Keep versions of all files" : `Keep versions in ${shownPath(folder)}`,
     content: [
       element("p", {}, describeRules(rules)),
+      element("p", { class: "hint" }, "A retention rule lets you undo changes. S3 calls this versioning."),
       element("label", { for: days.id }, "Days after a version is replaced or deleted"),
       days,
       element("label", { for: versions.id }, "Versions of each file"),
@@ -98,13 +121,13 @@ export async function changeRule({ kept }, folder, rules) {
   await attempt(async () => {
     if (pressed === "end") {
       await kept.endRule(folder);
-      notify("The rule has ended");
+      notify("The retention rule has ended");
       return;
     }
     if (!(await confirmLimits(kept, folder, limits, rules))) return;
     const extendsLock = wasLocked && (limits.days ?? Infinity) > (own.days ?? Infinity);
-    if ((locks() || extendsLock) && !(await confirmLock(limits))) return;
+    if ((locks() || extendsLock) && !(await confirmProtection(cluster, limits))) return;
     await kept.setRule(folder, limits, locks());
-    notify("The rule is saved");
+    notify("The retention rule is saved");
   });
 }

@@ -1,4 +1,4 @@
-/** Every Undo button and "Restore deleted files" end here, in `POST /undo`. That never overwrites a later change. */
+/** Every Undo button ends here, in `POST /undo`. That never overwrites a later change. */
 
 import { withExpiryNotes } from "../file/expiry.js";
 import { forEach } from "../files/parallel.js";
@@ -156,7 +156,7 @@ export async function undoDeletions({ kept }, files, shared = null) {
     if (!(error instanceof Forgotten || error.status === 400)) throw error; // Some are unknown, or they are too many.
   }
   const taken = [];
-  const { left } = await forEach(remaining, "Restored", async ({ path, since, until }) => {
+  const { left } = await forEach(remaining, "Undid the deletion of", async ({ path, since, until }) => {
     try {
       const result = await undelete({ prefix: path, since, until });
       results.push(result);
@@ -167,11 +167,11 @@ export async function undoDeletions({ kept }, files, shared = null) {
     }
   });
   const locked = left.map(({ path }) => path);
-  complain("Not restored, because there are new files with these names", taken);
-  complain("Not restored, because a program has locked them", locked);
-  complain("Not restored, because the history no longer has their content", lost);
+  complain("Still deleted, because there are new files with these names", taken);
+  complain("Still deleted, because a program has locked them", locked);
+  complain("Still deleted, because the history no longer has their content", lost);
   const total = { ...totalOf(results), skipped: [] };
-  notifyUndone(`Restored ${plural(total.undone, "file")}`, total);
+  notifyUndone(`Undid the deletion of ${plural(total.undone, "file")}`, total);
 }
 
 /** Name the files that an action has left alone, if there are any. */

@@ -1,7 +1,7 @@
-/** The past of a folder: its deleted files, or its state at an earlier time, and the way back to either. */
+/** The history of a folder: its deleted files, or its state at an earlier time, and the way back to either. */
 
 import { fileAddress, folderAddress, pastAddress } from "../addresses.js";
-import { notifyRestored, withExpiryNotes } from "../file/expiry.js";
+import { notifyBack, withExpiryNotes } from "../file/expiry.js";
 import { protectionBadges } from "../file/fate.js";
 import { download } from "../files/downloads.js";
 import { keyOf } from "../files/listing.js";
@@ -41,7 +41,7 @@ export class PastView {
   #title = element("h1", {});
   #back = element("a", { class: "button", "aria-label": "Back to the present" }, icon("back"));
   #rule = element("p", { class: "note" });
-  #tabs = element("nav", { class: "tabs", "aria-label": "Parts of the past" });
+  #tabs = element("nav", { class: "tabs", "aria-label": "Parts of the history" });
   #time = element("input", { id: "time", type: "datetime-local", step: "1", required: true });
   #timeForm = element(
     "form",
@@ -65,7 +65,7 @@ export class PastView {
     this.#page = page;
     this.element = element(
       "section",
-      { class: "browser past", "aria-label": "The past of a folder" },
+      { class: "browser past", "aria-label": "The history of a folder" },
       element("header", {}, this.#back, this.#title),
       this.#rule,
       this.#tabs,
@@ -84,7 +84,7 @@ export class PastView {
   show({ path, tab }) {
     [this.#folder, this.#at] = [path, tab];
     this.#back.href = folderAddress(path);
-    setText(this.#title, `The past of ${shownPath(path) || "all files"}`);
+    setText(this.#title, `History of ${shownPath(path) || "all files"}`);
     const link = (at, text) =>
       element("a", { href: pastAddress(path, at), "aria-current": !at === !tab ? "page" : null }, text);
     fill(this.#tabs, link("", "Deleted files"), link(tab || new Date().toISOString(), "At an earlier time"));
@@ -127,7 +127,7 @@ export class PastView {
 
   #showRules(rules) {
     const onclick = () => this.#act(() => changeRule(this.#page, this.#folder, rules));
-    const text = rules.rule?.prefix === this.#folder ? "Change the rule" : "Add a rule";
+    const text = rules.rule?.prefix === this.#folder ? "Change retention" : "Set retention";
     this.#rule.hidden = false;
     fill(this.#rule, element("span", {}, describeRules(rules)), rules.isAdmin && element("button", { onclick }, text));
   }
@@ -139,19 +139,19 @@ export class PastView {
       setText(this.#summary, `Loading: ${count(entries.length)} so far…`);
     }
     entries.sort((one, other) => other.atMs - one.atMs || naturalOrder(one, other));
-    this.#showEntries(entries, "No deleted files", "Files that are deleted under a rule appear here.");
+    this.#showEntries(entries, "No deleted files", "Files that are deleted under a retention rule appear here.");
     setText(this.#summary, plural(entries.length, "deleted file"));
-    if (entries.length > 0) this.#offer("Restore all", () => this.#restoreAll(entries));
+    if (entries.length > 0) this.#offer("Undo all deletions", () => this.#undoAll(entries));
   }
 
-  async #restoreAll(entries) {
+  async #undoAll(entries) {
     const pressed = await ask({
-      title: `Restore ${plural(entries.length, "deleted file")}?`,
+      title: `Undo the deletion of ${plural(entries.length, "file")}?`,
       content: [
         element("p", {}, "This includes files that were moved away. Files that exist again stay as they are."),
-        element("p", { class: "hint" }, "Files that have expired don't come back, but you can restore each of them."),
+        element("p", { class: "hint" }, "Files that have expired don't come back, but you can undo their deletions one by one."),
       ],
-      buttons: [{ name: "restore", text: "Restore", kind: "main" }],
+      buttons: [{ name: "undo", text: "Undo", kind: "main" }],
     });
     if (!pressed) return;
     // Each file has a period of its own, since a common one would reach beyond what the rule has kept of some.
@@ -169,12 +169,12 @@ export class PastView {
   }
 
   /** Bring back one kept version, as the file's history does. That also works for a file that has expired. */
-  async #restore({ path, version }) {
+  async #undelete({ path, version }) {
     const { kept } = this.#page;
-    if (await kept.isLock(path, version)) throw new Error("A lock can't be restored.");
+    if (await kept.isLock(path, version)) throw new Error("The deletion of a lock can't be undone.");
     const reverted = await kept.revert(path, version, null);
     if (reverted === null) throw new Error("The content of this version is no longer kept.");
-    notifyRestored(this.#page, path, `Restored ${shownPath(path)}`, reverted);
+    notifyBack(this.#page, path, `Undid the deletion of ${shownPath(path)}`, reverted);
   }
 
   async #showState(rule, signal) {
@@ -201,7 +201,7 @@ export class PastView {
     this.#showEntries(
       [],
       "That state isn't known",
-      rule ? `This folder is completely known from ${from} on.` : "Earlier states are only known under a rule.",
+      rule ? `This folder is completely known from ${from} on.` : "Earlier states are only known under a retention rule.",
       rule && element("a", { class: "button", href }, "Show the earliest state"),
     );
   }
@@ -210,8 +210,8 @@ export class PastView {
     const { kept } = this.#page;
     const hint =
       rule?.state === "keeping"
-        ? "The rule keeps what is replaced, so you can undo this."
-        : "No rule keeps what is replaced, so it may be impossible to undo this.";
+        ? "The retention rule keeps what is replaced, so you can undo this."
+        : "No retention rule keeps what is replaced, so it may be impossible to undo this.";
     const pressed = await ask({
       title: `Revert ${shownPath(folder) || "all files"}?`,
       content: [
@@ -266,7 +266,7 @@ export class PastView {
     const link = element("a", { tabindex: "-1", class: "name", href, title: shownPath(path) }, name);
     const button = this.#at
       ? iconButton("download", `Download ${name}`, () => download(this.#page, [entry], { isExact: true }))
-      : iconButton("history", `Restore ${name}`, () => this.#act(() => this.#restore(entry)));
+      : iconButton("undo", `Undo the deletion of ${name}`, () => this.#act(() => this.#undelete(entry)));
     // The list would take Enter for opening its active row.
     button.addEventListener("keydown", (event) => event.key === "Enter" && event.stopPropagation());
     const row = element(

@@ -10,14 +10,15 @@ import { ANYONE } from "./requests.js";
 import { showSecrets } from "./secrets.js";
 
 const OUTSIDERS = "Everybody who isn't signed in";
+const OVERLAPS = { "At once": 0, "In 1 hour": 3600, "In 1 day": 86400, "In 7 days": 7 * 86400 };
 const BACKUPS = "taking backups, which only quintet-fs users change can allow again";
 
 /** Ask for a new user, create it, and show its secrets. The first one becomes the page's own user. */
-export async function addUser({ users, files, login, servers }, isFirst) {
+export async function addUser({ users, buckets, login, servers }, isFirst) {
   const properties = { autofocus: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
   const field = element("input", { id: "new-user", ...properties });
   const name = () => field.value.trim();
-  const editor = new PermissionEditor(files, [isFirst ? ADMIN_OF_ALL : { level: "write", prefix: "" }]);
+  const editor = new PermissionEditor(buckets, [isFirst ? ADMIN_OF_ALL : { level: "write", prefix: null }]);
   const wantsKey = element("input", { type: "checkbox", checked: true });
   let added = null;
   const run = async () => {
@@ -45,11 +46,17 @@ export async function addUser({ users, files, login, servers }, isFirst) {
   if (name() === ANYONE) return report(`Added ${ANYONE}`, warnings);
   // The token can't be fetched again, so it is shown even if the key fails.
   const withoutKey = (error) => void warnings.push(`the S3 key wasn't created: ${error.message}`);
-  const s3 = wantsKey.checked ? await users.newKey(name()).catch(withoutKey) : null;
+  const s3 = wantsKey.checked ? await accessWithNewKey(users, name()).catch(withoutKey) : null;
   await showSecrets(`Added ${name()}`, { token, s3, warnings });
 }
 
-function whyInvalidUser(name) {
+/** Replace a user's key, and return the `S3Access`. The settings come first, so that their failure loses no key. */
+async function accessWithNewKey(users, name, keepOldSeconds = 0) {
+  const settings = await users.s3Settings();
+  return { ...settings, accessKey: name, key: await users.newKey(name, keepOldSeconds) };
+}
+
+export function whyInvalidUser(name) {
   if (name === "") return "Give the user a name.";
   if (name === "." || name === "..") return "The name can't be just dots."; // Browsers resolve them in a URL.
   return whyInvalidName(name);
@@ -68,8 +75,8 @@ function confirmPublic(permissions) {
   return confirmDanger("Give everybody access?", "Give access", [text]);
 }
 
-export async function editPermissions({ users, files, rights }, user) {
-  const editor = new PermissionEditor(files, user.permissions);
+export async function editPermissions({ users, buckets, rights }, user) {
+  const editor = new PermissionEditor(buckets, user.permissions);
   const losesAdmin = () => user.isOwn && !covers(editor.permissions, ADMIN_OF_ALL);
   let changed = null;
   const run = async () => {
@@ -108,9 +115,27 @@ function confirmLoss({ name }, lost, losesAdmin) {
 }
 
 export async function issueKey({ users }, { name, has_key: hasKey }) {
-  const effect = "The current key stops working at once, and so do the share links that it has signed.";
-  if (hasKey && !(await confirmDanger(`Replace the S3 key of ${name}?`, "Replace the key", [effect]))) return;
-  await showSecrets(`New S3 key for ${name}`, { s3: await users.newKey(name) });
+  const keepOldSeconds = hasKey ? await askForOverlap(name) : 0;
+  if (keepOldSeconds === null) return;
+  await showSecrets(`New S3 key for ${name}`, { s3: await accessWithNewKey(users, name, keepOldSeconds) });
+}
+
+/** Return for how many seconds the current key stays valid, or null to keep it. */
+async function askForOverlap(name) {
+  const options = Object.entries(OVERLAPS).map(([text, value]) => element("option", { value }, text));
+  const overlap = element("select", { id: "overlap" }, options);
+  const hint = "The share links that it has signed stop with it. If the key has leaked, choose At once.";
+  const pressed = await ask({
+    title: `Replace the S3 key of ${name}?`,
+    content: [
+      element("p", {}, "Both keys can be valid for a while, so that you have time to update the application."),
+      element("label", { for: overlap.id }, "The current key stops working"),
+      overlap,
+      element("p", { class: "hint" }, hint),
+    ],
+    buttons: [{ name: "replace", text: "Replace the key", kind: "danger" }],
+  });
+  return pressed && Number(overlap.value);
 }
 
 export async function issueToken({ users, login, servers }, { name, isOwn }) {
@@ -130,9 +155,9 @@ export async function revoke({ users }, { name }) {
     "The S3 key, share links, old secrets and join tokens stop working at once, also on open connections.",
     "The current token stays valid. If it has leaked too, replace it with New token.",
   ];
-  if (!(await confirmDanger(`Revoke the keys of ${name}?`, "Revoke", effects))) return;
+  if (!(await confirmDanger(`Revoke the key and links of ${name}?`, "Revoke key and links", effects))) return;
   await users.revoke(name);
-  notify(`Revoked the keys of ${name}`);
+  notify(`Revoked the key and links of ${name}`);
 }
 
 export async function removeUser({ users, login, servers }, { name, isOwn }) {

@@ -1,9 +1,9 @@
-/** The users in the view for admins: what each may do, which secrets it has, and buttons to change that. */
+/** The users of the cluster or of a bucket: what each may do, which secrets it has, and buttons to change that. */
 
 import { attempt } from "../parts/dialogs.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { count, exactTime } from "../parts/format.js";
-import { icon } from "../parts/icons.js";
+import { labelledButton } from "../parts/icons.js";
 import { addUser, editPermissions, issueKey, issueToken, removeUser, revoke } from "./actions.js";
 import { describePermission } from "./permissions.js";
 import { ANYONE } from "./requests.js";
@@ -26,26 +26,34 @@ export class UserList {
     hidden: true,
     oninput: () => this.#render(),
   });
-  #add = element(
-    "button",
-    { class: "main", hidden: true, onclick: () => this.#act(addUser, this.#users.length === 0) },
-    icon("plus"),
-    "Add a user",
-  );
+  #folder;
+  #add;
   #list = element("ul", {});
   #hint = element("p", { class: "hint" }, "Loading…");
-  element = element(
-    "section",
-    { class: "users", "aria-label": "Users" },
-    element("header", {}, element("h2", {}, "Users"), this.#filter, this.#add),
-    this.#list,
-    this.#hint,
-  );
 
-  /** @param {AbortSignal} signal aborted when the view is closed */
-  constructor(page, signal) {
+  /**
+   * @param {AbortSignal} signal aborted when the view is closed
+   * @param {string} options.folder lists only the users who can reach some of it
+   * @param {{text: string, run: (page, isFirst: boolean) => Promise}} options.adding the button that adds a user
+   */
+  constructor(page, signal, { folder = "", adding = { text: "Add a user", run: addUser } } = {}) {
     this.#page = page;
     this.#signal = signal;
+    this.#folder = folder;
+    const add = () => this.#act(adding.run, this.count === 0);
+    this.#add = labelledButton("plus", adding.text, add, { class: "main", hidden: true });
+    this.element = element(
+      "section",
+      { class: "users", "aria-label": "Users" },
+      element("header", {}, element("h2", {}, "Users"), this.#filter, this.#add),
+      this.#list,
+      this.#hint,
+    );
+  }
+
+  /** How many users the server has listed. */
+  get count() {
+    return this.#users?.length ?? 0;
   }
 
   async load() {
@@ -66,12 +74,14 @@ export class UserList {
 
   #render() {
     const wanted = this.#filter.value.trim().toLowerCase();
-    const matching = this.#users.filter(({ name }) => name.toLowerCase().includes(wanted));
+    const users = this.#users.filter((user) => this.#folder === "" || reaches(user, this.#folder));
+    const matching = users.filter(({ name }) => name.toLowerCase().includes(wanted));
     this.#add.hidden = false;
-    this.#filter.hidden = this.#users.length < FILTER_FROM && wanted === "";
+    this.#filter.hidden = users.length < FILTER_FROM && wanted === "";
     this.#showRows(matching.slice(0, SHOWN_MAX));
     let hint = matching.length > SHOWN_MAX ? `And ${count(matching.length - SHOWN_MAX)} more.` : "";
     if (this.#users.length === 0) hint = "There are no users, so everybody may do everything.";
+    else if (users.length === 0) hint = "None of the users that you manage has access.";
     else if (matching.length === 0) hint = "No user has such a name.";
     setText(this.#hint, hint);
   }
@@ -115,11 +125,15 @@ export class UserList {
         button("Permissions", editPermissions),
         button("New S3 key", issueKey, signsIn),
         button("New token", issueToken, signsIn),
-        button("Revoke", revoke, signsIn && hasRevocable),
+        button("Revoke key and links", revoke, signsIn && hasRevocable),
         button("Remove", removeUser),
       ),
     );
   }
+}
+
+function reaches({ permissions }, folder) {
+  return permissions.some(({ prefix }) => folder.startsWith(prefix) || prefix.startsWith(folder));
 }
 
 function factsOf(user) {

@@ -1,12 +1,14 @@
 /** A user's permissions, `{level, prefix}` each: how they are shown, compared and edited. */
 
-import { shownPath } from "../files/paths.js";
+import { asFolder, shownPath } from "../files/paths.js";
+import { Combobox } from "../parts/combobox.js";
 import { element, setText } from "../parts/elements.js";
 import { icon, iconButton } from "../parts/icons.js";
 
 /** Each level includes those before it. */
 export const LEVELS = ["read", "write", "admin"];
 export const ADMIN_OF_ALL = { level: "admin", prefix: "" };
+const ALL_FILES = "All files";
 const LEVEL_NAMES = { read: "Read", write: "Write", admin: "Admin" };
 const MEANINGS = {
   read: "Can read",
@@ -25,13 +27,15 @@ export function covers(permissions, wanted) {
   return permissions.some((each) => rank(each) >= rank(wanted) && wanted.prefix.startsWith(each.prefix));
 }
 
+/** Edits permissions. A null prefix is a row in which nothing is chosen yet. */
 export class PermissionEditor {
   #rows = new Map();
+  /** Null until they are known. */
+  #buckets = null;
   #list = element("ul", {});
-  #suggestions = element("datalist", { id: "permission-folders" });
   #add = element(
     "button",
-    { type: "button", class: "plain add", onclick: () => this.#addRow({ level: "read", prefix: "" }).level.focus() },
+    { type: "button", class: "plain add", onclick: () => this.#addRow({ level: "read", prefix: null }).focus() },
     icon("plus"),
     "Add a permission",
   );
@@ -41,67 +45,80 @@ export class PermissionEditor {
     element("legend", {}, "Permissions"),
     this.#list,
     this.#add,
-    this.#suggestions,
   );
 
-  constructor(files, permissions) {
+  constructor(buckets, permissions) {
     for (const permission of permissions) this.#addRow(permission);
-    this.#suggestBuckets(files).catch(() => {}); // Folders can still be typed.
+    this.#offerBuckets(buckets).catch(() => {}); // Their names can still be typed.
   }
 
   get permissions() {
-    return [...this.#rows.values()].map(({ level, prefix }) => ({ level: level.value, prefix: prefix.value }));
+    return [...this.#rows.values()].map(({ level, place }) => ({ level: level.value, prefix: prefixIn(place.input) }));
   }
 
   /** Return why the permissions can't be what the user means, or null. */
   whyInvalid() {
-    const prefixes = this.permissions.map(({ prefix }) => prefix);
-    const mistaken = prefixes.find((prefix) => /^(s3:\/\/|\s)|[*\s]$/.test(prefix) && !this.#isOld(prefix));
-    if (mistaken === undefined) return null;
-    return `"${mistaken}" isn't a folder. Write it like photos/, or leave the field empty for all files.`;
-  }
-
-  #isOld(prefix) {
-    return [...this.#rows.values()].some((row) => row.prefix.defaultValue === prefix);
+    const fields = [...this.#rows.values()].map(({ place }) => place.input);
+    if (fields.some((field) => prefixIn(field) === null)) {
+      return `Choose a bucket or ${ALL_FILES} for each permission, or remove the empty one.`;
+    }
+    const mistaken = fields.find((field) => !isUnchanged(field) && /^(s3:\/\/|\s)|[*\s]$/.test(field.value));
+    return mistaken ? `"${mistaken.value}" isn't a folder. Choose a bucket, or write a folder like photos/2026/.` : null;
   }
 
   #addRow(permission) {
     const options = LEVELS.map((value) => element("option", { value }, LEVEL_NAMES[value]));
     const level = element("select", { "aria-label": "Access" }, options);
     level.value = permission.level;
-    const prefix = element("input", {
+    const place = new Combobox({
       "aria-label": "Bucket or folder",
-      value: permission.prefix,
-      placeholder: "All files",
-      list: this.#suggestions.id,
-      autocomplete: "off",
-      autocapitalize: "off",
-      spellcheck: "false",
+      placeholder: "Choose a bucket",
+      value: permission.prefix === "" ? ALL_FILES : permission.prefix,
+      "data-prefix": permission.prefix,
     });
+    place.choices = this.#choices();
     const meaning = element("small", {});
-    const explain = () => setText(meaning, `${MEANINGS[level.value]} ${describeScope(prefix.value)}.`);
+    const explain = () => setText(meaning, this.#describe(level.value, prefixIn(place.input)));
     const remove = () => {
       this.#rows.delete(row);
       row.remove();
       this.#add.focus();
     };
     const button = iconButton("close", "Remove this permission", remove, { type: "button", class: "square plain" });
-    const row = element("li", { oninput: explain }, level, prefix, button, meaning);
+    const row = element("li", { oninput: explain }, level, place.element, button, meaning);
     explain();
-    this.#rows.set(row, { level, prefix });
+    this.#rows.set(row, { level, place });
     this.#list.append(row);
-    return { level, prefix };
+    return level;
   }
 
-  async #suggestBuckets(files) {
-    const { value: entries } = await files.pages("", { limit: 1000 }).next();
-    const buckets = entries.filter(({ isFolder }) => isFolder);
-    this.#suggestions.append(...buckets.map(({ path }) => element("option", { value: path })));
+  /** Return the buckets, and then all files, so that the first choice is never the widest one. */
+  #choices() {
+    return [...(this.#buckets ?? []), ALL_FILES];
+  }
+
+  async #offerBuckets(buckets) {
+    this.#buckets = (await buckets.list()).buckets;
+    for (const { place } of this.#rows.values()) place.choices = this.#choices();
+  }
+
+  #describe(level, prefix) {
+    if (prefix === null) return `Choose a bucket or ${ALL_FILES}, or type a folder.`;
+    if (prefix === "") return `${MEANINGS[level]} the files in every bucket.`;
+    if (!prefix.endsWith("/")) return `${MEANINGS[level]} every path that starts with ${prefix}, such as ${prefix}-old/.`;
+    const isUnknown = this.#buckets?.some((bucket) => prefix.startsWith(bucket)) === false;
+    return `${MEANINGS[level]} the files in ${prefix}.${isUnknown ? " There is no such bucket yet." : ""}`;
   }
 }
 
-function describeScope(prefix) {
-  if (prefix === "") return "the files in every bucket";
-  if (prefix.endsWith("/")) return `the files in ${prefix}`;
-  return `every path that starts with ${prefix}, such as ${prefix}-old/. End with / for just one folder`;
+/** Return the prefix that a field stands for, or null. A typed name is a folder, so photos excludes photos-private. */
+function prefixIn(field) {
+  if (isUnchanged(field)) return field.dataset.prefix;
+  if (field.value === "") return null;
+  return field.value === ALL_FILES ? "" : asFolder(field.value);
+}
+
+/** Return whether a field still shows an existing prefix, which needn't be a folder. */
+function isUnchanged(field) {
+  return "prefix" in field.dataset && field.value === field.defaultValue;
 }

@@ -1,6 +1,7 @@
 /** Requests about users and their secrets. */
 
 import { isSafeInUrl } from "../files/paths.js";
+import { queryOf } from "../files/requests.js";
 import { LEVELS } from "./permissions.js";
 
 /** The user whose permissions apply to everybody, without signing in. */
@@ -45,9 +46,15 @@ export class Users {
     await this.#send("DELETE", name, "", { accept: [404] });
   }
 
-  /** Replace a user's S3 key, and return it with the other settings of an S3 client. */
-  async newKey(name) {
-    return (await this.#send("POST", name, "/key", { as: "json" })).body;
+  /** Return the `endpoint`, `region` and `ca` for S3 clients. */
+  async s3Settings(signal = null) {
+    return (await this.#servers.request("s3-settings", { as: "json", signal })).body;
+  }
+
+  /** Replace a user's S3 key, and return the new one. The old one can stay valid for some seconds. */
+  async newKey(name, keepOldSeconds = 0) {
+    const target = `s3-key${queryOf({ user: name, keep_old_seconds: keepOldSeconds })}`;
+    return (await this.#servers.request(target, { method: "POST", as: "json", maySignIn: false })).body.key;
   }
 
   /** Replace a user's token, and return `{token}`. */

@@ -1,11 +1,24 @@
-/** Shows new secrets, once. They exist only in the dialog, and are gone when it closes. */
+/** Shows how S3 clients connect, and new secrets. These exist only in the dialog, and are gone when it closes. */
 
+import { saveBlob } from "../files/downloads.js";
 import { copyButton } from "../parts/clipboard.js";
 import { ask } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { sentence } from "../parts/format.js";
+import { labelledButton } from "../parts/icons.js";
+import { CA_FILE, awsScript, rcloneScript } from "./scripts.js";
 
-/** Show a user's new `token`, the settings for `s3` with a new key, or both. */
+/**
+ * @typedef {object} S3Access
+ * @property {string|null} endpoint null if the server has no S3 port
+ * @property {string} region
+ * @property {string|null} ca the certificate that clients have to trust, as PEM
+ * @property {string} [bucket]
+ * @property {string} [accessKey]
+ * @property {string} [key]
+ */
+
+/** Show a user's new `token`, the `S3Access` with a new key as `s3`, or both. */
 export function showSecrets(title, { token = null, s3 = null, warnings = [] }) {
   const secrets = [s3 && "the secret key", token && "the token"].filter(Boolean);
   const reminder = `Copy ${secrets.join(" and ")} now. ${secrets.length > 1 ? "They" : "It"} won't be shown again.`;
@@ -15,7 +28,7 @@ export function showSecrets(title, { token = null, s3 = null, warnings = [] }) {
     content: [
       element("p", {}, reminder),
       ...warnings.map((text) => element("p", { class: "note warn" }, sentence(`warning: ${text}`))),
-      ...(s3 === null ? [] : s3Settings(s3)),
+      ...(s3 === null ? [] : [element("h3", {}, "For S3 clients"), ...clientSettings(s3), ...scripts(s3)]),
       ...(token === null ? [] : [element("h3", {}, "For this page, HTTP and quintet-fs"), values({ Token: token })]),
     ],
     buttons: [{ name: "done", text: "Done", kind: "main" }],
@@ -24,25 +37,45 @@ export function showSecrets(title, { token = null, s3 = null, warnings = [] }) {
   });
 }
 
-function s3Settings({ endpoint, region, access_key: accessKey, key, addressing_style: style }) {
-  const variables = {
-    AWS_ENDPOINT_URL: endpoint,
-    AWS_DEFAULT_REGION: region,
-    AWS_ACCESS_KEY_ID: accessKey,
-    AWS_SECRET_ACCESS_KEY: key,
-  };
-  const script = Object.entries(variables)
-    .filter(([, value]) => value !== null)
-    .map(([name, value]) => `export ${name}=${shellWord(value)}\n`);
+/** Return the elements that show an `S3Access`. */
+export function clientSettings({ endpoint, region, bucket, accessKey, key, ca }) {
   const hint =
     endpoint === null
-      ? "This server has no S3 port, so the key only signs share links until you configure one."
-      : `Use ${style}-style addressing. Behind a proxy or a container's port mapping, use the published address.`;
+      ? "This server has no S3 port, so keys only sign share links until you configure one."
+      : "Use path-style addressing. Behind a proxy or a container's port mapping, use the published address.";
   return [
-    element("h3", {}, "For S3 clients"),
-    values({ Endpoint: endpoint, Region: region, "Access key": accessKey, "Secret key": key }),
+    values({ Endpoint: endpoint, Region: region, Bucket: bucket, "Access key": accessKey, "Secret key": key }),
     element("p", { class: "hint" }, hint),
-    copyButton(() => script.join(""), { caption: "Copy as environment variables" }),
+    ca &&
+      element(
+        "p",
+        { class: "note" },
+        element("span", {}, "This cluster has its own CA. Clients have to trust its certificate."),
+        labelledButton("download", "Download the CA certificate", () => saveBlob(ca, CA_FILE), { type: "button" }),
+      ),
+  ].filter(Boolean);
+}
+
+function scripts(s3) {
+  if (s3.endpoint === null) return [];
+  const bucket = s3.bucket ?? "";
+  const part = (title, caption, script, trial) =>
+    element(
+      "div",
+      { class: "script" },
+      element(
+        "details",
+        {},
+        element("summary", {}, title),
+        element("pre", {}, script),
+        element("p", { class: "hint" }, "Then try ", element("code", {}, trial)),
+      ),
+      copyButton(() => script, { caption }),
+    );
+  return [
+    element("h3", {}, "To paste into a shell"),
+    part("aws CLI, boto3 and other SDKs", "Copy as environment variables", awsScript(s3), `aws s3 ls s3://${bucket}`),
+    part("rclone", "Copy for rclone", rcloneScript(s3), `rclone lsf quintet:${bucket}`),
   ];
 }
 
@@ -56,11 +89,6 @@ function values(byLabel) {
       copyButton(() => value, { label: `Copy the ${label.toLowerCase()}` }),
     ),
   ];
-  const given = Object.entries(byLabel).filter(([, value]) => value !== null);
+  const given = Object.entries(byLabel).filter(([, value]) => value);
   return element("dl", { class: "secrets" }, given.map(row));
-}
-
-/** Quote a text for a POSIX shell, if it needs that. */
-function shellWord(text) {
-  return /^[\w@%+:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }

@@ -1,0 +1,114 @@
+/** The dialogs for a bucket's public access, quota and expiry. Each gets the bucket's `details`. */
+
+import { shownPath } from "../files/paths.js";
+import { ask, confirmDanger, notify } from "../parts/dialogs.js";
+import { element } from "../parts/elements.js";
+import { plural, size } from "../parts/format.js";
+import { nameOf } from "./requests.js";
+
+const UNITS = { TB: 2 ** 40, GB: 2 ** 30, MB: 2 ** 20, KB: 2 ** 10, bytes: 1 };
+
+/** "3 files (1.4 MB)". The server stops counting in a large bucket. */
+export function describeUsage({ files, bytes, is_complete: isComplete }) {
+  const over = isComplete ? "" : "over ";
+  return `${over}${plural(files, "file")} (${over}${size(bytes)})`;
+}
+
+export async function changePublicAccess({ buckets }, bucket, { policy }) {
+  const name = shownPath(nameOf(bucket));
+  const isPublic = policy.text !== null;
+  if (isPublic) {
+    const effect = "Links and web sites that read its files without a key stop working. Share links stay valid.";
+    if (!(await confirmDanger(`Make ${name} private?`, "Make private", [effect]))) return;
+  } else {
+    const effects = [
+      `The bucket has ${describeUsage(await buckets.usage(bucket))}. Everybody who can reach this server will be ` +
+        "able to download these files and all future ones, without signing in.",
+      "They need to know or guess a file's name, since listing and changing files still require a key.",
+    ];
+    if (!(await confirmDanger(`Make ${name} public?`, "Make public", effects))) return;
+  }
+  await buckets.change(bucket, { public: !isPublic });
+  notify(isPublic ? `Removed the public access to ${name}` : `${name} is public`);
+}
+
+export async function changeQuota({ buckets }, bucket, { quota }) {
+  const oldBytes = quota?.prefix === bucket ? quota.bytes_max : null;
+  const units = Object.keys(UNITS);
+  const unit = element("select", { "aria-label": "Unit" }, units.map((each) => element("option", {}, each)));
+  unit.value = oldBytes ? units.find((each) => oldBytes % UNITS[each] === 0) : "GB";
+  const value = oldBytes && oldBytes / UNITS[unit.value];
+  const amount = element("input", { type: "number", id: "quota", min: "0", step: "any", value, autofocus: true });
+  const bytes = () => Math.round(Number(amount.value) * UNITS[unit.value]);
+  const isRemoval = (pressed) => pressed === "remove";
+  const run = async (pressed) => {
+    if (!isRemoval(pressed) && !(await confirmQuota(await buckets.usage(bucket), bytes()))) return false;
+    await buckets.change(bucket, { quota_bytes: isRemoval(pressed) ? 0 : bytes() });
+    return true;
+  };
+  const pressed = await ask({
+    title: `Quota of ${shownPath(nameOf(bucket))}`,
+    content: [
+      element("p", {}, "Writes that would exceed the quota are refused. Deleting always works."),
+      element("label", { for: amount.id }, "Maximum size"),
+      element("div", { class: "together" }, amount, unit),
+    ],
+    buttons: [
+      ...(oldBytes ? [{ name: "remove", text: "Remove the quota" }] : []),
+      { name: "save", text: "Save", kind: "main" },
+    ],
+    check: (name) => (isRemoval(name) || isCount(bytes()) ? null : "Enter a size between 1 byte and 8,000 TB."),
+    run,
+  });
+  if (pressed) notify(isRemoval(pressed) ? "Removed the quota" : `The quota is ${size(bytes())}`);
+}
+
+async function confirmQuota(usage, bytesMax) {
+  if (usage.bytes <= bytesMax) return true;
+  const effect = `The bucket already has ${describeUsage(usage)}. No file is deleted, but uploads will fail.`;
+  return confirmDanger("Set a quota below the bucket's size?", "Set the quota", [effect]);
+}
+
+export async function changeExpiry({ buckets }, bucket, details) {
+  const oldDays = details.lifecycle.rules[0]?.days ?? null;
+  const field = element("input", { type: "number", id: "expiry-days", min: "1", value: oldDays, autofocus: true });
+  const days = () => Number(field.value);
+  const isRemoval = (pressed) => pressed === "remove";
+  const run = async (pressed) => {
+    const isSooner = !isRemoval(pressed) && days() < (oldDays ?? Infinity);
+    if (isSooner && !(await confirmExpiry(await buckets.usage(bucket, { days: days() }), days(), details))) return false;
+    await buckets.change(bucket, { expiry_days: isRemoval(pressed) ? 0 : days() });
+    return true;
+  };
+  const pressed = await ask({
+    title: `Expiry in ${shownPath(nameOf(bucket))}`,
+    content: [
+      element("p", {}, "Every file in the bucket is deleted once it is this old. S3 calls this a lifecycle rule."),
+      element("label", { for: field.id }, "Days after a file is written"),
+      field,
+    ],
+    buttons: [
+      ...(oldDays ? [{ name: "remove", text: "Remove the expiry" }] : []),
+      { name: "save", text: "Save", kind: "main" },
+    ],
+    check: (name) => (isRemoval(name) || isCount(days()) ? null : "Enter a whole number of at least 1."),
+    run,
+  });
+  if (pressed) notify(isRemoval(pressed) ? "Removed the expiry" : `Files expire after ${plural(days(), "day")}`);
+}
+
+function confirmExpiry(usage, days, { versioned }) {
+  const due = usage.due_files;
+  let now = due > 0 ? `${plural(due, "file")} will be deleted at once.` : "No file is that old yet.";
+  if (!usage.is_complete) now = `At least ${plural(due, "file")} will be deleted at once, and possibly many more.`;
+  return confirmDanger(`Delete files after ${plural(days, "day")}?`, "Let files expire", [
+    `This applies to all future files, and to the ${describeUsage(usage)} in the bucket. ${now}`,
+    versioned
+      ? "The retention rule keeps the last version of an expired file, within its own limits."
+      : "No retention rule keeps versions here, so expired files are gone for good.",
+  ]);
+}
+
+function isCount(number) {
+  return Number.isSafeInteger(number) && number > 0;
+}

@@ -1,0 +1,89 @@
+/** Deleting a bucket as S3 does. S3 requires an empty one, so the page offers to empty it first. */
+
+import { currentAddress, folderAddress } from "../addresses.js";
+import { protectionBadges } from "../file/fate.js";
+import { countFiles, removeAll } from "../files/bulk.js";
+import { shownPath } from "../files/paths.js";
+import { confirmDeletion, pathField, someOf } from "../files/questions.js";
+import { ask, notify } from "../parts/dialogs.js";
+import { element } from "../parts/elements.js";
+import { plural, size } from "../parts/format.js";
+import { nameOf } from "./requests.js";
+
+const WHAT_REMAINS = "The bucket's settings are removed, except for a quota. Users keep their permissions for its name.";
+
+/** Delete a bucket after a question. Return whether it is gone. */
+export async function deleteBucket(page, bucket) {
+  const { buckets, files } = page;
+  const name = shownPath(nameOf(bucket));
+  const details = await buckets.details(bucket);
+  if (details.needs_admin_to_delete && !details.is_admin) {
+    throw new Error(`Only an admin can delete ${name}, because it has settings.`);
+  }
+  const entries = await files.list(bucket, { isRecursive: true });
+  const isEmpty = entries.every((entry) => isMarker(entry, bucket));
+  const title = `Delete the bucket ${name}?`;
+  if (isEmpty && !(await confirmDeletion(title, "It has no files.", WHAT_REMAINS))) return false;
+  // Only the server knows whether kept versions are in the way.
+  const isDeleted = isEmpty && (await buckets.remove(bucket));
+  if (!isDeleted) {
+    refuseIfProtected(name, details, entries.filter((entry) => !isMarker(entry, bucket)));
+    if (!(await confirmEmptying(name, entries, details))) return false;
+    await empty(page, bucket, entries, details);
+    if (!(await buckets.remove(bucket))) {
+      throw new Error(`${name} wasn't deleted, because it still has protected versions, or a client is writing to it.`);
+    }
+  }
+  if (currentAddress().path.startsWith(bucket)) location.hash = folderAddress("");
+  notify(`Deleted the bucket ${name}`);
+  return true;
+}
+
+function isMarker({ path, size: bytes }, bucket) {
+  return path === bucket && bytes === 0;
+}
+
+/** Deleting the files would succeed, but the bucket would stay with their versions. */
+function refuseIfProtected(name, { locked_days: days }, entries) {
+  const paths = entries.filter(({ fate }) => protectionBadges(fate).length > 0).map(({ path }) => path);
+  if (!days && paths.length === 0) return;
+  const why = days
+    ? `its versions are protected for ${plural(days, "day")} after they are replaced or deleted`
+    : `it has protected files: ${someOf(paths)}`;
+  throw new Error(`${name} can't be deleted yet, because ${why}. Nothing was changed.`);
+}
+
+async function confirmEmptying(name, entries, { has_rules: hasRules }) {
+  const bytes = entries.reduce((sum, each) => sum + each.size, 0);
+  const number = countFiles(entries);
+  const contents = [number > 0 && `${plural(number, "file")} (${size(bytes)})`, hasRules && "all kept versions"];
+  const lost = contents.filter(Boolean).join(" and ") || "its empty folders";
+  const field = pathField("bucket-name", "", 0);
+  const pressed = await ask({
+    title: `Empty and delete ${name}?`,
+    content: [
+      element("p", {}, `Only an empty bucket can be deleted, so this first deletes ${lost}. This can't be undone.`),
+      element("p", { class: "hint" }, WHAT_REMAINS),
+      element("label", { for: field.id }, "Type the bucket's name to confirm"),
+      field,
+    ],
+    buttons: [{ name: "delete", text: "Empty and delete", kind: "danger" }],
+    check: () => (field.value.trim() === name.trim() ? null : `Type ${name}, or cancel.`),
+  });
+  return pressed !== null;
+}
+
+/** Remove the files that the user was told about, and all kept versions. */
+async function empty({ files, kept }, bucket, entries, { has_rules: hasRules }) {
+  // Without a marker, the bucket would vanish with its last file, and leave its settings behind.
+  const marker = entries.find(({ path }) => path === bucket);
+  if (marker === undefined || marker.size > 0) await files.write(bucket, "", marker?.version ?? null);
+  if (hasRules) await kept.purge(bucket); // If protection prevents this, the files are still there.
+  const doomed = entries.filter((entry) => entry !== marker);
+  const { done } = await removeAll(files, doomed);
+  if (done.length < doomed.length) {
+    const left = plural(doomed.length - done.length, "file");
+    throw new Error(`The bucket wasn't deleted, because ${left} changed or couldn't be deleted. The others are gone.`);
+  }
+  if (hasRules) await kept.purge(bucket);
+}

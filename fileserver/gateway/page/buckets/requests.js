@@ -1,0 +1,67 @@
+/** Requests about buckets. A bucket is given as its folder, such as "photos/". */
+
+import { queryOf } from "../files/requests.js";
+
+/** S3 lists no folder without a name, nor one with a character that XML forbids. */
+const BUCKET = /^[^/\0-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]+\/$/;
+
+/** Return whether a path is that of a bucket. */
+export function isBucket(path) {
+  return BUCKET.test(path);
+}
+
+/** Return a bucket's name in S3. */
+export function nameOf(bucket) {
+  return bucket.slice(0, -1);
+}
+
+export class Buckets {
+  #servers;
+  #files;
+
+  constructor(servers, files) {
+    this.#servers = servers;
+    this.#files = files;
+  }
+
+  /** Return the `buckets`, those that are `emptied` of all but versions, and their `settings`; null if denied. */
+  async list() {
+    const { ok, body } = await this.#servers.request("buckets", { as: "json", accept: [401, 403, 404] });
+    return ok ? body : null;
+  }
+
+  /** Return all that is known about a bucket's settings. */
+  async details(bucket, signal = null) {
+    return (await this.#servers.request(targetOf(bucket), { as: "json", signal })).body;
+  }
+
+  /** Return a bucket's `files` and `bytes`, and the `due_files` that are older than some days, if it `is_complete`. */
+  async usage(bucket, { days = null, signal = null } = {}) {
+    return (await this.#servers.request(targetOf(bucket, { usage: true, days }), { as: "json", signal })).body;
+  }
+
+  async create(bucket) {
+    await this.#change("PUT", targetOf(bucket));
+  }
+
+  /** Change one of `public`, `expiry_days` and `quota_bytes`. */
+  async change(bucket, setting) {
+    await this.#change("PATCH", targetOf(bucket, setting));
+  }
+
+  /** Delete a bucket, and return true. Return false if it isn't empty. */
+  async remove(bucket) {
+    return (await this.#change("DELETE", targetOf(bucket), { accept: [409] })).ok;
+  }
+
+  #change(method, target, options = {}) {
+    return this.#servers.request(target, { method, headers: this.#files.clientName(), ...options });
+  }
+}
+
+function targetOf(bucket, parameters = {}) {
+  const name = nameOf(bucket);
+  // Browsers resolve these, so the request would go to another route.
+  if (name === "." || name === "..") throw new Error(`A URL can't contain the name ${name}. Rename the bucket first.`);
+  return `buckets/${encodeURIComponent(name)}${queryOf(parameters)}`;
+}
