@@ -257,7 +257,7 @@ def test_the_manuals_lines_for_restic(tmp_path: Path) -> None:
 
     def follow(lines: str, address: object) -> None:
         lines = lines.replace("/backups/", f"{tmp_path}/")
-        lines = lines.replace("bin/fs", shlex.join(program_command("fs", "--servers", str(address))))
+        lines = lines.replace("quintet-fs", shlex.join(program_command("fs", "--servers", str(address))))
         subprocess.run(["sh", "-ec", lines], env=program_environment() | places | {"RESTIC_PASSWORD": "x"}, check=True)
 
     with standalone_server() as address, Client([address]) as client:

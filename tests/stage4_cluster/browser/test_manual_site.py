@@ -32,7 +32,7 @@ READERS = {
     "docs/minio.html": "For S3 users",
     "docs/backups.html": "For operators",
     "docs/raft.html": "Extras",
-    "docs/reference/backups.html": "Reference",
+    "docs/reference/jobs.html": "Reference",
     "docs/reference/commands.html": "Reference",
     "docs/development/glossary.html": "For contributors",
 }

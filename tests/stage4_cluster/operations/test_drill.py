@@ -53,7 +53,9 @@ class Site:
         return program_environment() | variables
 
     def run(self, user: tuple[str, str] | None, lines: str, status: int = 0) -> str:
-        lines = lines.replace("/backups/", f"{self.home}/backups/").replace("bin/fs", shlex.join(program_command("fs")))
+        lines = lines.replace("/backups/", f"{self.home}/backups/").replace(
+            "quintet-fs", shlex.join(program_command("fs"))
+        )
         done = subprocess.run(
             ["sh", "-ec", lines], env=self.environment(user), cwd=self.home, capture_output=True, text=True, check=False
         )
@@ -111,10 +113,10 @@ async def test_a_destroyed_cluster_comes_back_from_restic(
     give_s3_ports(aged)
     await aged.start(RESTARTED)
     old, root = Site(tmp_path, aged.port(RESTARTED), aged.certificates / "ca.pem"), ("root", aged.token)
-    anna = "anna", old.run(root, "bin/fs users add anna --write shop/ --write media/").strip()
-    job = "backup", old.run(root, "bin/fs users add backup --backup-keys").strip()
-    key, roots_key = (old.run(root, f"bin/fs users key {name}").strip() for name in ("anna", "root"))
-    old.run(root, "bin/fs quota media/ --files 100")
+    anna = "anna", old.run(root, "quintet-fs users add anna --write shop/ --write media/").strip()
+    job = "backup", old.run(root, "quintet-fs users add backup --backup-keys").strip()
+    key, roots_key = (old.run(root, f"quintet-fs users key {name}").strip() for name in ("anna", "root"))
+    old.run(root, "quintet-fs quota media/ --files 100")
     with old.s3("root", roots_key) as s3:
         s3.create_bucket(Bucket="media")
         s3.put_bucket_versioning(Bucket="media", VersioningConfiguration={"Status": "Enabled"})
@@ -130,14 +132,14 @@ async def test_a_destroyed_cluster_comes_back_from_restic(
         (shop / "current").symlink_to("prices.json")
     with old.mounted(anna) as shop:
         good = seen_in(shop)
-    instant = old.run(root, "bin/fs write mark x").strip()
+    instant = old.run(root, "quintet-fs write mark x").strip()
     saving = lines_with("restic backup")
     old.run(job, f"restic init\n{saving}")
-    old.run(anna, "bin/fs rm -r shop/tools/; bin/fs rm shop/video; bin/fs write shop/prices.json wrong")
+    old.run(anna, "quintet-fs rm -r shop/tools/; quintet-fs rm shop/video; quintet-fs write shop/prices.json wrong")
     with old.mounted(anna) as shop:
         last = seen_in(shop)
     old.run(job, saving)
-    queries = "bin/fs users; bin/fs quota; bin/fs list media/; bin/fs versions shop/prices.json"
+    queries = "quintet-fs users; quintet-fs quota; quintet-fs list media/; quintet-fs versions shop/prices.json"
     answers = old.run(root, queries)
 
     aged.kill(*aged.running)
@@ -151,21 +153,21 @@ async def test_a_destroyed_cluster_comes_back_from_restic(
     new.run(None, lines_with("restic restore"))
     assert new.run(root, queries) == answers
     for user in (None, job, ("anna", "wrong")):
-        new.run(user, "bin/fs write shop/x x", status=2)
-    new.run(anna, "bin/fs read mark", status=2)
+        new.run(user, "quintet-fs write shop/x x", status=2)
+    new.run(anna, "quintet-fs read mark", status=2)
     with new.s3("anna", key) as s3:
         assert objects_in(s3) == objects
         s3.put_object(Bucket="media", Key="later", Body=b"x")
     with new.mounted(anna) as shop:
         assert seen_in(shop) == last != good
-    new.run(anna, f"bin/fs revert -r shop/ --at {instant}")
+    new.run(anna, f"quintet-fs revert -r shop/ --at {instant}")
     with new.mounted(anna) as shop:
         assert {path: (it[0], it[-1]) for path, it in seen_in(shop).items()} == {
             path: (it[0], it[-1]) for path, it in good.items()
         }
         (shop / "tools/close").write_text("later")
-    new.run(anna, "bin/fs rm shop/prices.json")
-    new.run(anna, "bin/fs restore /backups/recovered --only shop/prices.json --into shop/wrong.json")
+    new.run(anna, "quintet-fs rm shop/prices.json")
+    new.run(anna, "quintet-fs restore /backups/recovered --only shop/prices.json --into shop/wrong.json")
     new.run(job, saving)
     with Client(new.address, auth=anna) as client:
         found = [client.read(f"shop/{name}").content for name in ("video", "tools/close", "wrong.json")]

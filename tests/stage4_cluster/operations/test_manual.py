@@ -145,7 +145,7 @@ def test_users_backups_and_members(site: Site) -> None:
     # A list of all servers needn't begin with the one on this machine.
     everybody = "export QUINTET_SERVERS=10.0.0.1:8080,10.0.0.2:8080,10.0.0.3:8080"
     assert "1 file (3 bytes), 2 users, 1 quota" in site.ok(3, f"{everybody}; bin/fs backup /backups/nightly")
-    site.follow(2, "bin/fs backup /backups/quintet-$(date +%F-%H%M)")
+    site.follow(2, "quintet-fs backup /backups/quintet-$(date +%F-%H%M)")
     assert "servers 1, 2, 3 hold the same files" in site.follow(3, "quintet-fs verify")
     site.ok(2, "bin/fs leader --to 1")
     assert site.follow(3, "quintet-fs leader --to 2").startswith("2 127.0.0.2:")
@@ -191,7 +191,7 @@ def test_the_operator_needs_no_options_for_tls(site: Site) -> None:
     awaited((site.home(2) / "state" / "server-2" / "operator-token").exists, site.servers[2])
     site.follow(2, "bin/fs users add root --admin ''")
     site.follow(2, "bin/fs users remove anyone")
-    site.follow(2, "bin/fs backup /backups/quintet-$(date +%F-%H%M)")
+    site.follow(2, "quintet-fs backup /backups/quintet-$(date +%F-%H%M)")
 
 
 @pytest.mark.linux("namespaces")
