@@ -127,7 +127,7 @@ def process_of(pod: str, name: str) -> str:
 def remove_dead_mount_if_killed(machine: ContainerMachine, pod_uid: str, sidecar: str) -> None:
     """Follow the manual if the two seconds of a forced deletion weren't enough, as happens on a busy node."""
     if machine.succeeds(f"journalctl --unit k8s-unshare | grep --count 'Kill container .*{sidecar}'"):
-        unmount = guide("umount --lazy", "reference/containers.md").replace("POD_UID", pod_uid)
+        unmount = guide("umount --lazy").replace("POD_UID", pod_uid)
         machine.attempt(f"{ON_THE_NODE} {unmount}")  # It fails if the sidecar was killed after it had unmounted.
 
 
@@ -323,4 +323,4 @@ class TestWithoutUsers:
 
     def test_a_lost_majority(self, machine: ContainerMachine) -> None:
         recover_from_a_lost_majority(machine)
-        assert ALL_HEALTHY in machine.run(guide("members add", "reference/containers.md"))
+        assert ALL_HEALTHY in machine.run(guide("members add"))
