@@ -153,7 +153,7 @@ def test_users_backups_and_members(site: Site) -> None:
     refused = site.run(1, "bin/fs stop")
     assert (refused.returncode, "no server was stopped" in refused.stderr) == (2, True)
 
-    advice = site.follow(1, "bin/fs members add 6 10.0.0.6:8080")
+    advice = site.follow(1, "quintet-fs members add 6 10.0.0.6:8080")
     assert "--config cluster.json --id 6 --dir /var/lib/quintet" in advice
     site.configure(6, (1, 2, 3))
     site.start(6)
@@ -185,7 +185,7 @@ def test_restarting_a_server(site: Site, machines: tuple[int, ...]) -> None:
 def test_the_operator_needs_no_options_for_tls(site: Site) -> None:
     tls = {"cert": "certificates/server-{id}.pem", "key": "certificates/server-{id}.key", "ca": "certificates/ca.pem"}
     site.configure(2, (2,))
-    site.follow(2, "bin/fs certificates certificates --config cluster.json --client anna")
+    site.follow(2, "quintet-fs certificates certificates --config cluster.json --client anna")
     site.configure(2, (2,), tls=tls | {"client_cert": "required"})
     site.launch(2)
     awaited((site.home(2) / "state" / "server-2" / "operator-token").exists, site.servers[2])
