@@ -3,6 +3,16 @@
 A user may take half of it, and so may all clients without credentials together. Beyond that, further transfers are
 refused. Before it comes to that, clients that have stopped are disconnected. Small requests count only once their
 client leaves the responses unread.
+
+These count against the budget:
+
+* a download or upload of more than 128 KiB: its size, up to 1 MiB; a download 1.5 MiB while its client is behind
+* an S3 listing or XML document of more than 128 KiB: its size
+* a transaction of more than 128 KiB: three times its size
+* a watch, an archive or a streamed list: 32 KiB, and 1 MiB while its client is behind
+* a request that waits for a lock: 32 KiB and its body
+
+The last eighth of the open files is reserved for health probes.
 """
 
 from __future__ import annotations

@@ -284,7 +284,10 @@ _HEADER_PARAMETERS: Final = (
     _header("Expires-In", "Seconds until the file expires; 0: never; `keep`: preserve its deadline.", _EXPIRY),
     _header(
         "Idempotency-Key",
-        "A unique value, such as a UUID. For an hour, repeating the request changes nothing and gets the same result.",
+        "A unique value, such as a UUID. For an hour, repeating the request changes nothing and gets the same result. "
+        "A repetition must have the same method, path, query and body, and the same conditions, Expires-In, Overwrite, "
+        "File-Mode, Keep-Attributes, Content-Encoding and path in Destination. A failed condition is reported only "
+        "after the body.",
         {**_TEXT, "pattern": "^[!-~]([ -~]*[!-~])?$", "maxLength": KEY_LENGTH_MAX},
     ),
     _header("Keep-Attributes", "Keep all that don't describe the content.", {**_TEXT, "enum": ["true", "false"]}),
@@ -301,17 +304,28 @@ _HEADER_PARAMETERS: Final = (
     _header("If-Range", "Ignore Range unless the file has this ETag or Last-Modified.", _TEXT),
     _header("If-Modified-Since", "Only if the file is newer than this date.", _TEXT),
     _header("If-Unmodified-Since", "Only if it isn't newer than this date.", _TEXT),
-    _header("Destination", "The new URL, such as `/files/new`.", _TEXT, required=True),
+    _header(
+        "Destination",
+        "The new URL, with the file's name. Whatever precedes `/files/` is ignored.",
+        _TEXT,
+        required=True,
+    ),
     _header("Overwrite", "`F`: only if the destination doesn't exist.", {**_TEXT, "enum": ["T", "F"]}),
-    _header("Last-Event-ID", "The same; browsers send it after a pause.", _WHOLE),
+    _header("Last-Event-ID", "Like `after`, but a version that the cluster hasn't reached gets 410.", _WHOLE),
 )
 _PARAMETERS: Final[Json] = {
-    "name": _parameter("path", "name", "The path of a file. `/` may be left as it is.", _PATH, required=True),
+    "name": _parameter(
+        "path",
+        "name",
+        "The path of a file. `/` may be left as it is. An invalid byte such as `%FF` stands for those characters.",
+        _PATH,
+        required=True,
+    ),
     "user": _parameter("path", "user", "A user's name. Percent-encode `/` too.", _USER_NAME, required=True),
     "if_user_exists": _header("If-Match", "`*`: only change an existing user.", _STAR),
     "if_user_is_new": _header("If-None-Match", "`*`: only create a new user.", _STAR),
     "version": _query("version", "Read the file as this change left it.", _WHOLE),
-    "at": _query("at", "Show the state at this version or date. That needs a rule.", _WHEN),
+    "at": _query("at", "Show the state at this version, or date with a zone. That needs a retention rule.", _WHEN),
     "skip_unknown": _query("skip_unknown", "Leave out files that aren't known at `at`.", _BOOLEAN),
     "exclude": _query("exclude", "Patterns of `.gitignore` for files to leave alone, one per line.", _TEXT),
     "reverted_at": _required("at", "The version or date to go back to.", _WHEN),
@@ -536,7 +550,6 @@ _OPERATIONS: Final[Json] = {
         },
         *("408", "412", "413", "415", "504", "507"),
         parameters=("append", "incr", *_CONDITIONS, "expires_in", "Expires-In", "Client-Name"),
-        description="Send either `append` with a body, or `incr` without one.",
         **_BODY,
     ),
     "PATCH /files/{name} touchFile": _change(
@@ -571,7 +584,6 @@ _OPERATIONS: Final[Json] = {
         *("408", "413", "415", "504", "507"),
         parameters=("lock_expiry", "lock_wait", "Client-Name"),
         # The optional body isn't declared, because Go's generated client fails unless it gets one.
-        description="Client-Name says who holds the lock. After waiting, renew it to know when its lease ends.",
     ),
     "PATCH /locks/{name} renewLock": _change(
         "Renew the lease of a lock",
@@ -715,6 +727,78 @@ _OPERATIONS: Final[Json] = {
     "GET /metrics getMetrics": _probe("Measurements for Prometheus", _PLAIN),
 }
 """By method, path and ``operationId``. Generated clients name their methods after the ids, so never change one."""
+_DETAILS: Final = {
+    "listFiles": (
+        "A watch after the first page's `version` may repeat changes that the pages show. If the state at `at` isn't "
+        "completely known, the 410 names the files in `unknown`. An archive is uncompressed, shows one instant, keeps "
+        "dates and modes, and omits locks. Its paths begin after the prefix's last `/`. So that none leads out of the "
+        "directory, `..` becomes `%2E%2E`, a backslash `%5C`, and an empty component `%2F`. A server sends only a few "
+        "archives at a time."
+    ),
+    "deleteFiles": (
+        "This is atomic, within the same limit as renaming a folder. If the prefix ends in part of an escape, such as "
+        "`100%`, the limit of transactions applies instead, and files that are created concurrently may survive."
+    ),
+    "readFile": (
+        "A kept version has its own Content-Type and Last-Modified. The server detects text and images in files "
+        "without a type. Compressing proxies turn the tag 7 into a weak one, or into `7-gzip`. Conditions accept both, "
+        "but in If-Range they yield the whole file, since the client's offset counts compressed bytes."
+    ),
+    "writeFile": (
+        "Send the file itself, not a multipart form. Its Content-Type is stored, unless that is a form's or "
+        "`application/octet-stream`. Content-MD5, Digest, Content-Digest and Repr-Digest are verified, with `sha-256`, "
+        "`sha-512`, `sha` or `md5`. Without an expiry, the file becomes permanent, as does a new file with `keep`. A "
+        "lock that is taken with `lock` ignores the queue; renew and release it with PATCH and DELETE, and If-Match."
+    ),
+    "appendOrIncrement": (
+        "Send either `append` with a body, or `incr` without one. Without an expiry, both preserve the deadline. "
+        "`incr` returns 200 even for a new file, and 400 for content that isn't a number or for an overflow. A "
+        "conditional increment reads the counter first, so it is slower, and can get 503 under heavy contention."
+    ),
+    "deleteFile": "A conditional request returns the file's mode in File-Mode.",
+    "moveFile": "Conditions apply to the source. A folder is merged into an existing one.",
+    "copyFile": "Conditions apply to the source. The copy never expires.",
+    "runTransaction": (
+        "Each step sees the effects of earlier ones, and paths aren't percent-encoded. `check` needs `version`, "
+        "`touch` needs `expires_in`, `rename` and `copy` need `to`, which they create or replace, and `write`, "
+        "`create` and `append` need `text` or `base64`. Only those last three take `keep` as `expires_in`. `create` "
+        "fails if the file exists. `check` and `touch` take no version, and `rename` takes two. Unknown fields and "
+        "null are errors."
+    ),
+    "acquireLock": (
+        "Client-Name, or a body of up to 64 KiB, says who holds the lock. After waiting, renew it to know when its "
+        "lease ends. A permanent file at this path causes 400. Waiting requests count towards "
+        "`connections_per_address`. They get 503 or 504 if their server stops, or within about 20 seconds if it loses "
+        "the majority."
+    ),
+    "revertFolder": (
+        "409 means that a file and a folder would get one name, or that a mount has locked a file that would change. "
+        "`exclude` is limited to 32 lines of 256 bytes, and a server runs one such revert at a time. A revert that "
+        "needs several transactions, or reports kilobytes of unknown paths, refuses an Idempotency-Key."
+    ),
+    "undoChanges": (
+        "Each file returns to its state just before its first change in the period, and a transaction counts as a "
+        "whole. 409 with `paths` means that those files were changed again, or moved from a place outside the undo; "
+        "without `paths`, a mount has locked a file. After 410, `unknown` names the files, and nothing was changed. "
+        "After 504, some files may be done, so repeat the request. A server runs four undos at a time."
+    ),
+    "setUser": (
+        "An omitted list is empty, and the first user must be an admin of all files. The requests for users need the "
+        "same permissions as `quintet-fs users`, and leave the same lines in the audit log. A secret is never logged "
+        "or cached, so issue another one if its response is lost."
+    ),
+    "listChanges": "A change is recorded under its user, or else its Client-Name, or else the client's address.",
+    "watchChanges": (
+        "List the files again after a `skipped` event. A request that accepts `text/event-stream` gets an empty stream "
+        "instead of 503, so that browsers keep trying."
+    ),
+    "setValue": (
+        "This ignores the web page's sign-in, because a link in a stored file could lead here, and refuses a browser's "
+        "prefetch requests."
+    ),
+    "deleteValue": "Like `/set`, this ignores the web page's sign-in, and refuses prefetch requests.",
+}
+"""The description of each ``operationId`` whose parameters and responses don't say everything."""
 _PLACEHOLDERS: Final = {"{name}": "name", "{version}": "change", "{user}": "user"}
 """The key in `_PARAMETERS` for each placeholder in a path."""
 
@@ -725,6 +809,8 @@ def _paths() -> Json:
     for key, description in _OPERATIONS.items():
         method, path, operation_id = key.split()
         operation = {"operationId": operation_id, **description}
+        if operation_id in _DETAILS:
+            operation["description"] = _DETAILS[operation_id]
         item = paths.setdefault(path, {})
         if parameter := next(filter(None, map(_PLACEHOLDERS.get, path.split("/"))), None):
             # Generators would put a parameter of the whole path after the operation's own arguments.
