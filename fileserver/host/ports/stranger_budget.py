@@ -32,8 +32,10 @@ class StrangerBudget:
 
     def __init__(self, bytes_max: int) -> None:
         files_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-        self._bytes_max: Final = bytes_max
-        self._least_bytes: Final = 4 * bytes_max // files_max  # At this price, strangers get a quarter of the files.
+        # The rest is for evicted connections that are still closing, and for the allocator's fragmentation.
+        self._bytes_max: Final = bytes_max * 3 // 4
+        # At this price, strangers get at most a quarter of the open files.
+        self._least_bytes: Final = 4 * self._bytes_max // files_max
         self._held: Final = OrderedDict[Evict, int]()
         self._used_bytes = 0
 
