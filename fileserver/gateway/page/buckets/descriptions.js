@@ -8,7 +8,7 @@ const THROUGH_S3 = "Use an S3 client to change";
 
 export function describeProtection({ locked_days: days, object_lock: hasObjectLock, default_retention: preset }) {
   const sentences = [
-    days && `Not even an admin can remove a version for ${plural(days, "day")} after it is replaced or deleted.`,
+    days && `Nobody but the operator can remove a version for ${plural(days, "day")} after it is replaced or deleted.`,
     hasObjectLock && "S3 clients can protect single versions with Object Lock.",
     preset && `New versions are protected for ${plural(preset.days, "day")}, in ${preset.mode} mode.`,
   ];
@@ -33,7 +33,7 @@ export function describeQuota({ quota }, bucket) {
   ];
   const scope = quota.prefix === "" ? "all files" : `all paths that start with ${shownPath(quota.prefix)}`;
   const shared = quota.prefix === bucket ? "" : ` This quota covers ${scope}.`;
-  return `${uses.filter(Boolean).join(" and ")} used.${shared}`;
+  return `${uses.filter(Boolean).join(" and ")} used, counting kept versions.${shared}`;
 }
 
 export function describeExpiry({ lifecycle: { is_custom: isCustom, rules } }) {

@@ -25,7 +25,7 @@ export class Toolbar {
     this.#page = page;
     const own = () => ({ path: this.#folder, isFolder: true });
     this.#buttons = {
-      newBucket: labelledButton("plus", "New bucket", () => createBucket(page), { class: "main" }),
+      newBucket: labelledButton("plus", "New bucket", () => createBucket(page), { class: "main new-bucket" }),
       upload: labelledButton("upload", "Upload", () => page.uploads.choose(this.#folder), { "data-key": "u" }),
       undo: labelledButton("undo", "Undo a deletion", () => chooseDeletionToUndo(page, this.#folder)),
       history: labelledButton("history", "History", () => (location.hash = pastAddress(this.#folder))),
