@@ -167,7 +167,7 @@ def describe_files(names: Sequence[Name]) -> str:
 def log_permanent(names: Sequence[Name]) -> None:
     """Tell the user of a Python client which deleted files are back without an expiry."""
     if names:
-        logging.getLogger("fileserver.client").warning("restored without an expiry: %r", describe_files(names))
+        logging.getLogger("fileserver.client").warning("brought back without an expiry: %r", describe_files(names))
 
 
 def log_expiring(names: Sequence[Name]) -> None:

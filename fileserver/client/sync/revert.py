@@ -109,10 +109,12 @@ class Plan(NamedTuple):
         log_permanent(self.permanent)
         log_expiring(self.expiring)
         if self.expired:
-            logging.getLogger("fileserver.client").warning("expired, so not restored: %r", describe_files(self.expired))
+            logging.getLogger("fileserver.client").warning(
+                "expired, so not brought back: %r", describe_files(self.expired)
+            )
         if self.blocked:
             advice = "wait for its release, or delete the lock if its holder has stopped"
-            text = f"not restored, because a lock is in the way: %r; {advice}"
+            text = f"not brought back, because a lock is in the way: %r; {advice}"
             logging.getLogger("fileserver.client").warning(text, describe_files(self.blocked))
 
 

@@ -155,9 +155,9 @@ class UndoPlan:
         if self.in_the_way:
             logger.warning("skipped, because they are in the way: %r", describe_files([*self.in_the_way]))
         if self.expired:
-            logger.warning("expired, so not restored: %r", describe_files(self.expired))
+            logger.warning("expired, so not brought back: %r", describe_files(self.expired))
         if self.blocked:
-            logger.warning("not restored, because a lock is in the way: %r", describe_files(self.blocked))
+            logger.warning("not brought back, because a lock is in the way: %r", describe_files(self.blocked))
 
 
 def encode_author(by: str | bytes | None) -> bytes | None:

@@ -408,7 +408,7 @@ def test_no_folder_revert_resurrects_a_file_that_expired_under_another_name(scen
     scene.old = scene.now
     scene.client.rename(scene.a, scene.b)
     scene.let_expire(scene.b)
-    assert f"expired, so not restored: {scene.a}" in scene.do("fs revert -r {folder} --at {old} --dry-run")
+    assert f"expired, so not brought back: {scene.a}" in scene.do("fs revert -r {folder} --at {old} --dry-run")
     for way in FOLDER_REVERTS:
         scene.do(way)
         assert not scene.client.exists(scene.a)
@@ -419,7 +419,7 @@ def assert_told_of_permanence(output, caplog):
         headers, content = output
         assert headers["Expires-In"] == "0" or json.loads(content)["without_expiry"] == 1
     else:
-        assert "restored without an expiry" in f"{output}{caplog.text}"
+        assert "brought back without an expiry" in f"{output}{caplog.text}"
 
 
 @pytest.mark.parametrize("way", FILE_REVERTS)
@@ -438,7 +438,7 @@ def test_no_folder_revert_resurrects_an_expired_file(scene, monkeypatch):
     scene.old = scene.client.write(scene.b, "deleted by mistake")
     scene.let_expire(scene.a)
     preview = scene.do("fs revert -r {folder} --at {old} --dry-run")
-    assert f"expired, so not restored: {scene.a}" in preview
+    assert f"expired, so not brought back: {scene.a}" in preview
     assert f"revert {scene.a}" not in preview
     for way in FOLDER_REVERTS:
         scene.client.delete(scene.b)
@@ -452,7 +452,7 @@ def test_no_folder_revert_replaces_a_file_with_its_expired_predecessor(scene, mo
     scene.old = scene.client.write(scene.b, "deleted by mistake")
     scene.let_expire(scene.a)
     scene.client.write(scene.a, "successor")
-    assert f"expired, so not restored: {scene.a}" in scene.do("fs revert -r {folder} --at {old} --dry-run")
+    assert f"expired, so not brought back: {scene.a}" in scene.do("fs revert -r {folder} --at {old} --dry-run")
     for way in FOLDER_REVERTS:
         scene.client.delete(scene.b)
         scene.do(way)
@@ -481,7 +481,7 @@ def test_a_folder_revert_says_when_a_deleted_file_inherits_permanence(scene):
     scene.old = scene.client.write(scene.a, "token", expires_in_seconds=1000)
     scene.client.delete(scene.a)
     scene.client.write(scene.a, "permanent successor")
-    assert f"restored without an expiry: {scene.a}" in scene.do("fs revert -r {folder} --at {old}")
+    assert f"brought back without an expiry: {scene.a}" in scene.do("fs revert -r {folder} --at {old}")
     assert scene.client.read(scene.a).content == b"token"
     assert "without an expiry" not in scene.do("fs revert -r {folder} --at {old}")
 
@@ -613,7 +613,7 @@ def test_a_transaction_says_when_its_revert_changes_an_expiry(scene, caplog):
     scene.client.write(scene.a, "permanent")
     with scene.client.transaction() as transaction:
         transaction.revert(scene.a, scene.now)
-    assert "restored without an expiry" in caplog.text
+    assert "brought back without an expiry" in caplog.text
 
 
 def test_a_read_under_a_rule_does_not_blame_the_history(tmp_path):

@@ -63,7 +63,7 @@ async def test_nothing_in_a_stolen_directory_or_an_old_backup_works_afterwards(a
     aged.fs(UPGRADED, "users key anna --keep-old 3650d")
     token = aged.fs(UPGRADED, "users token anna --keep-old 3650d").strip()
     shared = aged.run(UPGRADED, f"fs --user root share {NAME}")
-    assert "has made an S3 key" in shared.stderr
+    assert "has created an S3 key" in shared.stderr
     assert "S3 key" not in aged.run(UPGRADED, f"fs --user root share {NAME}").stderr
     aged.fs(UPGRADED, f"backup --with-keys {tmp_path}/backup")
     newest_key = aged.fs(UPGRADED, "users key anna --keep-old 3650d").strip()  # Only the server's log has it.

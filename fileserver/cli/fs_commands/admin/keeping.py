@@ -71,7 +71,7 @@ _PURGE_OTHER_NAME: Final = "check them with the versions command, and to remove 
     "--off",
     "is_off",
     is_flag=True,
-    help="Disable the rule. Versions that it already kept remain, subject to its limits.",
+    help="End the retention rule. Versions that it already kept remain, subject to its limits.",
 )
 @click.option("--if-exists", is_flag=True, help="With --off, don't fail if there is no such rule.")
 @click.option(
@@ -101,6 +101,8 @@ def keep(
     replaces any previous rule for PREFIX: omitted limits are removed, and without limits, versions are kept forever.
     Tightening a limit deletes the excess versions immediately and permanently. Only an admin of PREFIX can change its
     rule, and a locked rule can only be lengthened. On a terminal, keep asks before it removes or protects versions.
+
+    S3 calls a retention rule versioning.
     """
     has_limits = days is not None or versions is not None
     changes_rule = has_limits or is_off or is_left_out or locks or dry_run

@@ -33,7 +33,7 @@ def report_expired(names: Sequence[bytes]) -> None:
     """Name the files that don't come back because they have expired."""
     if names:
         files = shown(describe_files(names), sys.stderr)
-        warn(f"expired, so not restored: {files}; to recover such a file, revert it by name or use get --at")
+        warn(f"expired, so not brought back: {files}; to recover such a file, revert it by name or use get --at")
 
 
 def report_blocked(names: Sequence[bytes], command: str = "revert") -> None:
@@ -41,7 +41,7 @@ def report_blocked(names: Sequence[bytes], command: str = "revert") -> None:
     if names:
         files = shown(describe_files(names), sys.stderr)
         advice = f"wait for its release, or delete the lock with rm if its holder has stopped, and {command} again"
-        warn(f"not restored, because a lock is in the way: {files}; {advice}")
+        warn(f"not brought back, because a lock is in the way: {files}; {advice}")
 
 
 def advice_to_undo(client: Client, name: bytes, transactions: Sequence[int], count: int) -> str:

@@ -87,13 +87,13 @@ def revert(
     recursive: bool,
     dry_run: bool,
 ) -> None:
-    """Roll a file or folder back to an earlier version.
+    """Revert a file or folder to an earlier version.
 
     The earlier content and attributes are written as a new version, which is printed. An existing file keeps its
     expiry, and a deleted one gets the TTL of that version. A note is printed if a file may gain or lose an expiry.
 
     With -r, everybody's later changes are discarded, and files that didn't exist at that time are deleted; undo takes
-    back only certain changes. Locks are left alone, and expired files are restored only if they were permanent at that
+    back only certain changes. Locks are left alone, and expired files come back only if they were permanent at that
     time. Up to 5,000 changed files are reverted atomically (at most 500 if others are excluded or skipped), and more in
     batches. If a mount has locked one of them, or its database, nothing changes and the exit status is 3.
 
@@ -177,7 +177,7 @@ def _report_file(name: bytes, reverted: Reverted) -> None:
     if reverted.may_have_gained_expiry or (reverted.was_deleted and reverted.exptime):
         warn(f"{shown_name(name)} expires in {reverted.exptime:,} s; use touch to change that")
     elif reverted.may_have_lost_expiry:
-        report_permanent([name], "restored")
+        report_permanent([name], "brought back")
 
 
 def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Options) -> None:
@@ -188,7 +188,7 @@ def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Opti
     report_expired(plan.expired)
     report_blocked(plan.blocked)
     if options.is_dry_run:
-        report_permanent(plan.permanent, "would be restored")
+        report_permanent(plan.permanent, "would be brought back")
         report_deadlines(plan.expiring)
         for each in run(differences_in(client.session, plan)):
             print_line(f"{'revert' if each.old else 'delete'} {shown(each.name.decode())}")
@@ -207,7 +207,7 @@ def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Opti
             warn(f"{len(differences):,} files have changed: they are reverted in parts, not all at once")
         with interruptible():
             count = progress.revert_in_parts(differences)
-    report_permanent(plan.permanent, "restored")
+    report_permanent(plan.permanent, "brought back")
     with suppress(ClientError):
         _report_expiring(client, folder)
     report_deadlines(plan.expiring)

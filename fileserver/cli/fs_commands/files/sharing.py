@@ -70,7 +70,7 @@ def share(cluster: ClusterAccess, name: str, expires: int, endpoint: str | None,
 
 def _tell_of_key(user: str) -> None:
     revoke = f"bin/fs users revoke {shlex.quote(user)}"
-    warn(f"this has made an S3 key with all permissions of {user}; {revoke} ends it and its links")
+    warn(f"this has created an S3 key with all permissions of {user}; {revoke} revokes it and its links")
 
 
 def _forwarded_endpoint(client: Client) -> str | None:

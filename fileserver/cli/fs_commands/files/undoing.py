@@ -132,7 +132,7 @@ def _verb_for(reversal: Reversal) -> str:
 
 
 def _show_plan(plan: UndoPlan, *, as_json: bool) -> None:
-    report_permanent(plan.permanent, "would be restored")
+    report_permanent(plan.permanent, "would be brought back")
     report_deadlines(plan.expiring)
     if as_json:
         _print_json(plan, len(plan.ready))
@@ -187,7 +187,7 @@ def _clear_progress() -> None:
 def _show_result(job: Undo, *, as_json: bool) -> None:
     plan = job.plan
     if job.count:
-        report_permanent(plan.permanent, "restored")
+        report_permanent(plan.permanent, "brought back")
     if job.count or not plan.ready:
         report_deadlines(plan.expiring)
     for name, why in sorted(plan.in_the_way.items()):
