@@ -104,6 +104,18 @@ def browse(world, folder):
         require(size_bytes == sum(len(each.content) for each in files.values()), f"{path} hasn't {size_bytes} bytes")
     deleted = {each["path"].removeprefix(world.top) for each in json.loads(_get(world, "/deleted?", folder))["files"]}
     require(not deleted & tree.files.keys(), f"some of {deleted} exist")
+    if world.user == "admin":
+        _check_bucket(world)
+
+
+def _check_bucket(world):
+    """Ask what the web page asks about the example's bucket, which exists."""
+    buckets = json.loads(_request(world, "GET", "/buckets").output)["buckets"]
+    require(world.top in buckets, f"the buckets are {buckets}")
+    usage = json.loads(_request(world, "GET", f"/buckets/{world.top[:-1]}?usage").output)
+    files = world.model.tree.files
+    wanted = len(files), sum(len(each.content) for each in files.values())
+    require((usage["files"], usage["bytes"]) == wanted, f"the bucket's usage is {usage}, not {wanted}")
 
 
 @step(weight=0.5, route=("/admin", "/metrics", "/cluster", "/status", "/rights"))
