@@ -128,7 +128,7 @@ def test_a_picture_in_its_own_tab_runs_and_loads_nothing(visit: Visit, client: C
     )
     page.evaluate("location.hash = '#/file/pictures/a.svg'")
     if in_history:
-        page.get_by_text("History", exact=True).click()
+        page.get_by_role("link", name="History").click()
     picture = page.locator(".versions figure img" if in_history else "figure img")
     expect(picture).to_have_js_property("naturalWidth", 120)
     colour = """image => {
