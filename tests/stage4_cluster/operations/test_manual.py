@@ -130,13 +130,13 @@ def test_users_backups_and_members(site: Site) -> None:
     assert site.ok(2, "bin/fs status").count("follower") == 2
     site.ok(3, "bin/fs write conf/app red")
 
-    site.follow(2, "bin/fs users add root --admin ''")
-    token = site.follow(2, "bin/fs users add anna --read conf/ --write conf/app/").strip()
-    site.follow(1, "bin/fs users change anyone --read public/")
-    site.follow(3, "bin/fs users remove anyone")
+    site.follow(2, "quintet-fs users add root --admin ''")
+    token = site.follow(2, "quintet-fs users add anna --read conf/ --write conf/app/").strip()
+    site.follow(1, "quintet-fs users change anyone --read public/")
+    site.follow(3, "quintet-fs users remove anyone")
     assert site.run(3, "bin/fs read conf/app").returncode == 2
     assert site.ok(3, "bin/fs --user operator read conf/app") == "red"
-    site.follow(1, "bin/fs quota logs/ --bytes 10G --files 100000")
+    site.follow(1, "quintet-fs quota logs/ --bytes 10G --files 100000")
     follower = 3 if site.status(1)["leader"] == 2 else 2
     for command in (f"leader --to {follower}", "members remove 3"):
         denied = site.run(1, f"QUINTET_TOKEN={token} bin/fs --user anna {command}")
@@ -161,7 +161,7 @@ def test_users_backups_and_members(site: Site) -> None:
     assert site.ok(6, "bin/fs --user operator read conf/app") == "red"
     site.follow(1, "quintet-fs members remove 1")  # on the machine that is removed
     assert site.servers[1].wait(60) == 0
-    assert {line.split()[0] for line in site.follow(2, "bin/fs users").splitlines()} == {"anna", "root"}
+    assert {line.split()[0] for line in site.follow(2, "quintet-fs users").splitlines()} == {"anna", "root"}
 
 
 @pytest.mark.linux("several loopback addresses")
@@ -189,8 +189,8 @@ def test_the_operator_needs_no_options_for_tls(site: Site) -> None:
     site.configure(2, (2,), tls=tls | {"client_cert": "required"})
     site.launch(2)
     awaited((site.home(2) / "state" / "server-2" / "operator-token").exists, site.servers[2])
-    site.follow(2, "bin/fs users add root --admin ''")
-    site.follow(2, "bin/fs users remove anyone")
+    site.follow(2, "quintet-fs users add root --admin ''")
+    site.follow(2, "quintet-fs users remove anyone")
     site.follow(2, "quintet-fs backup /backups/quintet-$(date +%F-%H%M)")
 
 

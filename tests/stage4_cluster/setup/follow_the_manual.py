@@ -108,8 +108,8 @@ def fail_to_join(first: Machine, second: Machine, token: str) -> None:
 
 def renew_and_rotate_under_load(laptop: Machine, machines: list[Machine], authority: Path) -> None:
     """Make new connections all the time, none of which gets a second attempt."""
-    add = "bin/fs users add anna --read conf/ --write conf/app/"
-    tokens = [laptop.run(add, {"bin/fs": "quintet-fs"}).split()[-1]]
+    add = "quintet-fs users add anna --read conf/ --write conf/app/"
+    tokens = [laptop.run(add).split()[-1]]
     is_over = threading.Event()
 
     def write() -> int:
@@ -125,7 +125,7 @@ def renew_and_rotate_under_load(laptop: Machine, machines: list[Machine], author
         writing = threads.submit(write)
         try:
             last = max(each.expiry(authority, 8080) for each in machines)
-            new = laptop.run("bin/fs users token anna --keep-old 1h", {"bin/fs": "quintet-fs"}).split()[-1]
+            new = laptop.run("quintet-fs users token anna --keep-old 1h").split()[-1]
             until(lambda: time.sleep(0.5) or time.time() > last - LIFETIME_SECONDS / 4, PATIENCE_SECONDS)
             tokens.append(new)
             until(lambda: time.sleep(0.5) or time.time() > last + 1, PATIENCE_SECONDS)
