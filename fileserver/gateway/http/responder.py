@@ -132,6 +132,8 @@ class Responder:
 
     async def _send(self, head: Head, response: Response) -> None:
         wire = self._wire
+        if head.body.is_wanted and self._reservation.admitted_bytes and response.status < HTTPStatus.MULTIPLE_CHOICES:
+            wire.has_uploaded = True
         if not head.body.is_complete:
             await self._bodies.skip_if_small(head.body)
         elif head.body.awaits_continue:  # Otherwise botocore reuses this response for its next request.

@@ -64,6 +64,8 @@ class Wire:
         """Whether the client has stopped sending. It may still be reading."""
         self.has_user = False
         """Whether any request so far has proved a user."""
+        self.has_uploaded = False
+        """Whether a large upload has succeeded. Later ones then needn't pause until their sender is identified."""
         self.is_lost = False
         self.is_reading = True
         self.is_writable = True
@@ -116,7 +118,7 @@ class Wire:
             wants_input = True  # The parser discards it, but only reading reveals when the client closes.
         else:
             body = parser.body
-            bytes_max = _BUFFER_BYTES if body.is_wanted else UNAUTHENTICATED_BYTES_MAX
+            bytes_max = _BUFFER_BYTES if body.is_wanted or self.has_uploaded else UNAUTHENTICATED_BYTES_MAX
             wants_input = not parser.unparsed and (body.is_complete or body.size_bytes < bytes_max)
         if wants_input == self.is_reading or self.transport.is_closing():
             return
