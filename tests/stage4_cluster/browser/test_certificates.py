@@ -25,7 +25,7 @@ def test_the_page_shows_whom_the_certificate_names(browser: Browser, certificate
         trio.run(cluster.start)
         with browser.new_context(ignore_https_errors=True, client_certificates=[anna]) as context:  # type: ignore[list-item]
             page = context.new_page()
-            page.goto(origin)
+            page.goto(f"{origin}/#/overview")
             expect(page.get_by_role("heading", level=1)).to_have_text("All is well")
             page.get_by_role("button", name="Your name: anna").click()
             expect(page.get_by_role("dialog")).to_contain_text("Your changes are recorded as those of anna.")
