@@ -113,7 +113,7 @@ def reader():
 
 def test_the_readme_and_then_the_first_hour(reader):
     assert int(reader.type("id -u")) != 0
-    start, conversation, kill, restart, _one_server, _undo, _sudo, fs, s3, python, mount = BLOCK.findall(README)
+    start, conversation, kill, restart, fs, s3, python, _one_server, _undo, _sudo, mount = BLOCK.findall(README)
     cluster = reader.start_cluster(start)
     converse(reader, conversation, kill)
     run_python = f".venv/bin/python -c {shlex.quote(python)}"

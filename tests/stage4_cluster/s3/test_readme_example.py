@@ -1,4 +1,4 @@
-"""Follow the README's "One server with S3" with the real aws CLI, at the released cluster version."""
+"""Follow the README's "Undo, on one server with S3" with the real aws CLI, at the released cluster version."""
 
 import os
 import re
@@ -13,7 +13,7 @@ from tests.support.clusters import ROOT, program_command
 from tests.support.ports import free_cluster
 from tests.support.processes import Process
 
-SECTION = (ROOT / "README.md").read_text().partition("## One server with S3")[2].partition("\n## ")[0]
+SECTION = (ROOT / "README.md").read_text().partition("### Undo, on one server with S3")[2].partition("\n## ")[0]
 PORT = int(re.search(r"--port (\d+)", SECTION)[1])
 
 
