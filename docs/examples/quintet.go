@@ -46,6 +46,7 @@ var (
 	digits          = regexp.MustCompile(`\d+`)
 	// The types of these errors depend on the platform and on Go's version.
 	tlsMismatch = regexp.MustCompile(`x509: |remote error: tls: .*certificate|HTTP response to HTTPS|not look like a TLS`)
+	tlsDates    = regexp.MustCompile(`certificate (has|is) expired|expired certificate`)
 
 	transport      http.RoundTripper // All clients share their connections.
 	setUpTransport sync.Once
@@ -161,6 +162,9 @@ func (c *Client) retry(ctx context.Context, r request) ([]byte, http.Header, err
 				return got.body, got.header, got.err
 			}
 			cause = got.err
+			if r.wait > 0 {
+				cause = expiryAsOutage(cause)
+			}
 			if isTLSMismatch(cause) {
 				inDoubt--
 			}
@@ -570,7 +574,8 @@ func (l *Lock) renew(ctx context.Context, deadline time.Time) bool {
 		if err == nil {
 			l.renewedAt = sentAt
 		}
-		if !errors.Is(err, ErrOutcomeUnknown) { // A lease can be longer than the client's timeout.
+		// A lease can outlast both the client's timeout and a problem with TLS.
+		if err == nil || isFinal(err) || sleep(ctx, jitter()) != nil {
 			return err == nil
 		}
 	}
@@ -599,13 +604,16 @@ type Change struct {
 // Watch calls handle for each change after a version, once and in order, until handle returns false or ctx is done.
 // A RefusedError with 410 means that the history lacks that version, as in a new cluster: list the files again.
 func (c *Client) Watch(ctx context.Context, prefix string, after int64, handle func(Change) bool) error {
-	lastID := strconv.FormatInt(after, 10)
+	position := cursor{lastID: strconv.FormatInt(after, 10)}
 	mismatches := make([]int, len(c.servers))
 	for ctx.Err() == nil {
 		server := c.failovers.Load()
-		err := c.follow(ctx, server, prefix, &lastID, handle)
+		err := c.follow(ctx, server, prefix, &position, handle)
 		if err == nil || isFinal(err) {
 			return err
+		}
+		if position.hasConnected {
+			err = expiryAsOutage(err)
 		}
 		if err := c.checkTLS(mismatches, server, err); err != nil {
 			return err
@@ -615,18 +623,25 @@ func (c *Client) Watch(ctx context.Context, prefix string, after int64, handle f
 	return ctx.Err()
 }
 
+// cursor is what a watch remembers between its connections.
+type cursor struct {
+	lastID       string
+	hasConnected bool
+}
+
 // follow handles the complete events of one connection, and fails if the server falls silent.
-func (c *Client) follow(ctx context.Context, server int64, prefix string, lastID *string, handle func(Change) bool) error {
+func (c *Client) follow(ctx context.Context, server int64, prefix string, position *cursor, handle func(Change) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	watchdog := time.AfterFunc(watchSilence, cancel)
 	defer watchdog.Stop()
-	header := map[string]string{"Last-Event-ID": *lastID}
+	header := map[string]string{"Last-Event-ID": position.lastID}
 	response, err := c.open(ctx, server, request{method: "GET", target: "/watch?prefix=" + url.QueryEscape(prefix), header: header})
 	if err != nil {
 		return err
 	}
 	defer response.Body.Close()
+	position.hasConnected = true
 	lines := bufio.NewReader(response.Body)
 	for {
 		event, err := readEvent(lines)
@@ -644,7 +659,7 @@ func (c *Client) follow(ctx context.Context, server int64, prefix string, lastID
 			}
 		}
 		if id, ok := event["id"]; ok { // The id advances even while the prefix is quiet.
-			*lastID = id
+			position.lastID = id
 		}
 		watchdog.Reset(watchSilence)
 	}
@@ -673,6 +688,14 @@ func isFinal(err error) bool {
 
 func isTLSMismatch(err error) bool {
 	return Status(err) == 0 && tlsMismatch.MatchString(err.Error())
+}
+
+// expiryAsOutage lets a running watch or wait outlast an expired certificate, which a routine renewal cures.
+func expiryAsOutage(err error) error {
+	if tlsDates.MatchString(err.Error()) {
+		return errors.New("a certificate has expired or isn't valid yet")
+	}
+	return err
 }
 
 func newKey() string {

@@ -6,7 +6,8 @@ import { setMaxListeners } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
 
 const RETRIED_STATUSES = [307, 408, 502, 503, 504];
-const TLS_MISMATCHES = /CERT|UNABLE_TO_VERIFY|UNKNOWN_CA|SSL_WRONG_VERSION|SSL_PACKET_LENGTH/; // Node's error codes.
+const TLS_MISMATCHES = /CERT|UNABLE_TO_VERIFY|UNKNOWN_CA|INVALID_(CA|PURPOSE)|SSL_WRONG_VERSION|SSL_PACKET_LENGTH/;
+const TLS_DATE_ERRORS = ["CERT_HAS_EXPIRED", "CERT_NOT_YET_VALID"]; // These and the mismatches are Node's error codes.
 const TLS_ATTEMPTS = 5; // One URL can lead to several servers, of which only one may be misconfigured.
 const DEFAULT_TIMEOUT_MS = 30_000;
 const FIRST_ATTEMPT_MS = 2_000;
@@ -83,7 +84,7 @@ export class Quintet {
       } catch (error) {
         if (isFinal(error)) done.abort(error);
         if (isTlsMismatch(error)) inDoubt--;
-        const hopeless = this.#checkTls(mismatches, server, error);
+        const hopeless = this.#checkTls(mismatches, server, error, { outlastsExpiry: waitMs > 0 });
         cause = hopeless ?? error;
         if (hopeless && inDoubt === 0) done.abort(hopeless);
         else if (hopeless) giveUp();
@@ -118,9 +119,13 @@ export class Quintet {
     if (!mismatches.has(failed)) await sleepUpTo(RETRY_PAUSE_MS, signal);
   }
 
-  /** Count each server's consecutive TLS mismatches, and return an error once every server has had enough. */
-  #checkTls(mismatches, server, error) {
-    if (isTlsMismatch(error)) mismatches.set(server, (mismatches.get(server) ?? 0) + 1);
+  /**
+   * Count each server's consecutive TLS mismatches, and return an error once every server has had enough.
+   * A running watch or wait outlasts an expired certificate, which a routine renewal cures.
+   */
+  #checkTls(mismatches, server, error, { outlastsExpiry }) {
+    const isOutage = outlastsExpiry && TLS_DATE_ERRORS.includes(error?.cause?.code);
+    if (isTlsMismatch(error) && !isOutage) mismatches.set(server, (mismatches.get(server) ?? 0) + 1);
     else mismatches.delete(server);
     if (!this.#servers.every((each) => mismatches.get(each) >= TLS_ATTEMPTS)) return null;
     const advice = "check the URLs, and that NODE_EXTRA_CA_CERTS names the cluster's CA";
@@ -260,19 +265,21 @@ export class Quintet {
   async *watch(prefix, after, { signal, ...unknown } = {}) {
     rejectOptions(unknown, "signal");
     const mismatches = new Map();
+    let hasConnected = false;
     while (!signal?.aborted) {
       const server = this.#servers[0];
       const url = `${server}/watch?prefix=${encodeURIComponent(prefix)}`;
       const headers = { ...this.#credentials, "Last-Event-ID": String(after) };
       try {
         for await (const event of serverSentEvents(url, headers, signal)) {
+          hasConnected = true;
           after = event.id ?? after; // The id advances even while the prefix is quiet.
           if (event.data !== undefined) yield withoutName(JSON.parse(event.data));
         }
         mismatches.delete(server);
       } catch (error) {
         if (isFinal(error)) throw error;
-        const hopeless = this.#checkTls(mismatches, server, error);
+        const hopeless = this.#checkTls(mismatches, server, error, { outlastsExpiry: hasConnected });
         if (hopeless) throw hopeless;
       }
       if (!signal?.aborted) await this.#failOver(server, mismatches, signal);
@@ -327,29 +334,35 @@ class Lock {
     else await this.renew(DEFAULT_TIMEOUT_MS);
   }
 
-  /** Extend the lease, and schedule the next renewal. */
+  /** Extend the lease, and schedule the next renewal. While the lease lasts, only a refusal loses the lock. */
   async renew(limitMs = Infinity) {
     const sentAt = performance.now(); // Count from the first attempt, since the cluster may have applied that one.
-    const isRenewed = await this.#askAsHolder("PATCH", `&expires_in=${this.#leaseMs / 1000}`, limitMs);
-    if (isRenewed && this.isHeld) this.#countLeaseFrom(sentAt);
+    const error = await this.#askAsHolder("PATCH", `&expires_in=${this.#leaseMs / 1000}`, limitMs);
+    const hasStarted = this.#safeUntil < Infinity;
+    if (!this.isHeld) return;
+    if (error === null) this.#countLeaseFrom(sentAt);
+    else if (hasStarted && !isFinal(error)) this.#scheduleRenewal(RETRY_PAUSE_MS);
     else this.#safeUntil = 0;
   }
 
   #countLeaseFrom(sentAt) {
     this.#safeUntil = sentAt + this.#leaseMs;
-    const pauseMs = sentAt + this.#leaseMs / RENEWALS_PER_LEASE - performance.now();
+    this.#scheduleRenewal(sentAt + this.#leaseMs / RENEWALS_PER_LEASE - performance.now());
+  }
+
+  #scheduleRenewal(pauseMs) {
     clearTimeout(this.#timer);
     if (this.isHeld) this.#timer = setTimeout(() => this.renew(), Math.max(0, pauseMs));
   }
 
-  /** Return whether a request succeeded. It needs no key, because it can't affect a later holder. */
+  /** Return a request's error, or null. The request needs no key, because it can't affect a later holder. */
   async #askAsHolder(method, query, limitMs) {
     const target = `${urlOf("locks", this.path)}&token=${this.token}${query}`;
     try {
       await this.#client.request(method, target, { timeoutMs: Math.min(this.#leaseMs, limitMs) });
-      return true;
-    } catch {
-      return false;
+      return null;
+    } catch (error) {
+      return error;
     }
   }
 }
@@ -363,6 +376,7 @@ async function* serverSentEvents(url, headers, signal) {
   try {
     const response = await fetch(url, { headers, redirect: "manual", signal: connection.signal });
     await throwIfRefused(response, []);
+    yield {}; // Tell the caller that the connection works.
     let unfinished = "";
     for await (const text of response.body.pipeThrough(new TextDecoderStream())) {
       clearTimeout(watchdog); // A slow consumer isn't a silent server.

@@ -32,6 +32,12 @@ func awaitEndOfInput() {
 	_, _ = io.ReadAll(os.Stdin)
 }
 
+func holdUntilEndOfInput(ctx context.Context, lock *quintet.Lock) error {
+	fmt.Println("holding")
+	awaitEndOfInput()
+	return recordTurn(ctx, lock)
+}
+
 // together runs tasks concurrently, and returns the first error.
 func together(count int, task func(number int) error) error {
 	outcomes := make(chan error, count)
@@ -76,11 +82,10 @@ var actions = map[string]func(context.Context) error{
 		return client.WithLock(ctx, path, longLease, recordTurn)
 	},
 	"overstay": func(ctx context.Context) error {
-		return client.WithLock(ctx, path, longLease, func(ctx context.Context, lock *quintet.Lock) error {
-			fmt.Println("holding")
-			awaitEndOfInput()
-			return recordTurn(ctx, lock)
-		})
+		return client.WithLock(ctx, path, longLease, holdUntilEndOfInput)
+	},
+	"hold": func(ctx context.Context) error {
+		return client.WithLock(ctx, path, 15*time.Second, holdUntilEndOfInput)
 	},
 	"misspell": func(ctx context.Context) error {
 		_, err := client.Transaction(ctx, quintet.Step{"do": "write", "path": path, "text": "", "expires": 5})

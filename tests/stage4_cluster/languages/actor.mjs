@@ -25,13 +25,15 @@ const actions = {
     await client.withLock(path, recordTurn, { leaseSeconds: 600, signal: ms ? AbortSignal.timeout(ms) : caller.signal });
   },
 
-  async overstay() {
+  overstay: () => actions.hold(600),
+
+  async hold(leaseSeconds = 15) {
     const work = async (lock) => {
       console.log("holding");
       await endOfInput();
       await recordTurn(lock);
     };
-    await client.withLock(path, work, { leaseSeconds: 600 });
+    await client.withLock(path, work, { leaseSeconds });
   },
 
   misspell: () => client.withLock(path, recordTurn, { expires: 5 }),

@@ -57,7 +57,11 @@ async def lock(client):
 
 
 async def overstay(client):
-    async with client.lock(path, lease_seconds=600) as held:
+    await hold(client, lease_seconds=600)
+
+
+async def hold(client, lease_seconds=15):
+    async with client.lock(path, lease_seconds=lease_seconds) as held:
         print("holding")
         await asyncio.to_thread(sys.stdin.read)
         await record_turn(client, held)

@@ -5,12 +5,15 @@ An *actor* is a program that performs one action, prints the outcome and exits, 
 
 import shutil
 import socket
+import ssl
 import subprocess
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path, PurePosixPath
+from socketserver import ThreadingTCPServer
 from uuid import uuid4
 
 import pytest
@@ -22,6 +25,7 @@ from tests.stage4_cluster.languages.relay import relay_to
 from tests.support.clients.locks import LONG, queue, until
 from tests.support.clusters import program_environment
 from tests.support.gateway import Web
+from tests.support.pki import AUTHORITY, Pki
 from tests.support.processes import Process
 from tests.support.without_raft import server_without_raft
 
@@ -49,12 +53,12 @@ class Actors:
     def relay_to(self, cluster):
         return self._stack.enter_context(relay_to(self.port_of(cluster)))
 
-    def start(self, action, path, *ports, seconds=0, trusted=None):
-        """With ``trusted``, use TLS and trust the CA of that cluster."""
+    def start(self, action, path, *ports, seconds=0, ca=None):
+        """With ``ca``, use TLS and trust the CAs in that file."""
         environment = program_environment()
-        if trusted:
-            environment |= dict.fromkeys(("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS"), str(trusted.tls.ca))
-        urls = [f"{'https' if trusted else 'http'}://127.0.0.1:{port}" for port in ports]
+        if ca:
+            environment |= dict.fromkeys(("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS"), str(ca))
+        urls = [f"{'https' if ca else 'http'}://127.0.0.1:{port}" for port in ports]
         command = [*self._command, action, str(path), str(seconds), *urls]
         actor = Process(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment)
         self._stack.enter_context(actor)
@@ -112,6 +116,32 @@ def demanding():
         yield cluster
 
 
+@pytest.fixture(scope="module")
+def pki(tmp_path_factory, encrypted):
+    """A CA that has issued ``expired``. The file ``both.pem`` also trusts the encrypted cluster."""
+    pki = Pki(tmp_path_factory.mktemp("pki"))
+    pki.issue("root", None, AUTHORITY)
+    pki.issue("expired", "root", days=(-1, -0.5))
+    pki.put("both.pem", pki.text("root.pem") + encrypted.tls.ca.read_text())
+    return pki
+
+
+@pytest.fixture(scope="module")
+def expired_port(pki):
+    """A port that presents the expired certificate. No client gets past the handshake."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(pki.directory / "expired.pem", pki.directory / "expired.key")
+
+    def shake_hands(connection, *_):
+        with suppress(OSError):
+            context.wrap_socket(connection, server_side=True).close()
+
+    with ThreadingTCPServer(("127.0.0.1", 0), shake_hands) as listener:
+        threading.Thread(target=listener.serve_forever, args=(0.02,)).start()
+        yield listener.server_address[1]
+        listener.shutdown()
+
+
 @pytest.fixture
 def client(server):
     with Client(server.servers) as connected:
@@ -130,6 +160,15 @@ def hold(client, name):
 def write_encrypted(cluster, name):
     with Client(cluster.servers, tls=cluster.tls) as client:
         client.write(name, "content")
+
+
+def divert_briefly(relay, port):
+    """Send an actor to another port for more attempts than it takes to give up on TLS."""
+    original_port = relay.target_port
+    connections_before = len(relay.connections)
+    relay.redirect(port)
+    until(lambda: len(relay.connections) > connections_before + 6)
+    relay.redirect(original_port)
 
 
 # Waits that are given up
@@ -296,8 +335,8 @@ def test_data_is_refused_as_a_lock(actors, server, client, name):
 
 def test_tls_that_fails_with_every_server_is_reported_at_once(actors, server, encrypted, stranger, name):
     ports = actors.port_of(stranger), actors.relay_to(stranger).port
-    untrusting = [actors.start(action, name, *ports, trusted=encrypted) for action in ACTIONS]
-    misdirected = actors.start("read", name, actors.port_of(server), trusted=encrypted)
+    untrusting = [actors.start(action, name, *ports, ca=encrypted.tls.ca) for action in ACTIONS]
+    misdirected = actors.start("read", name, actors.port_of(server), ca=encrypted.tls.ca)
     for error in map(outcome, untrusting):
         assert "certificate" in error
         assert "answered" not in error
@@ -307,7 +346,7 @@ def test_tls_that_fails_with_every_server_is_reported_at_once(actors, server, en
 def test_a_missing_client_certificate_is_reported_at_once(actors, demanding, name):
     if actors.language == "node":
         pytest.skip("fetch reports this refusal as a closed connection, which a restart causes too")
-    refused = [actors.start(action, name, actors.port_of(demanding), trusted=demanding) for action in ACTIONS]
+    refused = [actors.start(action, name, actors.port_of(demanding), ca=demanding.tls.ca) for action in ACTIONS]
     for error in map(outcome, refused):
         assert "certificate" in error
 
@@ -321,8 +360,8 @@ def test_plain_text_on_an_encrypted_port_is_reported_at_once(actors, encrypted, 
 def test_one_untrusted_server_is_skipped(actors, encrypted, stranger, name):
     write_encrypted(encrypted, name)
     ports = actors.port_of(stranger), actors.port_of(encrypted)
-    watcher = actors.start("watch", name, *ports, trusted=encrypted)
-    assert actors.run("read", name, *ports, trusted=encrypted) == "content"
+    watcher = actors.start("watch", name, *ports, ca=encrypted.tls.ca)
+    assert actors.run("read", name, *ports, ca=encrypted.tls.ca) == "content"
     assert watcher.stdout.readline() == "write\n"
 
 
@@ -330,7 +369,7 @@ def test_an_untrusted_server_behind_a_load_balancer_is_skipped(actors, encrypted
     write_encrypted(encrypted, name)
     balancer = actors.relay_to(encrypted)
     balancer.detours = [actors.port_of(stranger)] * 2
-    assert actors.run("read", name, balancer.port, trusted=encrypted) == "content"
+    assert actors.run("read", name, balancer.port, ca=encrypted.tls.ca) == "content"
     assert not balancer.detours
 
 
@@ -341,8 +380,8 @@ def test_a_watch_and_a_waiter_outlast_cut_handshakes_beside_an_untrusted_server(
     with Client(encrypted.servers, tls=encrypted.tls) as client, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         hold(client, name)
-        watcher = actors.start("watch", name, *ports, trusted=encrypted)
-        waiter = actors.start("lock", name, *ports, trusted=encrypted)
+        watcher = actors.start("watch", name, *ports, ca=encrypted.tls.ca)
+        waiter = actors.start("lock", name, *ports, ca=encrypted.tls.ca)
         until(lambda: queue(client, name))
         assert watcher.stdout.readline() == "write\n"
 
@@ -360,10 +399,43 @@ def test_a_running_watch_and_a_waiter_report_a_replaced_ca(actors, encrypted, st
     relay = actors.relay_to(encrypted)
     with Client(encrypted.servers, tls=encrypted.tls) as client:
         hold(client, name)
-        watcher = actors.start("watch", name, relay.port, trusted=encrypted)
-        waiter = actors.start("lock", name, relay.port, trusted=encrypted)
+        watcher = actors.start("watch", name, relay.port, ca=encrypted.tls.ca)
+        waiter = actors.start("lock", name, relay.port, ca=encrypted.tls.ca)
         until(lambda: queue(client, name))
     assert watcher.stdout.readline() == "write\n"
     relay.redirect(actors.port_of(stranger))
     assert "certificate" in outcome(watcher)
     assert "certificate" in outcome(waiter)
+
+
+def test_an_expired_certificate_is_reported_at_the_start(actors, pki, expired_port, name):
+    refused = [actors.start(action, name, expired_port, ca=pki.directory / "both.pem") for action in ACTIONS]
+    for error in map(outcome, refused):
+        assert "expired" in error
+
+
+@pytest.mark.slow
+def test_a_running_watch_and_a_waiter_outlast_an_expired_certificate(actors, encrypted, pki, expired_port, name):
+    ca = pki.directory / "both.pem"
+    watcher_relay, waiter_relay = actors.relay_to(encrypted), actors.relay_to(encrypted)
+    with Client(encrypted.servers, tls=encrypted.tls) as client:
+        hold(client, name)
+        watcher = actors.start("watch", name, watcher_relay.port, ca=ca)
+        waiter = actors.start("lock", name, waiter_relay.port, ca=ca)
+        until(lambda: queue(client, name))
+        assert watcher.stdout.readline() == "write\n"
+        divert_briefly(watcher_relay, expired_port)
+        divert_briefly(waiter_relay, expired_port)
+        client.delete(name)
+    assert outcome(waiter) == "done"
+    assert "delete\n" in iter(watcher.stdout.readline, "")
+
+
+@pytest.mark.slow
+def test_a_holder_retries_its_renewal_after_tls_has_failed(actors, encrypted, stranger, name):
+    relay = actors.relay_to(encrypted)
+    holder = actors.start("hold", name, relay.port, ca=encrypted.tls.ca)
+    assert holder.stdout.readline() == "holding\n"
+    divert_briefly(relay, actors.port_of(stranger))
+    holder.stdin.close()
+    assert outcome(holder) == "done"
