@@ -40,8 +40,8 @@ export class Quintet {
   #timeoutMs;
 
   /** `servers` is a list of URLs, such as ["http://localhost:8180", "http://localhost:8181"]. */
-  constructor(servers, { user, token, timeoutMs = DEFAULT_TIMEOUT_MS, ...unknown } = {}) {
-    rejectOptions(unknown, "user, token or timeoutMs");
+  constructor(servers, options) {
+    const { user, token, timeoutMs = DEFAULT_TIMEOUT_MS } = checkOptions(options, ["user", "token", "timeoutMs"]);
     if (!Array.isArray(servers) || servers.length === 0 || !servers.every(isHttpUrl)) {
       throw new TypeError(`${JSON.stringify(servers)} isn't a list of URLs such as ["http://localhost:8180"]`);
     }
@@ -60,8 +60,8 @@ export class Quintet {
    * A slow attempt continues beside the next one, so that it can use all the time that is left.
    */
   async request(method, target, given = {}) {
-    const { headers, text, expected = [], timeoutMs = this.#timeoutMs, waitMs = 0, signal, ...unknown } = given;
-    rejectOptions(unknown, "headers, text, expected, timeoutMs or signal");
+    checkOptions(given, ["headers", "text", "expected", "timeoutMs", "waitMs", "signal"]);
+    const { headers, text, expected = [], timeoutMs = this.#timeoutMs, waitMs = 0, signal } = given;
     const body = text === undefined ? undefined : Buffer.from(text); // A string would set the file's Content-Type.
     // Fail over instead of following a redirect, for which `fetch` would drop the credentials.
     const options = { method, body, headers: withDefaults(headers, this.#credentials), redirect: "manual" };
@@ -136,7 +136,7 @@ export class Quintet {
 
   /** Return `{text, version}`, or null for a missing file. Content that isn't UTF-8 throws a TypeError. */
   async read(path, unknown) {
-    rejectOptions(unknown);
+    checkOptions(unknown);
     const reply = await this.request("GET", urlOf("files", path), { expected: [404] });
     if (reply.status === 404) return null;
     const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(reply.bytes);
@@ -145,7 +145,7 @@ export class Quintet {
 
   /** Return `{files, version}`. A watch after that version misses no change. */
   async list(prefix, unknown) {
-    rejectOptions(unknown);
+    checkOptions(unknown);
     const target = `/files?prefix=${encodeURIComponent(prefix)}`;
     let page = await this.#getJson(target);
     const listing = { files: page.files.map(withoutName), version: page.version };
@@ -163,7 +163,7 @@ export class Quintet {
 
   /** Apply all steps or none, and return the last version. A failed condition throws a RefusedError with 412. */
   async transaction(steps, unknown) {
-    rejectOptions(unknown);
+    checkOptions(unknown);
     for (const [field, value] of steps.flatMap(Object.entries)) {
       // JSON omits such a field, so a step would lose its condition, or add 1 instead of its amount.
       if (value === undefined) throw new TypeError(`a step's ${field} is undefined; give it a value, or leave it out`);
@@ -175,7 +175,7 @@ export class Quintet {
 
   /** Replace a file's text with `edit(text)`, and return that. `edit` gets null for a new file, and may run again. */
   async update(path, edit, unknown) {
-    rejectOptions(unknown);
+    checkOptions(unknown);
     const deadline = performance.now() + this.#timeoutMs;
     while (true) {
       const old = await this.read(path);
@@ -201,8 +201,8 @@ export class Quintet {
    * If the lock is granted just as `signal` times out, `work` still runs. After any other abort, it doesn't.
    * A LockLostError doesn't undo the transactions that `work` has already committed.
    */
-  async withLock(path, work, { leaseSeconds = 10, signal, ...unknown } = {}) {
-    rejectOptions(unknown, "leaseSeconds or signal");
+  async withLock(path, work, options) {
+    const { leaseSeconds = 10, signal } = checkOptions(options, ["leaseSeconds", "signal"]);
     const lock = await this.#acquire(path, leaseSeconds, signal);
     try {
       const result = await work(lock);
@@ -262,8 +262,8 @@ export class Quintet {
    * Yield each change after a version, once and in order, until `signal` aborts.
    * A RefusedError with 410 means that the history lacks that version, as in a new cluster: list the files again.
    */
-  async *watch(prefix, after, { signal, ...unknown } = {}) {
-    rejectOptions(unknown, "signal");
+  async *watch(prefix, after, options) {
+    const { signal } = checkOptions(options, ["signal"]);
     const mismatches = new Map();
     let hasConnected = false;
     while (!signal?.aborted) {
@@ -425,9 +425,14 @@ function isHttpUrl(server) {
 }
 
 /** Ignoring an option would hide a mistake: `body` instead of `text`, for example, would write an empty file. */
-function rejectOptions(unknown, known) {
-  const [name] = Object.keys(unknown ?? {});
-  if (name) throw new TypeError(`unknown option ${name}; ${known ? `use ${known}` : "this method takes none"}`);
+function checkOptions(options = {}, known = []) {
+  const advice = known.length > 0 ? `this method takes { ${known.join(", ")} }` : "this method takes none";
+  if (typeof options !== "object" || options instanceof AbortSignal) {
+    throw new TypeError(`options must be an object of names and values, not ${options}; ${advice}`);
+  }
+  const unknown = Object.keys(options ?? {}).find((name) => !known.includes(name));
+  if (unknown) throw new TypeError(`unknown option ${unknown}; ${advice}`);
+  return options;
 }
 
 /** Put the path into the query, where neither `fetch` nor a proxy rewrites `..` or `//`. */

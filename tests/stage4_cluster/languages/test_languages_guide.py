@@ -201,6 +201,9 @@ def test_first_guesses_either_work_or_throw(cluster, client):
         assert.throws(() => new Quintet(["localhost:8180"]), /isn't a list of URLs/);
         await assert.rejects(client.watch("", 0, { abort: true }).next(), /unknown option abort/);
         await assert.rejects(client.update("file", () => "new", { expiresIn: 5 }), /unknown option expiresIn/);
+        await assert.rejects(client.withLock("lock", () => {}, 30), /options must be an object/);
+        await assert.rejects(client.withLock("lock", () => {}, AbortSignal.abort()), /options must be an object/);
+        await assert.rejects(client.read("file", 1), /options must be an object/);
         const headers = new Headers({ "If-None-Match": "*" });
         await assert.rejects(client.change("PUT", "/files/file", { headers, text: "new" }), { status: 412 });
         for (const name of ["idempotency-key", "Idempotency-Key"]) {
