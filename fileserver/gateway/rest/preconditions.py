@@ -22,8 +22,13 @@ _OF_CHANGES: Final = ("if-match", "if-none-match", "if-unmodified-since")
 
 
 def has_conditions(headers: Mapping[str, str]) -> bool:
-    """Return whether a request has headers for which the file has to be looked at first."""
+    """Return whether a read has headers for which the file has to be looked at first."""
     return not headers.keys().isdisjoint(HEADERS)
+
+
+def is_conditional_change(headers: Mapping[str, str]) -> bool:
+    """Return whether a change has a condition that it mustn't ignore."""
+    return not headers.keys().isdisjoint(_OF_CHANGES)
 
 
 def conditions_in(headers: Mapping[str, str]) -> Conditions:
@@ -98,7 +103,7 @@ def check_unchanged(conditions: Conditions, file: File) -> None:
 
 def refuse_conditions(headers: Mapping[str, str]) -> None:
     """Raise Problem if a change of many files has a condition, which the client relies on and nothing could meet."""
-    if not headers.keys().isdisjoint(_OF_CHANGES):
+    if is_conditional_change(headers):
         raise Problem(HTTPStatus.BAD_REQUEST, "a folder has no version and no date; leave out the If- headers")
 
 

@@ -12,7 +12,7 @@ from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import FOLDER_WITH_CONTENT, author, exptime, file_and_parameters, refuse_body
 from fileserver.gateway.rest.idempotency import announce
 from fileserver.gateway.rest.outcomes import Outcome, Shape
-from fileserver.gateway.rest.preconditions import has_conditions
+from fileserver.gateway.rest.preconditions import is_conditional_change
 from fileserver.gateway.rest.routes.files import look
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
@@ -37,7 +37,7 @@ async def increment(request: Request, upstream: Upstream) -> Response:
         seconds = 0
     command = AddToCounter(name, _amount(given), seconds)
     upstream.author = author(request)
-    if has_conditions(request.headers):
+    if is_conditional_change(request.headers):
         return await _add_conditionally(request, upstream, command)
     outcome = announce(upstream, Outcome(Shape.COUNTED, HTTPStatus.OK))
     return outcome.response(await upstream.change(command))

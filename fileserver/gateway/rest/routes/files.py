@@ -34,6 +34,7 @@ from fileserver.gateway.rest.preconditions import (
     conditions_in,
     conditions_of_change,
     has_conditions,
+    is_conditional_change,
     required_version,
 )
 from fileserver.gateway.rest.responses import add_type, content_response, headers_of
@@ -289,6 +290,6 @@ async def prepare_deletion(request: Request, upstream: Upstream, name: bytes) ->
     upstream.author = author(request)
     old = _MISSING
     required = None
-    if has_conditions(request.headers):
+    if is_conditional_change(request.headers):
         old, required = await look(request, upstream, name, may_create=False)
     return Delete(name, ANY_VERSION if required is None else required), old.attributes

@@ -38,7 +38,7 @@ from fileserver.gateway.rest.idempotency import KeyedUpstream, announce
 from fileserver.gateway.rest.instants import Past, date_us_in, describe, describe_unknown, skips_unknown
 from fileserver.gateway.rest.long_work import in_thread
 from fileserver.gateway.rest.outcomes import Outcome, Shape
-from fileserver.gateway.rest.preconditions import has_conditions
+from fileserver.gateway.rest.preconditions import is_conditional_change
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.routes.files import look
 from fileserver.gateway.rest.undo_session import TooManyFiles, UndoSession, describe_inverses
@@ -103,7 +103,7 @@ async def revert_file(request: Request, upstream: Upstream) -> Response:
         raise Problem(HTTPStatus.BAD_REQUEST, "the parameter version is missing; /versions/<path> lists the versions")
     upstream.author = author(request)
     required = None
-    if has_conditions(request.headers):
+    if is_conditional_change(request.headers):
         _, required = await look(request, upstream, name)
     announce(upstream, Outcome(Shape.FILE_REVERTED, HTTPStatus.NO_CONTENT))
     try:

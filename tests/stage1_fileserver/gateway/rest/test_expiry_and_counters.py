@@ -105,6 +105,13 @@ def test_concurrent_increments_each_count_once(web: Web, path: str, headers: dic
     assert sorted(numbers) == [*range(1, 41)]
 
 
+def test_increments_that_defeat_caches_do_not_compete(web: Web, path: str) -> None:
+    with ThreadPoolExecutor(48) as clients:
+        answers = clients.map(lambda _: web("POST", f"{path}?incr", If_Modified_Since="0"), range(200))
+    assert {answer.status for answer in answers} == {200}
+    assert web("GET", path).body == b"200"
+
+
 @pytest.mark.parametrize("headers", [{}, {"If-Match": "*"}])
 def test_a_rejected_increment_changes_nothing(web: Web, path: str, headers: dict[str, str]) -> None:
     for content in (b"", b"text", b"%d" % (2**63 - 1), b"1" + b" " * 5000 + b"x"):
