@@ -157,7 +157,9 @@ async def _read_conditionally(
     add_type(headers, bytes_of(beginning.content), file.attributes)
     if request.method == "HEAD":
         return Response(HTTPStatus.OK, {**headers, "Content-Length": str(file.size)})
-    span = requested_range(request.headers, file, headers["ETag"])
+    # RFC 9110 lets a server ignore the range of an empty file. A proxy that fetches slices would pass a 416 on.
+    is_start_of_empty_file = not file.size and request.headers.get("range", "").startswith("bytes=0-")
+    span = None if is_start_of_empty_file else requested_range(request.headers, file, headers["ETag"])
     first, length = span or (0, file.size)
     try:
         body = await open_range(upstream, name, file.version, first, length)

@@ -78,3 +78,9 @@ def test_changes_pass_and_keep_their_conditions(proxy: Web, path: str) -> None:
     assert proxy("DELETE", f"/files?prefix={name}-new/").status < 300
     assert proxy("DELETE", path).status == 204
     assert proxy.paths(name) == []
+
+
+def test_an_empty_file_can_be_read(proxy: Web, path: str) -> None:
+    etag = proxy("PUT", path, b"").etag
+    answer = proxy("GET", path)
+    assert (answer.status, answer.body, answer.etag) == (200, b"", etag)
