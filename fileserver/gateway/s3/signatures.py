@@ -277,7 +277,9 @@ def headers_in_query(request: Request) -> dict[str, str]:
         headers |= _covered_headers_in(query)
     # Whoever holds the URL could otherwise replace its condition or checksum with an unsigned header.
     for name, value in headers.items():
-        if name.startswith(("if-", "content-md5")) and request.headers.get(name, value) != value:
+        is_hash = name == CONTENT_SHA256 and value != UNSIGNED_PAYLOAD
+        is_binding = is_hash or name.startswith(("if-", "content-md5"))
+        if is_binding and request.headers.get(name, value) != value:
             raise S3Error("AccessDenied", f"The header {name} differs from its value in the URL. Leave it out.")
     # Amazon's SDK for JavaScript doesn't know the content when it signs, and adds the checksum of an empty one.
     for name, _ in headers.items() & OF_EMPTY_CONTENT.items():

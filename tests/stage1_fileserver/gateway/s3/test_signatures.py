@@ -184,7 +184,7 @@ def test_a_query_cannot_stand_in_for_the_size_or_the_origin(name):
     assert name in refusal(request).message
 
 
-@pytest.mark.parametrize("name", ["if-match", "if-none-match", "content-md5"])
+@pytest.mark.parametrize("name", ["if-match", "if-none-match", "content-md5", "x-amz-content-sha256"])
 def test_an_unsigned_header_cannot_replace_a_condition_or_a_checksum_in_the_query(name):
     request = signed("v4 url", f"/b/k?{name}=a")
     request.headers[name] = "b"
