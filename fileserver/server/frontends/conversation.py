@@ -81,7 +81,7 @@ class Conversation(Generic[RequestT]):
         self.address: Final = address
         self.keeps_access = False
         self.author: Author | None = None
-        self.denied_clients: set[bytes] = set()
+        self.denied_clients: dict[bytes, None] = {}
         self.screened_bytes = 0
         self.input: Final[Input[RequestT]] = Input(parser, service.stagings.memory)
         self.output: Final = Output(self, service.load, service.replies, notify)

@@ -42,7 +42,7 @@ class _Upload:
     account: Account = attrs.Factory(Account)
     tally: Tally = attrs.Factory(lambda: Tally("compaction", ()))
     address: str = ""
-    denied_clients: set[bytes] = attrs.Factory(set)
+    denied_clients: dict[bytes, None] = attrs.Factory(dict)
     screened_bytes: int = 0
     has_succeeded: bool = False
     bug: Exception | None = None

@@ -36,8 +36,8 @@ class Caller(Recipient, Protocol):
     """Who makes the requests; None if unknown."""
     keeps_access: bool
     """See `Proposal.keeps_access`."""
-    denied_clients: set[bytes]
-    """The clients of ``once`` that the store doesn't know, because ``service.screening`` has denied their changes."""
+    denied_clients: dict[bytes, None]
+    """The clients of ``once`` that the store may not know, because ``service.screening`` has denied their changes."""
     screened_bytes: int
     """The content of the changes that wait for that decision."""
 

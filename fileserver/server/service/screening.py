@@ -8,8 +8,9 @@ Theory of operation
 
     A repeated request still gets its earlier result, because the store is recent enough to have that.
 
-    The store never sees a denied number of ``once``, and refuses a client that doesn't begin with 1. So a connection
-    remembers such clients, and an empty transaction introduces each of them before its first change that is proposed.
+    The store never sees a denied number of ``once``. It refuses a client that doesn't begin with 1, and forgets one
+    after an hour of denials. So a connection remembers its denied clients, and an empty transaction introduces each of
+    them before its next change that is proposed.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ _FOR_READERS: Final = frozenset(
     {
         *(commands.Check, commands.CheckPrefix, commands.CheckIdentity, commands.CheckTags),
         *(commands.CheckLease, commands.CheckUnlocked, commands.SetLease, commands.ResumeLease, commands.SetLocks),
-        *(commands.NoteBackup, commands.NoteStandby),
+        *(commands.NoteBackup, commands.NoteStandby, commands.KeepReceipt),
     }
 )
 """The commands that change no file, and can succeed without a permission to write."""
@@ -104,7 +105,7 @@ class Screening:
         caller.applied(proposals, final)
 
     def _earlier_result(self, caller: Caller, proposal: Proposal) -> Result | None:
-        """Return the result of a request that is repeated. If its client is new, have the connection remember that."""
+        """Return the result of a request that is repeated. Otherwise have the connection remember its client."""
         once = proposal.once
         if once is None:
             return None
@@ -114,21 +115,25 @@ class Screening:
         if type(once) is KeyedId:
             return find_receipt(store, author, key)
         known = store.clients.known_result(key, once.number, store.clock_us)
-        if isinstance(known, OutcomeUnknown) and key in caller.denied_clients:
-            return None
-        if known is None and once.number == 1 and len(caller.denied_clients) < DENIED_CLIENTS_MAX:
-            caller.denied_clients.add(key)
-        return known
+        denied = caller.denied_clients
+        is_new_change = known is None or (isinstance(known, OutcomeUnknown) and key in denied)
+        if not is_new_change:
+            return known
+        denied.pop(key, None)  # Reinserting it keeps the least recently denied client first.
+        denied[key] = None
+        if len(denied) > DENIED_CLIENTS_MAX:
+            del denied[next(iter(denied))]
+        return None
 
     def introduce(self, caller: Caller, proposals: Sequence[Proposal], proceed: Callable[[], None]) -> bool:
-        """Return whether any proposal's client has only been denied so far. If so, introduce it, and then proceed."""
+        """Return whether any proposal's client was denied last time. If so, introduce it, and then proceed."""
         author = caller.author or ANONYMOUS
         introductions = []
         for once in [each.once for each in proposals if type(each.once) is RequestId]:
             key = client_key(author.name, author.credential, once.client)
             if key in caller.denied_clients and once.number > 1:
                 introductions.append(Proposal((), RequestId(once.client, 1), is_transaction=True, author=caller.author))
-            caller.denied_clients.discard(key)
+            caller.denied_clients.pop(key, None)
         if not introductions:
             return False
         proceed_in_turn = partial(self._scheduler.schedule, caller.account, partial(guarded, caller, proceed))

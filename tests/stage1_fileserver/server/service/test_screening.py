@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 
 from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import OutcomeUnknown, Reason
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
-from fileserver.server.service import service
+from fileserver.server.service import screening, service
+from fileserver.store.tables.clients import REMEMBERED_US
 from tests.stage1_fileserver.server.service.test_permissions import (
     FILE_CHANGES,
     FOR_MOUNTS,
@@ -69,6 +72,12 @@ def allow(client: Client, name: bytes, *, exists: bool) -> None:
     """Let a user write what begins with ``conf/``."""
     admin = signed_in(client.server, b"root")
     assert ask(admin, b"%b %b 11\r\nwrite conf/\r\n" % (b"change-user" if exists else b"add-user", name)) == OK
+
+
+def change_reader(level: bytes) -> bytes:
+    """Return the request that replaces the reader's permission."""
+    settings = b"%b conf/" % level
+    return b"change-user reader %d\r\n%b\r\n" % (len(settings), settings)
 
 
 @pytest.mark.parametrize("change", CHANGES)
@@ -152,6 +161,33 @@ def test_a_client_keeps_its_numbering_after_denials(sender: Client, change: byte
         assert sender.takes_all() == b"OK 6\r\n"
 
 
+@pytest.mark.parametrize("seed", range(5))
+def test_a_client_keeps_its_numbering_while_permissions_come_and_go(reader: Client, root: Client, seed: int) -> None:
+    """Three denials in a row take longer than the store remembers the client."""
+    random = Random(seed)
+    appended = 0
+    for number in range(1, 30):
+        may_write = random.random() < 0.4
+        level = b"write" if may_write else b"read"
+        reader.backend.now_us += random.choice((0, REMEMBERED_US // 3))
+        assert ask(root, change_reader(level)) == OK
+        request = b"once c %d append conf/a 1\r\ny\r\n" % number
+        reply = ask(reader, request)
+        assert reply.startswith(b"OK " if may_write else DENIED)
+        if may_write:
+            appended += 1
+            assert ask(root, change_reader(random.choice((b"read", b"write")))) == OK
+        assert ask(reader, request) == reply
+    assert reader.backend.store.lookup(b"conf/a").size == 1 + appended
+
+
+def test_a_connection_remembers_its_most_recently_denied_clients(reader: Client, monkeypatch) -> None:
+    monkeypatch.setattr(screening, "DENIED_CLIENTS_MAX", 2)
+    for request_id in (b"a 1", b"b 1", b"a 2", b"c 1", b"c 2", b"a 3"):
+        assert send_without_log(reader, b"once %b %b" % (request_id, SMALL_WRITE)) == DENIED
+    assert send_without_log(reader, b"once b 2 " + SMALL_WRITE).startswith(b"ERR_INTERNAL outcome unknown")
+
+
 def test_a_reader_can_still_check_and_lease_between_denials(reader: Client) -> None:
     requests = b"once c 1 delete conf/a\r\nonce c 2 lease word 10 1 conf/\r\ndelete conf/a\r\nlease word 10 0 conf/\r\n"
     assert ask(reader, requests) == (DENIED + b"OK 5\r\n") * 2
@@ -163,6 +199,7 @@ def test_the_store_would_have_given_the_same_replies(sender: Client, monkeypatch
     requests = [
         *(REQUESTS | FILE_CHANGES | WITH_UPLOAD | WITH_RULES | FOR_MOUNTS).values(),
         b"put-object conf/x 0\r\n\r\n",
+        b"keep-receipt",
         b"begin\r\ncommit",
         b"begin\r\ncheck other 5\r\ndelete conf/a\r\ncommit",
         CHANGES["transaction"],
