@@ -35,7 +35,7 @@ from fileserver.model.answers import Details, Status
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.files import Name
 from fileserver.model.health.status import ServerStatus
-from fileserver.model.queries import GetRights, GetStatus, Info, MayWrite, Query, SignIn
+from fileserver.model.queries import GetRights, GetStatus, Info, Query, SignIn
 from fileserver.protocol.requests import ActAs, Request
 
 T = TypeVar("T")
@@ -154,18 +154,15 @@ class Upstream:
         return other
 
     def is_known_writer(self, generation: int | None) -> bool:
-        """Return whether everybody may write, or `require_writer` has succeeded in this generation of permissions."""
+        """Return whether everybody may write, or `confirm_writer` has succeeded in this generation of permissions."""
         return generation is not None and generation in (0, self._sender.writer_at)
 
-    async def require_writer(self, generation: int | None, subject: Name) -> None:
-        """Raise DeniedError if the sender may write nothing. This doesn't count as a request.
-
-        ``subject`` is the name under which the audit log records the denial.
-        """
-        session = self._sender.uncounted
-        if not expect(Status, await session.call(GetRights())).values["write"]:
-            await session.call(MayWrite(subject))
-        self._sender.writer_at = generation
+    async def confirm_writer(self, generation: int | None) -> bool:
+        """Ask whether the sender may write anything. This doesn't count as a request."""
+        is_writer = bool(expect(Status, await self._sender.uncounted.call(GetRights())).values["write"])
+        if is_writer:
+            self._sender.writer_at = generation
+        return is_writer
 
     def forget_writer(self) -> None:
         """Ask again next time. A token with an overlap expires without a new generation."""

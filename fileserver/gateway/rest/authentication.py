@@ -22,6 +22,7 @@ import attrs
 
 from fileserver.client.errors import DeniedError
 from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest import idempotency
 from fileserver.gateway.rest.arguments import path_of_url, stated_size
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.upstreams import Principal, Upstream, Upstreams
@@ -31,7 +32,7 @@ from fileserver.host.http.origins import CHANGING_GETS
 from fileserver.model.errors import Reason
 from fileserver.model.files import PATH_BYTES_MAX, Name
 from fileserver.model.names import name_of
-from fileserver.model.queries import GetStatus, SignIn
+from fileserver.model.queries import GetStatus, MayWrite, SignIn
 from fileserver.protocol.fields import CLIENT, NAME
 
 COOKIE: Final = "quintet-user"
@@ -96,12 +97,20 @@ async def admit_change(request: Request, upstream: Upstream, generation: int | N
     """Raise DeniedError if the sender may write nothing, before the body is invited, awaited or charged.
 
     Asking costs a read barrier, so it is skipped for a small body that is already there. The server then denies the
-    change itself, also without the log.
+    change itself, also without the log. A repeated request is admitted, since it has to get its first response.
     """
     headers = request.headers
     is_small = "transfer-encoding" not in headers and stated_size(headers) <= UNAUTHENTICATED_BYTES_MAX
-    if not (is_small and (request.has_arrived or await request.arrives_soon())):
-        await upstream.require_writer(generation, _subject_of(request))
+    if is_small and (request.has_arrived or await request.arrives_soon()):
+        return
+    if await upstream.confirm_writer(generation):
+        return
+    subject = _subject_of(request)  # The audit log records the denial under this name.
+    with upstream.auxiliary() as uncounted:
+        if idempotency.HEADER in headers:
+            await idempotency.require_receipt(uncounted, headers[idempotency.HEADER], subject)
+        else:
+            await uncounted.call(MayWrite(subject))
 
 
 def _subject_of(request: Request) -> Name:

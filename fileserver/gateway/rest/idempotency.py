@@ -27,7 +27,7 @@ from secrets import token_hex
 from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
-from fileserver.client.errors import BadRequestError, ClientError, DeniedError
+from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NoSuchFileError, VersionError
 from fileserver.client.session import Reply, Upload
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import problems
@@ -37,9 +37,9 @@ from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
-from fileserver.model.commands import NOTE_BYTES_MAX, CheckLease, Command, KeepReceipt, KeyedId, Proposal
+from fileserver.model.commands import NOTE_BYTES_MAX, CheckLease, Command, Delete, KeepReceipt, KeyedId, Proposal
 from fileserver.model.errors import Reason
-from fileserver.model.files import Attributes
+from fileserver.model.files import VERSION_MAX, Attributes, Name
 from fileserver.protocol import requests
 from fileserver.protocol.reply_parser import Replayed
 
@@ -113,6 +113,22 @@ async def respond(
     elif response.status == HTTPStatus.OK and path_of_url(request) in _UNDOABLE:
         return await _with_shared_inverses(upstream, response)
     return response
+
+
+async def require_receipt(upstream: Upstream, key: str, subject: Name) -> None:
+    """Raise DeniedError if the sender may write nothing, unless the key has a receipt. This needs no body.
+
+    The server looks for the receipt of any change, and denies this one without the log. If a permission has just been
+    granted, the change fails instead, because no file has that version. Neither outcome uses up the key.
+    """
+    impossible = Delete(subject, VERSION_MAX)
+    with suppress(VersionError, NoSuchFileError):
+        await upstream.call(Proposal((impossible,), _keyed_id(key.encode(), b"-")))
+
+
+def _keyed_id(key: bytes, note: bytes) -> KeyedId:
+    hashed_key = b2a_base64(sha256(key).digest())[:_HASHED_KEY_BYTES]
+    return KeyedId(hashed_key, 0, note)
 
 
 async def _attempt(handling: Awaitable[Response], request: Request, upstream: KeyedUpstream) -> Response:
@@ -255,8 +271,7 @@ class KeyedUpstream(Upstream):
         if len(outcome) > _OUTCOME_BYTES_MAX:
             raise UnsupportedKey("the response would be too long to remember; leave out the key")
         fingerprint = await self._fingerprint.finish()
-        hashed_key = b2a_base64(sha256(self._key).digest())[:_HASHED_KEY_BYTES]
-        proposal.once = KeyedId(hashed_key, 0, fingerprint + outcome)
+        proposal.once = _keyed_id(self._key, fingerprint + outcome)
         try:
             reply = await send()
         except BadRequestError as error:

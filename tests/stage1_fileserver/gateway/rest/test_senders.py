@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import socket
 import time
 from collections.abc import Iterator
@@ -82,3 +83,30 @@ def test_a_refused_body_that_has_arrived_leaves_the_connection_usable(web: Web, 
         client.sendall(request * 2 + b"GET /session HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
         responses = client.makefile("rb").read()
     assert (responses.count(b"HTTP/1.1 401"), responses.count(b"HTTP/1.1 200")) == (2, 1)
+
+
+@pytest.mark.parametrize("size", [1, 200_000, 900_000])
+def test_a_repetition_gets_its_response_after_the_permission_has_gone(web: Web, size: int) -> None:
+    def set_permissions(permissions: bytes) -> None:
+        assert web("PUT", "/users/anyone", permissions, Authorization=ROOT).status in (200, 201)
+
+    path = f"/files/once/{size}?append"
+    key = {"Idempotency-Key": f"append {size}"}
+    set_permissions(b'{"write": ["once/"]}')
+    first = web("POST", path, bytes(size), **key)
+    assert first.status == 201
+    set_permissions(b'{"read": ["once/"]}')
+    try:
+        repeated = web("POST", path, bytes(size), **key)
+        assert (repeated.status, repeated.etag) == (201, first.etag)
+        assert web("POST", path, bytes(size + 1), **key).status == 422
+        assert first_status(web, f"POST {path} HTTP/1.1", FRAMINGS[0], "Idempotency-Key: new") == 401
+    finally:
+        assert web("DELETE", "/users/anyone", Authorization=ROOT).status == 204
+    assert first_status(web, f"POST {path} HTTP/1.1", FRAMINGS[0], f"Idempotency-Key: append {size}") == 401
+
+
+def test_a_reader_learns_that_its_check_with_a_key_has_failed(web: Web) -> None:
+    body = json.dumps({"steps": [{"do": "check", "path": "conf/a", "version": 0}]}).encode()
+    headers = {"Authorization": "Bearer reader.secret", "Idempotency-Key": "check"}
+    assert web("POST", "/transaction", body, **headers).status == 412
