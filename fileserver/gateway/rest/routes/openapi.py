@@ -23,7 +23,7 @@ from fileserver.gateway.rest.routes.versions import LISTED_MAX
 from fileserver.gateway.rest.transaction_steps import STEPS
 from fileserver.gateway.rest.undo_session import FILES_MAX
 from fileserver.model.access.users import USER_BYTES_MAX
-from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, TRANSACTION_COMMANDS_MAX
 from fileserver.model.files import COUNTER_MAX, COUNTER_MIN, MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
 from fileserver.model.keeping.kept import FATE_FIELDS
 from fileserver.model.s3.signing import EXPIRES_SECONDS_MAX
@@ -306,18 +306,18 @@ _HEADER_PARAMETERS: Final = (
     _header("If-Unmodified-Since", "Only if it isn't newer than this date.", _TEXT),
     _header(
         "Destination",
-        "The new URL, with the file's name. Whatever precedes `/files/` is ignored.",
+        "The new URL, which for a file must include its name. Whatever precedes the first `/files/` is ignored.",
         _TEXT,
         required=True,
     ),
     _header("Overwrite", "`F`: only if the destination doesn't exist.", {**_TEXT, "enum": ["T", "F"]}),
-    _header("Last-Event-ID", "Like `after`, but a version that the cluster hasn't reached gets 410.", _WHOLE),
+    _header("Last-Event-ID", "Overrides `after`. A version that the cluster hasn't reached gets 410.", _WHOLE),
 )
 _PARAMETERS: Final[Json] = {
     "name": _parameter(
         "path",
         "name",
-        "The path of a file. `/` may be left as it is. An invalid byte such as `%FF` stands for those characters.",
+        "The path of a file. `/` may be left as it is. An invalid byte such as `%FF` stays those three characters.",
         _PATH,
         required=True,
     ),
@@ -736,19 +736,21 @@ _DETAILS: Final = {
         "archives at a time."
     ),
     "deleteFiles": (
-        "This is atomic, within the same limit as renaming a folder. If the prefix ends in part of an escape, such as "
-        "`100%`, the limit of transactions applies instead, and files that are created concurrently may survive."
+        f"This is atomic, and limited to {BY_PREFIX_FILES_MAX:,} files. If the prefix ends in part of an escape, such "
+        f"as `100%`, the limit is {TRANSACTION_COMMANDS_MAX:,}, and files that are created concurrently may survive."
     ),
     "readFile": (
         "A kept version has its own Content-Type and Last-Modified. The server detects text and images in files "
-        "without a type. Compressing proxies turn the tag 7 into a weak one, or into `7-gzip`. Conditions accept both, "
-        "but in If-Range they yield the whole file, since the client's offset counts compressed bytes."
+        "without a type. A compressing proxy may make the ETag weak, or add a suffix such as `-gzip`. Such an ETag "
+        "still stands for its version, but in If-Range it yields the whole file, since the client's offset counts "
+        "compressed bytes."
     ),
     "writeFile": (
         "Send the file itself, not a multipart form. Its Content-Type is stored, unless that is a form's or "
         "`application/octet-stream`. Content-MD5, Digest, Content-Digest and Repr-Digest are verified, with `sha-256`, "
         "`sha-512`, `sha` or `md5`. Without an expiry, the file becomes permanent, as does a new file with `keep`. A "
-        "lock that is taken with `lock` ignores the queue; renew and release it with PATCH and DELETE, and If-Match."
+        "lock that is taken with `lock` ignores the queue. Renew it with PATCH and release it with DELETE, each with "
+        "the token in If-Match."
     ),
     "appendOrIncrement": (
         "Send either `append` with a body, or `incr` without one. Without an expiry, both preserve the deadline. "
@@ -756,14 +758,18 @@ _DETAILS: Final = {
         "conditional increment reads the counter first, so it is slower, and can get 503 under heavy contention."
     ),
     "deleteFile": "A conditional request returns the file's mode in File-Mode.",
-    "moveFile": "Conditions apply to the source. A folder is merged into an existing one.",
+    "moveFile": (
+        "Conditions apply to the source, which must then be a file. A folder is merged into an existing one, where it "
+        "replaces the files of the same name."
+    ),
     "copyFile": "Conditions apply to the source. The copy never expires.",
     "runTransaction": (
         "Each step sees the effects of earlier ones, and paths aren't percent-encoded. `check` needs `version`, "
         "`touch` needs `expires_in`, `rename` and `copy` need `to`, which they create or replace, and `write`, "
-        "`create` and `append` need `text` or `base64`. Only those last three take `keep` as `expires_in`. `create` "
-        "fails if the file exists. `check` and `touch` take no version, and `rename` takes two. Unknown fields and "
-        "null are errors."
+        "`create` and `append` need `text` or `base64`. Only those last three take `keep` as `expires_in`. Without "
+        "`expires_in`, `write` makes the file permanent, and `append` preserves its deadline. `incr` sets an expiry "
+        "only for a new file. `create` fails if the file exists. `check` and `touch` create no new version, and "
+        "`rename` creates two. Unknown fields and null are errors."
     ),
     "acquireLock": (
         "Client-Name, or a body of up to 64 KiB, says who holds the lock. After waiting, renew it to know when its "
@@ -773,24 +779,26 @@ _DETAILS: Final = {
     ),
     "revertFolder": (
         "409 means that a file and a folder would get one name, or that a mount has locked a file that would change. "
-        "`exclude` is limited to 32 lines of 256 bytes, and a server runs one such revert at a time. A revert that "
-        "needs several transactions, or reports kilobytes of unknown paths, refuses an Idempotency-Key."
+        "After 410, `unknown` names the files whose state isn't known. After 504, some files may be done. `exclude` is "
+        "limited to 32 lines of 256 bytes, and a server runs one revert with `exclude` at a time. A revert that needs "
+        "several transactions, or reports kilobytes of unknown paths, refuses an Idempotency-Key."
     ),
     "undoChanges": (
         "Each file returns to its state just before its first change in the period, and a transaction counts as a "
         "whole. 409 with `paths` means that those files were changed again, or moved from a place outside the undo; "
         "without `paths`, a mount has locked a file. After 410, `unknown` names the files, and nothing was changed. "
-        "After 504, some files may be done, so repeat the request. A server runs four undos at a time."
+        "After 504, some files may be done, so repeat the request, with a version or a date as `since`. A server runs "
+        "four undos at a time."
     ),
     "setUser": (
         "An omitted list is empty, and the first user must be an admin of all files. The requests for users need the "
         "same permissions as `quintet-fs users`, and leave the same lines in the audit log. A secret is never logged "
-        "or cached, so issue another one if its response is lost."
+        "or cached. If the response with a secret is lost, issue another secret."
     ),
     "listChanges": "A change is recorded under its user, or else its Client-Name, or else the client's address.",
     "watchChanges": (
-        "List the files again after a `skipped` event. A request that accepts `text/event-stream` gets an empty stream "
-        "instead of 503, so that browsers keep trying."
+        "List the files again after a `skipped` event. A request with `Accept: text/event-stream` gets an empty stream "
+        "instead of 503 or 504, so that browsers keep trying."
     ),
     "setValue": (
         "This ignores the web page's sign-in, because a link in a stored file could lead here, and refuses a browser's "
