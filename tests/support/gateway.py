@@ -28,6 +28,7 @@ from fileserver.gateway.http.port import serve_port
 from fileserver.gateway.rest.app import RestApi, rest_upstreams
 from fileserver.host.http.limits import ConnectionLimits
 from fileserver.host.http.origins import Origins
+from fileserver.model.access.users import hash_token
 from fileserver.model.names import name_of
 from tests.support.processes import Process
 
@@ -161,3 +162,19 @@ def serving(
             with suppress(RuntimeError):  # The test has stopped it.
                 loop.call_soon_threadsafe(stop.set)
             thread.join()
+
+
+def web_with_users() -> Iterator[Web]:
+    """Yield a server with the admin root, and anna, who may read ``conf/`` and write ``conf/anna``."""
+    with alone() as client_port, web_next_to(client_port) as web:
+        commands = []
+        for user, permissions in ((b"root", b"admin"), (b"anna", b"read conf/\nwrite conf/anna")):
+            settings = b"%b\ntoken salt %b" % (permissions, hash_token(b"salt", b"secret"))
+            commands.append(b"add-user %b %d\r\n%b\r\nauth root secret\r\n" % (user, len(settings), settings))
+        with socket.create_connection(("127.0.0.1", client_port)) as admin:
+            admin.sendall(
+                b"".join(commands) + b"write conf/a 1\r\nx\r\nwrite other 1\r\nx\r\nremove-user anyone\r\nquit\r\n"
+            )
+            while received := admin.recv(1000):
+                assert b"ERR" not in received
+        yield web

@@ -12,6 +12,7 @@ FUTURE_US = 5 * 10**15
 FILES = (b"conf", b"conf/a", b"conf/b/c", b"conf2", b"other")
 OK = b"OK\r\n"
 DENIED = b"ERR_DENIED this needs a permission: sign in, or ask an admin for it\r\n"
+SIGN_IN_FIRST = b"ERR_DENIED sign in first: auth <user> <token>\r\n"
 
 
 def user(command: bytes, name: bytes, *settings: bytes) -> bytes:

@@ -10,8 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from fileserver.model.access.users import hash_token
-from tests.stage1_fileserver.gateway.rest.test_users import serve
-from tests.support.gateway import Web
+from tests.support.gateway import Web, web_with_users
 
 ROOT = "Bearer root.secret"
 CHANGES = (
@@ -28,7 +27,7 @@ FRAMINGS = ("Content-Length: 2000000", "Content-Length: 10\r\nExpect: 100-contin
 
 @pytest.fixture(scope="module")
 def web() -> Iterator[Web]:
-    for web in serve():
+    for web in web_with_users():
         settings = b"read \ntoken salt %b" % hash_token(b"salt", b"secret")
         with socket.create_connection(("127.0.0.1", web.client_port)) as admin:
             admin.sendall(b"auth root secret\r\nadd-user reader %d\r\n%b\r\nquit\r\n" % (len(settings), settings))

@@ -2,39 +2,20 @@
 
 from __future__ import annotations
 
-import socket
 from base64 import b64encode
-from collections.abc import Iterator
 from functools import partial
 
 import pytest
 
-from fileserver.model.access.users import hash_token
-from tests.support.gateway import Web, alone, web_next_to
+from tests.support.gateway import Web, web_next_to, web_with_users
 
 
 def basic(user: str, token: str) -> str:
     return f"Basic {b64encode(f'{user}:{token}'.encode()).decode()}"
 
 
-def serve() -> Iterator[Web]:
-    """A server with the admin root, and anna, who may read what begins with ``conf/`` and write ``conf/anna``."""
-    with alone() as client_port, web_next_to(client_port) as web:
-        commands = []
-        for user, permissions in ((b"root", b"admin"), (b"anna", b"read conf/\nwrite conf/anna")):
-            settings = b"%b\ntoken salt %b" % (permissions, hash_token(b"salt", b"secret"))
-            commands.append(b"add-user %b %d\r\n%b\r\nauth root secret\r\n" % (user, len(settings), settings))
-        with socket.create_connection(("127.0.0.1", client_port)) as admin:
-            admin.sendall(
-                b"".join(commands) + b"write conf/a 1\r\nx\r\nwrite other 1\r\nx\r\nremove-user anyone\r\nquit\r\n"
-            )
-            while received := admin.recv(1000):
-                assert b"ERR" not in received
-        yield web
-
-
-web = pytest.fixture(serve, scope="module", name="web")
-own_web = pytest.fixture(serve, name="own_web")
+web = pytest.fixture(web_with_users, scope="module", name="web")
+own_web = pytest.fixture(web_with_users, name="own_web")
 """For tests that add files, which others would find in their listings."""
 
 

@@ -20,7 +20,8 @@ from fileserver.server.service.access import describe_change
 from fileserver.server.service.queries.streams import DUMPS_MAX
 from fileserver.store.formats.batches import encode_batch
 from tests.support.fake_backend import OPERATOR_TOKEN, SESSION, Client, Server
-from tests.support.protocol.sessions import DENIED, FILES, OK, ask, signed_in, user
+from tests.support.protocol.samples import FILE_CHANGES, FOR_MOUNTS, REQUESTS, WITH_RULES, WITH_UPLOAD
+from tests.support.protocol.sessions import DENIED, FILES, OK, SIGN_IN_FIRST, ask, signed_in, user
 from tests.support.protocol.sessions import anna as anna  # noqa: PLC0414 - a fixture
 from tests.support.protocol.sessions import events as events  # noqa: PLC0414 - a fixture
 from tests.support.protocol.sessions import root as root  # noqa: PLC0414 - a fixture
@@ -28,7 +29,6 @@ from tests.support.protocol.sessions import root as root  # noqa: PLC0414 - a fi
 pytestmark = pytest.mark.covered
 
 WRONG_TOKEN = b"ERR_DENIED there is no such user, or the token is wrong\r\n"
-SIGN_IN_FIRST = b"ERR_DENIED sign in first: auth <user> <token>\r\n"
 
 
 OPEN_TO_ALL = {
@@ -45,136 +45,6 @@ OPEN_TO_ALL = {
     b"commit",
     b"abort",
 }
-REQUESTS = {
-    b"read": b"read other",
-    b"write": b"write other 1\r\nx\r\n",
-    b"cas": b"cas other 0 1\r\nx\r\n",
-    b"append": b"append other 1\r\nx\r\n",
-    b"delete": b"delete other",
-    b"touch": b"touch other 5",
-    b"stat": b"stat other",
-    b"range": b"range other 0 1",
-    b"fetch": b"fetch other 0 1",
-    b"excerpt": b"excerpt other 0 1",
-    b"info": b"info other",
-    b"info-replaced": b"info-replaced other",
-    b"dir": b"dir other",
-    b"dir-page": b"dir-page 5 a other",
-    b"info-page": b"info-page 5 a other",
-    b"fate-page": b"fate-page 5 1 a other",
-    b"uploads": b"uploads 5 other",
-    b"parts": b"parts other id 5",
-    b"export": b"export other",
-    b"export-all": b"export-all",
-    b"may-write": b"may-write other 1",
-    b"share": b"share other 60 http://localhost",
-    b"salvage": b"salvage 0 other",
-    b"salvage-all": b"salvage-all",
-    b"backup-settings": b"backup-settings 10",
-    b"versions": b"versions other",
-    b"version": b"version other 5",
-    b"all-versions": b"all-versions 5 0 0 other 9 other",
-    b"past": b"past 5 5 0 other other",
-    b"instant": b"instant 5 0 1 other",
-    b"rules": b"rules other",
-    b"rules-and-locks": b"rules-and-locks other",
-    b"preview-undo": b"preview-undo 1 0 9 0 0 * other",
-    b"preview-keep": b"preview-keep 1 0 1 other",
-    b"list": b"list other",
-    b"page": b"page 5 a other",
-    b"dump": b"dump other",
-    b"log": b"log 1 9 other",
-    b"entry": b"entry 5",
-    b"watch": b"watch 0 other",
-    b"follow": b"follow 0 other",
-    b"subscribe": b"subscribe 0 other",
-    b"track": b"track 0 other",
-    b"replicate": b"replicate 0 conf",
-    b"digests": b"digests 1 other",
-    b"users": b"users",
-    b"check-secret": b"check-secret root guess",
-    b"secrets": b"secrets",
-    b"revoke-secrets": b"revoke-secrets root",
-    b"add-user": user(b"add-user", b"eve", b"read"),
-    b"change-user": user(b"change-user", b"root", b"read"),
-    b"remove-user": b"remove-user root",
-    b"set-quota": b"set-quota 5 5",
-    b"set-domain": b"set-domain 0\r\n\r\n",
-    b"remove-domain": b"remove-domain a.test",
-    b"members": b"members 0 2\r\n{}\r\n",
-    b"invite": b"invite 60",
-    b"top": b"top",
-    b"revoke-invitations": b"revoke-invitations",
-    b"restrict-members": b"restrict-members 1",
-    b"leader": b"leader 2",
-    b"checkpoint": b"checkpoint now",
-    b"compare": b"compare now 5",
-    b"backup": b"backup",
-    b"note-backup": b"note-backup",
-    b"note-standby": b"note-standby host:1 id 0 0 0",
-    b"retire-standby": b"retire-standby host:1",
-    b"import": b"import backup 5",
-    b"import-file": b"import-file x 1 1\r\nx\r\n",
-    b"import-end": b"import-end backup 0\r\n\r\n",
-}
-
-FILE_CHANGES = {
-    b"copy": b"copy other conf/b/x",
-    b"patch": b"patch other 0 1\r\ny\r\n",
-    b"incr": b"incr counter",
-    b"truncate": b"truncate other 0",
-    b"rename": b"rename conf/b/c other",
-    b"rename-all": b"rename-all conf/ conf/b/x/",
-    b"rename-all-new": b"rename-all-new conf/ new/",
-    b"delete-all": b"delete-all conf/",
-    b"set-key": b"set-key root 0\r\n\r\n",
-    b"replace-secret": b"replace-secret root 1 5 16\r\n0123456789abcdef\r\n",
-    b"track-changes": b"track-changes conf/",
-    b"copy-step": b"copy-step id 1 0 0 0 - 0 0 conf/",
-    b"check-unchanged": b"check-unchanged other 9 1",
-    b"check-some": b"check-some other",
-    b"check-none": b"check-none others",
-    b"upload-begin": b"upload-begin other id",
-    b"attributes": b'attributes 9\r\n{"a":"b"}\r\nwrite other 1\r\nx\r\n',
-}
-WITH_UPLOAD = {
-    b"upload-part": b"upload-part conf/a id 1 1\r\nx\r\n",
-    b"upload-copy": b"upload-copy other * 0 1 conf/b/c id 1",
-    b"upload-complete": b"upload-complete conf/a id 1 1\r\n1\r\n",
-    b"upload-abort": b"upload-abort conf/a id",
-}
-
-WITH_RULES = {
-    b"keep": b"keep 1 0 0 conf/b/",
-    b"lifecycle": b"lifecycle conf/ 0\r\n\r\n",
-    b"bucket": b"bucket conf/",
-    b"set-bucket": b"set-bucket conf/ * 0\r\n\r\n",
-    b"check-tags": b"check-tags other 1 0",
-    b"tag": b"tag conf/a * 0\r\n\r\n",
-    b"add-key": b"add-key root 16\r\n0123456789abcdef\r\n",
-    b"purge": b"purge * 0 conf/b/c",
-    b"delete-version": b"delete-version conf/b/c 3",
-    b"lock-rule": b"lock-rule 5 conf/b/",
-    b"object-lock": b"object-lock conf/ 0 0",
-    b"protect": b"protect conf/a 0 0 1",
-    b"retain": b"retain conf/a 2 1 5",
-    b"legal-hold": b"legal-hold conf/a 2 1",
-    b"delete-governed": b"delete-governed conf/b/c 3",
-    b"revert": b"revert conf/a 2",
-    b"revert-all": b"revert-all 5 conf/",
-    b"copy-version": b"copy-version other 5 conf/b/x",
-    b"mark-deleted": b"mark-deleted conf/x",
-    b"import-version": b"import-version x 1 0 0\r\n\r\n",
-}
-
-FOR_MOUNTS = {
-    b"set-attributes": b"set-attributes conf/a",
-    b"check-identity": b"check-identity other 5",
-    b"check-unlocked": b"check-unlocked other",
-    b"lease": b"lease word 10 1 other",
-    b"set-locks": b"set-locks conf/a 2 word 4\r\nx0-1\r\n",
-}
-
 FOR_THE_GATEWAY = {
     b"get-key": b"get-key root",
     b"get-bucket": b"get-bucket conf/",

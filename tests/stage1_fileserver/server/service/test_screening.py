@@ -11,16 +11,9 @@ from fileserver.model.errors import OutcomeUnknown, Reason
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.service import screening, service
 from fileserver.store.tables.clients import REMEMBERED_US
-from tests.stage1_fileserver.server.service.test_permissions import (
-    FILE_CHANGES,
-    FOR_MOUNTS,
-    REQUESTS,
-    SIGN_IN_FIRST,
-    WITH_RULES,
-    WITH_UPLOAD,
-)
 from tests.support.fake_backend import Client
-from tests.support.protocol.sessions import DENIED, OK, ask, signed_in, user
+from tests.support.protocol.samples import FILE_CHANGES, FOR_MOUNTS, REQUESTS, WITH_RULES, WITH_UPLOAD
+from tests.support.protocol.sessions import DENIED, OK, SIGN_IN_FIRST, ask, signed_in, user
 from tests.support.protocol.sessions import events as events  # noqa: PLC0414 - a fixture
 from tests.support.protocol.sessions import root as root  # noqa: PLC0414 - a fixture
 
