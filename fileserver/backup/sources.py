@@ -222,7 +222,7 @@ class DirectorySource(OpenBackup):
         yield piece
 
     def _damaged(self, record: Record, why: str) -> DamagedContent:
-        """Change the file's time, which all of its hard links share, so that no later backup links to it."""
+        """Set the file's time to 1970. All of its hard links share that, so no later backup links to it."""
         try:
             with suppress(FileNotFoundError, NotADirectoryError):
                 # Root may check a backup of another user, whose symbolic links must not lead to root's files.

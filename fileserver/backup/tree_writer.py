@@ -2,6 +2,8 @@
 
 Files are only ever created exclusively or linked. So nothing writes to content that an earlier backup shares, and the
 file system itself says which paths it can't have, be it for their length, their case or their characters.
+An earlier name can also take a path: the file ``a`` displaces ``a/b``. Such files are saved in ``other/``, as are locks
+and paths with a component that is empty, ``.`` or ``..``.
 
 A server closes the connection of a client that stops reading. So an unchanged file that can't be linked stays empty
 until the dump has ended, and is copied then.
