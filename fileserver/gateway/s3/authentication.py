@@ -25,6 +25,7 @@ from fileserver.gateway.s3.signatures import (
     FormSignature,
     SignatureV4,
     check_expiry,
+    check_safeguards,
     headers_in_query,
     is_signed,
     signature_of,
@@ -113,6 +114,7 @@ class Authenticator:
         """Check the ``given`` signature, or else the request's usual one, against what is known about the users."""
         if not self._has_users:
             check_expiry(request, time.time())
+            check_safeguards(request)
             principal = Principal(request.address, request.certified_user, b"", WITHOUT_USERS)
             return Requester(self._upstreams.open(principal))
         signature = given or signature_of(request, time.time())

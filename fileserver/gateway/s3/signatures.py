@@ -50,6 +50,7 @@ _is_presigned: Final = re.compile(
     rb"(?:^|&)(?:X-Amz-(?:Algorithm|Credential|Signature)|AWSAccessKeyId|Signature)="
 ).search
 _is_moved_header: Final = re.compile("(?i)x-amz-|content-(?!length)|cache-control").match
+_is_safeguard: Final = re.compile("if-(none-)?match|content-md5|x-amz-(checksum|object-lock)-.*").fullmatch
 _is_never_moved: Final = re.compile(
     "host|content-length|transfer-encoding|authorization|origin|referer|sec-.*"
 ).fullmatch
@@ -267,6 +268,19 @@ def check_expiry(request: Request, now: float) -> None:
         except S3Error as error:
             if "Expires" in error.fields:
                 raise
+
+
+def check_safeguards(request: Request) -> None:
+    """Raise S3Error if a change lacks a condition, checksum or protection that its presigned URL names as signed.
+
+    Verifying the signature would reveal that too, but a cluster without users doesn't verify any.
+    """
+    if request.method in ("GET", "HEAD") or not _is_presigned(request.raw_query):
+        return
+    signed = dict(_query_of(request)).get("X-Amz-SignedHeaders", "").split(";")
+    given = request.headers.keys() | {name.lower() for name, _ in _query_of(request)}
+    if missing := [name for name in signed if _is_safeguard(name) and name not in given]:
+        raise _mismatch(missing)
 
 
 def headers_in_query(request: Request) -> dict[str, str]:

@@ -17,6 +17,7 @@ from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.signatures import (
     check_expiry,
+    check_safeguards,
     has_s3_signature,
     headers_in_query,
     is_signed,
@@ -248,6 +249,19 @@ def test_urls_expire(signer):
     check_expiry(request, time.time())
     with pytest.raises(S3Error, match="expired"):
         check_expiry(request, time.time() + 3700)
+
+
+@pytest.mark.parametrize(
+    "name", ["if-match", "if-none-match", "content-md5", "x-amz-checksum-sha256", "x-amz-object-lock-legal-hold"]
+)
+def test_a_signed_safeguard_must_be_sent(name):
+    request = signed("v4 url", headers={name: "value", "content-type": "image/png"})
+    del request.headers["content-type"]
+    check_safeguards(request)
+    del request.headers[name]
+    with pytest.raises(S3Error, match=f"lacks headers that were signed: {name}[.]"):
+        check_safeguards(request)
+    check_safeguards(Request("GET", request.raw_path, request.raw_query, request.headers, None))
 
 
 def test_a_url_from_the_future_is_not_valid_yet():

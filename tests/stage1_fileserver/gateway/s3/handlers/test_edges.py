@@ -262,6 +262,17 @@ def test_a_condition_that_no_signature_covers_is_refused(server, files):
     assert files.read("b/k").content == b"old"
 
 
+@pytest.mark.parametrize("has_users", [True, False])
+def test_an_upload_cannot_omit_a_signed_condition(server, files, has_users):
+    anna = add_user(files, write=["b/"]) if has_users else ("any", "key")
+    condition = {"If-None-Match": "*"}
+    target = presigned(server, anna, "/b/new", {}, condition)
+    assert raw(server, "PUT", target, condition, b"1")[0] == 200
+    status, _, error = raw(server, "PUT", target, body=b"2")
+    assert (status, b"if-none-match" in error) == (403, True)
+    assert files.read("b/new").content == b"1"
+
+
 def test_a_change_ignores_the_parameters_for_responses(server, files):
     anna = add_user(files, write=["b/"])
     query = {"response-content-type": "text/html", "response-content-disposition": "inline"}
