@@ -43,6 +43,7 @@ var (
 	ErrLockLost = errors.New("the lock was lost")
 
 	retriedStatuses = map[int]bool{307: true, 408: true, 502: true, 503: true, 504: true}
+	stepsForLocks   = map[string]bool{"check": true, "delete": true, "touch": true} // The others would store data.
 	digits          = regexp.MustCompile(`\d+`)
 	// The types of these errors depend on the platform and on Go's version.
 	tlsMismatch = regexp.MustCompile(`x509: |remote error: tls: .*certificate|HTTP response to HTTPS|not look like a TLS`)
@@ -78,6 +79,7 @@ type Client struct {
 
 	servers   []string
 	failovers atomic.Int64 // Selects the current server.
+	heldLocks sync.Map     // The keys are their paths.
 }
 
 // New returns a client for URLs such as "http://localhost:8180".
@@ -315,6 +317,9 @@ func (c *Client) List(ctx context.Context, prefix string) (files []File, version
 
 // Update replaces a file's content with the result of edit, which gets nil for a new file and may run again.
 func (c *Client) Update(ctx context.Context, path string, edit func(old []byte) ([]byte, error)) error {
+	if err := c.refuseHeldLock(path); err != nil {
+		return err
+	}
 	began := time.Now()
 	for {
 		header := map[string]string{"Expires-In": "keep", "Keep-Attributes": "true"}
@@ -342,6 +347,14 @@ func (c *Client) Update(ctx context.Context, path string, edit func(old []byte) 
 	}
 }
 
+// refuseHeldLock keeps data out of a lock's file, where it would expire with the lease or keep the lock taken for ever.
+func (c *Client) refuseHeldLock(path string) error {
+	if _, isHeld := c.heldLocks.Load(path); isHeld {
+		return fmt.Errorf("%s is the file of a held lock, so it can't store data; lock %[1]s.lock instead", path)
+	}
+	return nil
+}
+
 // Transactions
 
 // Step is a step of a transaction, such as Step{"do": "incr", "path": "stock", "by": -1}.
@@ -367,6 +380,17 @@ func (s Step) validate() error {
 	return nil
 }
 
+// destination returns the path at which the step stores data, or "".
+func (s Step) destination() string {
+	if stepsForLocks[fmt.Sprint(s["do"])] {
+		return ""
+	}
+	if to, ok := s["to"]; ok {
+		return fmt.Sprint(to)
+	}
+	return fmt.Sprint(s["path"])
+}
+
 // Check requires a file to have a version. With 0, the file must not exist.
 func Check(path string, version int64) Step {
 	return Step{"do": "check", "path": path, "version": version}
@@ -381,6 +405,9 @@ func Write(path string, content []byte) Step {
 func (c *Client) Transaction(ctx context.Context, steps ...Step) (int64, error) {
 	for _, step := range steps {
 		if err := step.validate(); err != nil {
+			return 0, err
+		}
+		if err := c.refuseHeldLock(step.destination()); err != nil {
 			return 0, err
 		}
 	}
@@ -422,6 +449,8 @@ func (c *Client) WithLock(ctx context.Context, path string, lease time.Duration,
 		return err
 	}
 	defer lock.release()
+	c.heldLocks.Store(path, true)
+	defer c.heldLocks.Delete(path)
 
 	// Renewals outlast ctx, because work may take a while to notice a cancellation.
 	renewing, stopRenewing := context.WithCancel(context.Background())

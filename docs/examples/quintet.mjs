@@ -6,6 +6,7 @@ import { setMaxListeners } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
 
 const RETRIED_STATUSES = [307, 408, 502, 503, 504];
+const STEPS_FOR_LOCKS = ["check", "delete", "touch"]; // The others would store data in a lock's file.
 const TLS_MISMATCHES = /CERT|UNABLE_TO_VERIFY|UNKNOWN_CA|INVALID_(CA|PURPOSE)|SSL_WRONG_VERSION|SSL_PACKET_LENGTH/;
 const TLS_DATE_ERRORS = ["CERT_HAS_EXPIRED", "CERT_NOT_YET_VALID"]; // These and the mismatches are Node's error codes.
 const TLS_ATTEMPTS = 5; // One URL can lead to several servers, of which only one may be misconfigured.
@@ -38,6 +39,7 @@ export class Quintet {
   #servers;
   #credentials = {};
   #timeoutMs;
+  #heldLocks = new Set();
 
   /** `servers` is a list of URLs, such as ["http://localhost:8180", "http://localhost:8181"]. */
   constructor(servers, options) {
@@ -168,6 +170,9 @@ export class Quintet {
       // JSON omits such a field, so a step would lose its condition, or add 1 instead of its amount.
       if (value === undefined) throw new TypeError(`a step's ${field} is undefined; give it a value, or leave it out`);
     }
+    for (const step of steps) {
+      if (!STEPS_FOR_LOCKS.includes(step.do)) this.#refuseHeldLock(step.to ?? step.path);
+    }
     const headers = { "Content-Type": "application/json" };
     const reply = await this.change("POST", "/transaction", { headers, text: JSON.stringify({ steps }) });
     return JSON.parse(reply.bytes).version;
@@ -176,6 +181,7 @@ export class Quintet {
   /** Replace a file's text with `edit(text)`, and return that. `edit` gets null for a new file, and may run again. */
   async update(path, edit, unknown) {
     checkOptions(unknown);
+    this.#refuseHeldLock(path);
     const deadline = performance.now() + this.#timeoutMs;
     while (true) {
       const old = await this.read(path);
@@ -194,6 +200,12 @@ export class Quintet {
     }
   }
 
+  /** Data in a lock's file would expire with the lease, or keep the lock taken for ever. */
+  #refuseHeldLock(path) {
+    if (!this.#heldLocks.has(path)) return;
+    throw new TypeError(`${path} is the file of a held lock, so it can't store data; lock ${path}.lock instead`);
+  }
+
   // Locks
 
   /**
@@ -204,11 +216,13 @@ export class Quintet {
   async withLock(path, work, options) {
     const { leaseSeconds = 10, signal } = checkOptions(options, ["leaseSeconds", "signal"]);
     const lock = await this.#acquire(path, leaseSeconds, signal);
+    this.#heldLocks.add(path);
     try {
       const result = await work(lock);
       lock.check();
       return result;
     } finally {
+      this.#heldLocks.delete(path);
       await lock.release();
     }
   }

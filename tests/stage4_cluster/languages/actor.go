@@ -87,6 +87,17 @@ var actions = map[string]func(context.Context) error{
 	"hold": func(ctx context.Context) error {
 		return client.WithLock(ctx, path, 15*time.Second, holdUntilEndOfInput)
 	},
+	"overwrite": func(ctx context.Context) error {
+		return client.WithLock(ctx, path, longLease, func(ctx context.Context, lock *quintet.Lock) error {
+			_, err := lock.Transaction(ctx, quintet.Write(path, []byte("data")))
+			return err
+		})
+	},
+	"update": func(ctx context.Context) error {
+		return client.WithLock(ctx, path, longLease, func(ctx context.Context, _ *quintet.Lock) error {
+			return client.Update(ctx, path, func([]byte) ([]byte, error) { return []byte("data"), nil })
+		})
+	},
 	"misspell": func(ctx context.Context) error {
 		_, err := client.Transaction(ctx, quintet.Step{"do": "write", "path": path, "text": "", "expires": 5})
 		return err

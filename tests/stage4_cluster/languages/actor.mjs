@@ -36,6 +36,10 @@ const actions = {
     await client.withLock(path, work, { leaseSeconds });
   },
 
+  overwrite: () => client.withLock(path, (lock) => lock.transaction([{ do: "write", path, text: "data" }])),
+
+  update: () => client.withLock(path, () => client.update(path, () => "data")),
+
   misspell: () => client.withLock(path, recordTurn, { expires: 5 }),
 
   async contend() {

@@ -67,6 +67,16 @@ async def hold(client, lease_seconds=15):
         await record_turn(client, held)
 
 
+async def overwrite(client):
+    async with client.lock(path) as held, client.transaction(lock=held) as changes:
+        changes.write(path, "data")
+
+
+async def update(client):
+    async with client.lock(path):
+        await client.update(path, lambda _: "data")
+
+
 async def misspell(client):
     await client.write(path, "", expires=5)
 

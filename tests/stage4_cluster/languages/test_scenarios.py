@@ -333,6 +333,12 @@ def test_data_is_refused_as_a_lock(actors, server, client, name):
     assert "isn't a lock" in actors.run("lock", name, actors.port_of(server))
 
 
+@pytest.mark.parametrize("action", ["overwrite", "update"])
+def test_a_held_lock_is_refused_as_data(actors, server, client, name, action):
+    assert "can't store data" in actors.run(action, name, actors.port_of(server))
+    assert not client.exists(name)
+
+
 def test_tls_that_fails_with_every_server_is_reported_at_once(actors, server, encrypted, stranger, name):
     ports = actors.port_of(stranger), actors.relay_to(stranger).port
     untrusting = [actors.start(action, name, *ports, ca=encrypted.tls.ca) for action in ACTIONS]
