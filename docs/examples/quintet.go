@@ -58,6 +58,8 @@ type RefusedError struct {
 	Status int
 	Detail string
 	Path   string // The file whose condition failed in a transaction.
+
+	isForeign bool // A proxy or another port sent the response.
 }
 
 func (e *RefusedError) Error() string { return fmt.Sprintf("%d: %s", e.Status, e.Detail) }
@@ -236,7 +238,8 @@ func (c *Client) open(ctx context.Context, server int64, r request) (*http.Respo
 	if err != nil {
 		return nil, err
 	}
-	refused := &RefusedError{Status: response.StatusCode}
+	isProblem := strings.HasPrefix(response.Header.Get("Content-Type"), "application/problem+json")
+	refused := &RefusedError{Status: response.StatusCode, isForeign: !isProblem}
 	if json.Unmarshal(body, refused) != nil {
 		refused.Detail = string(body) // A proxy may answer with HTML.
 	}
@@ -274,6 +277,10 @@ func (c *Client) checkTLS(mismatches []int, server int64, err error) error {
 // Read returns a file's content and version. A missing file is a RefusedError with 404.
 func (c *Client) Read(ctx context.Context, path string) ([]byte, int64, error) {
 	content, header, err := c.retry(ctx, request{method: "GET", target: target("files", path)})
+	var refused *RefusedError
+	if errors.As(err, &refused) && refused.Status == http.StatusNotFound && refused.isForeign {
+		return nil, 0, fmt.Errorf("the 404 for %s isn't from Quintet's HTTP port; check the URLs, and any proxy's routes", path)
+	}
 	if err != nil {
 		return nil, 0, err
 	}

@@ -140,7 +140,10 @@ export class Quintet {
   async read(path, unknown) {
     checkOptions(unknown);
     const reply = await this.request("GET", urlOf("files", path), { expected: [404] });
-    if (reply.status === 404) return null;
+    if (reply.status === 404) {
+      if (reply.headers.get("Content-Type")?.startsWith("application/problem+json")) return null;
+      throw new Error(`the 404 for ${path} isn't from Quintet's HTTP port; check the URLs, and any proxy's routes`);
+    }
     const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(reply.bytes);
     return { text, version: reply.version };
   }

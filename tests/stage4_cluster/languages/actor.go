@@ -146,6 +146,8 @@ func main() {
 		fmt.Println("timed out")
 	case errors.Is(err, quintet.ErrLockLost):
 		fmt.Println("lost")
+	case quintet.Status(err) == 404:
+		fmt.Println("missing")
 	default:
 		fmt.Println("error:", err)
 	}

@@ -9,7 +9,7 @@ const endOfInput = () => new Promise((resolve) => process.stdin.on("end", resolv
 const recordTurn = (lock) => lock.transaction([{ do: "append", path: `turns/${path}`, text: "node " }]);
 
 const actions = {
-  read: async () => (await client.read(path)).text,
+  read: async () => (await client.read(path))?.text ?? "missing",
 
   async burst() {
     for (let round = 0; round < 20; round++) await Promise.all(Array.from({ length: 16 }, () => client.read(path)));

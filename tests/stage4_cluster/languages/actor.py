@@ -14,7 +14,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from fileserver.client import AsyncClient, ClientError, LockHeldError, LockLostError, TlsFiles
+from fileserver.client import AsyncClient, ClientError, LockHeldError, LockLostError, NoSuchFileError, TlsFiles
 
 action, path, deadline, *servers = sys.argv[1:]
 seconds = float(deadline) or None
@@ -109,6 +109,8 @@ async def main():
         print("timed out")
     except LockLostError:
         print("lost")
+    except NoSuchFileError:
+        print("missing")
     except (ClientError, TypeError) as error:
         print("error:", error)
 

@@ -328,6 +328,12 @@ def test_an_unknown_option_is_an_error(actors, server, client, name):
     assert not client.log(name)
 
 
+def test_only_the_right_port_can_report_a_missing_file(actors, server, name):
+    misdirected = actors.start("read", name, server.address(port="s3").port, seconds=2)
+    assert actors.run("read", name, actors.port_of(server)) == "missing"
+    assert outcome(misdirected).startswith("error")
+
+
 def test_data_is_refused_as_a_lock(actors, server, client, name):
     client.write(name, "data")
     assert "isn't a lock" in actors.run("lock", name, actors.port_of(server))
