@@ -31,7 +31,7 @@ const (
 	maxTimeout       = 30 * time.Minute // The cluster forgets a key after an hour, so retries must stop well before.
 	lockWait         = 50 * time.Second // Many proxies give up after a minute.
 	lockCleanup      = 3 * time.Second  // How long to try to learn the outcome of an interrupted wait.
-	watchSilence     = 35 * time.Second // A working server sends something every 15 seconds.
+	watchSilence     = 20 * time.Second // A working server sends something every 15 seconds.
 	renewalsPerLease = 5
 	tlsAttempts      = 5 // One URL can lead to several servers, of which only one may be misconfigured.
 )
@@ -640,7 +640,7 @@ type Change struct {
 // Watch calls handle for each change after a version, once and in order, until handle returns false or ctx is done.
 // A RefusedError with 410 means that the history lacks that version, as in a new cluster: list the files again.
 func (c *Client) Watch(ctx context.Context, prefix string, after int64, handle func(Change) bool) error {
-	position := cursor{lastID: strconv.FormatInt(after, 10)}
+	position := cursor{lastID: strconv.FormatInt(after, 10), patience: firstAttempt}
 	mismatches := make([]int, len(c.servers))
 	for ctx.Err() == nil {
 		server := c.failovers.Load()
@@ -663,21 +663,27 @@ func (c *Client) Watch(ctx context.Context, prefix string, after int64, handle f
 type cursor struct {
 	lastID       string
 	hasConnected bool
+	patience     time.Duration // How long to wait for the response's headers.
 }
 
 // follow handles the complete events of one connection, and fails if the server falls silent.
 func (c *Client) follow(ctx context.Context, server int64, prefix string, position *cursor, handle func(Change) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	watchdog := time.AfterFunc(watchSilence, cancel)
+	watchdog := time.AfterFunc(position.patience, cancel)
 	defer watchdog.Stop()
 	header := map[string]string{"Last-Event-ID": position.lastID}
 	response, err := c.open(ctx, server, request{method: "GET", target: "/watch?prefix=" + url.QueryEscape(prefix), header: header})
 	if err != nil {
+		if ctx.Err() != nil && position.patience < watchSilence {
+			position.patience *= 2 // The whole cluster may just be slow.
+		}
 		return err
 	}
 	defer response.Body.Close()
+	watchdog.Reset(watchSilence)
 	position.hasConnected = true
+	position.patience = firstAttempt
 	lines := bufio.NewReader(response.Body)
 	for {
 		event, err := readEvent(lines)

@@ -17,7 +17,7 @@ const TIMEOUT_MS_MAX = 1_800_000; // The cluster forgets a key after an hour, so
 const RENEWALS_PER_LEASE = 5;
 const LOCK_WAIT_SECONDS = 50; // Many proxies give up after a minute.
 const LOCK_CLEANUP_MS = 3_000; // How long to try to learn the outcome of an interrupted wait.
-const WATCH_SILENCE_MS = 35_000; // A working server sends something every 15 seconds.
+const WATCH_SILENCE_MS = 20_000; // A working server sends something every 15 seconds.
 
 /** The cluster refused a request. `problem` is the JSON body of the response. */
 export class RefusedError extends Error {
@@ -283,13 +283,15 @@ export class Quintet {
     const { signal } = checkOptions(options, ["signal"]);
     const mismatches = new Map();
     let hasConnected = false;
+    let patienceMs = FIRST_ATTEMPT_MS;
     while (!signal?.aborted) {
       const server = this.#servers[0];
       const url = `${server}/watch?prefix=${encodeURIComponent(prefix)}`;
       const headers = { ...this.#credentials, "Last-Event-ID": String(after) };
       try {
-        for await (const event of serverSentEvents(url, headers, signal)) {
+        for await (const event of serverSentEvents(url, headers, patienceMs, signal)) {
           hasConnected = true;
+          patienceMs = FIRST_ATTEMPT_MS;
           after = event.id ?? after; // The id advances even while the prefix is quiet.
           if (event.data !== undefined) yield withoutName(JSON.parse(event.data));
         }
@@ -298,6 +300,7 @@ export class Quintet {
         if (isFinal(error)) throw error;
         const hopeless = this.#checkTls(mismatches, server, error, { outlastsExpiry: hasConnected });
         if (hopeless) throw hopeless;
+        if (error.name === "AbortError") patienceMs = Math.min(2 * patienceMs, WATCH_SILENCE_MS); // All may be slow.
       }
       if (!signal?.aborted) await this.#failOver(server, mismatches, signal);
     }
@@ -385,11 +388,11 @@ class Lock {
 }
 
 /** Yield the complete events of one connection as `{id, event, data}`. Throw if the server falls silent. */
-async function* serverSentEvents(url, headers, signal) {
+async function* serverSentEvents(url, headers, patienceMs, signal) {
   const connection = new AbortController();
   const close = () => connection.abort();
   signal?.addEventListener("abort", close);
-  let watchdog = setTimeout(close, WATCH_SILENCE_MS);
+  let watchdog = setTimeout(close, patienceMs); // A working server begins with an id at once.
   try {
     const response = await fetch(url, { headers, redirect: "manual", signal: connection.signal });
     await throwIfRefused(response, []);

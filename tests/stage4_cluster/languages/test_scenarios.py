@@ -306,6 +306,18 @@ def test_a_waiter_stays_with_a_slow_server_if_the_next_is_silent(actors, server,
     assert time.monotonic() - began_at < 45  # A request that waits on the silent server takes 50 seconds.
 
 
+@pytest.mark.slow
+def test_a_watch_skips_a_silent_server_and_accepts_a_slow_one(actors, server, client, name):
+    path = f"slow-file-{name}"
+    client.write(path, "content")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        began_at = time.monotonic()
+        skipping = actors.start("watch", path, silent.getsockname()[1], actors.port_of(server))
+        patient = actors.start("watch", path, actors.relay_to(server).port)
+        assert skipping.stdout.readline() == patient.stdout.readline() == "write\n"
+    assert time.monotonic() - began_at < PROMPT_SECONDS
+
+
 def test_a_request_ends_at_its_deadline(actors, name):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         assert actors.run("read", name, silent.getsockname()[1], seconds=1).startswith(("error", "timed out"))
