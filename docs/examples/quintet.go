@@ -91,7 +91,8 @@ func New(servers ...string) (*Client, error) {
 	}
 	for _, server := range servers {
 		parsed, err := url.Parse(server)
-		if err != nil || parsed.Host == "" || (parsed.Scheme != "http" && parsed.Scheme != "https") {
+		hidesPaths := strings.ContainsAny(server, "?#") // A query or fragment would swallow each request's path.
+		if err != nil || hidesPaths || parsed.Host == "" || (parsed.Scheme != "http" && parsed.Scheme != "https") {
 			return nil, fmt.Errorf("%q isn't a URL such as http://localhost:8180", server)
 		}
 	}

@@ -47,6 +47,7 @@ export class Quintet {
     if (!Array.isArray(servers) || servers.length === 0 || !servers.every(isHttpUrl)) {
       throw new TypeError(`${JSON.stringify(servers)} isn't a list of URLs such as ["http://localhost:8180"]`);
     }
+    if (!(timeoutMs > 0)) throw new TypeError(`timeoutMs must be a positive number or Infinity, not ${timeoutMs}`);
     this.#servers = servers.map((server) => server.replace(/\/$/, ""));
     this.#timeoutMs = Math.min(timeoutMs, TIMEOUT_MS_MAX);
     if (user !== undefined) {
@@ -151,7 +152,7 @@ export class Quintet {
   /** Return `{files, version}`. A watch after that version misses no change. */
   async list(prefix, unknown) {
     checkOptions(unknown);
-    const target = `/files?prefix=${encodeURIComponent(prefix)}`;
+    const target = `/files?${queryFor(prefix)}`;
     let page = await this.#getJson(target);
     const listing = { files: page.files.map(withoutName), version: page.version };
     while (page.next !== null) {
@@ -286,7 +287,7 @@ export class Quintet {
     let patienceMs = FIRST_ATTEMPT_MS;
     while (!signal?.aborted) {
       const server = this.#servers[0];
-      const url = `${server}/watch?prefix=${encodeURIComponent(prefix)}`;
+      const url = `${server}/watch?${queryFor(prefix)}`;
       const headers = { ...this.#credentials, "Last-Event-ID": String(after) };
       try {
         for await (const event of serverSentEvents(url, headers, patienceMs, signal)) {
@@ -439,9 +440,9 @@ function isTlsMismatch(error) {
   return TLS_MISMATCHES.test(error?.cause?.code);
 }
 
-/** `fetch` refuses a URL with credentials. */
+/** `fetch` refuses a URL with credentials, and a query or fragment would swallow each request's path. */
 function isHttpUrl(server) {
-  return /^https?:\/\/[^@]+$/i.test(server) && URL.canParse(server);
+  return /^https?:\/\/[^@?#]+$/i.test(server) && URL.canParse(server);
 }
 
 /** Ignoring an option would hide a mistake: `body` instead of `text`, for example, would write an empty file. */
@@ -459,6 +460,12 @@ function checkOptions(options = {}, known = []) {
 function urlOf(route, path) {
   if (typeof path !== "string") throw new TypeError(`a path must be a string, such as a listed file's path, not ${path}`);
   return `/${route}/?name=${encodeURIComponent(path)}`;
+}
+
+/** Any other value would become a prefix such as "undefined", which selects nothing. */
+function queryFor(prefix) {
+  if (typeof prefix !== "string") throw new TypeError(`a prefix must be a string, or "" for all files, not ${prefix}`);
+  return `prefix=${encodeURIComponent(prefix)}`;
 }
 
 /** Drop `name`, which is escaped for the line protocol and would lead to another file here. */

@@ -22,6 +22,8 @@ func main() {
 	ctx := context.Background()
 	_, err := quintet.New("localhost")
 	require(err != nil, err)
+	_, err = quintet.New("http://localhost:8180/#/config")
+	require(err != nil, err)
 	client, _ := quintet.New(os.Args[1:]...)
 
 	path := "a/../50%25 +&?#é"

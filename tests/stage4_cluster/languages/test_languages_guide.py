@@ -199,6 +199,10 @@ def test_first_guesses_either_work_or_throw(cluster, client):
         await assert.rejects(client.transaction([{ do: "incr", path: "orders", by: undefined }]), /by is undefined/);
         assert.throws(() => new Quintet(["http://localhost:8180"], { timeout: 5 }), /unknown option timeout/);
         assert.throws(() => new Quintet(["localhost:8180"]), /isn't a list of URLs/);
+        assert.throws(() => new Quintet(["http://localhost:8180/#/config"]), /isn't a list of URLs/);
+        assert.throws(() => new Quintet(["http://localhost:8180"], { timeoutMs: 0 }), /must be a positive number/);
+        await assert.rejects(client.list(), /a prefix must be a string/);
+        await assert.rejects(client.watch(["a/", "b/"], 0).next(), /a prefix must be a string/);
         await assert.rejects(client.watch("", 0, { abort: true }).next(), /unknown option abort/);
         await assert.rejects(client.update("file", () => "new", { expiresIn: 5 }), /unknown option expiresIn/);
         await assert.rejects(client.withLock("lock", () => {}, 30), /options must be an object/);
