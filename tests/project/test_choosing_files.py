@@ -24,7 +24,8 @@ SHOW_EVERY_FILE = {
     "cli/fs_commands/files/usage.py:_add_up",
     "gateway/rest/routes/lists.py:_Page",
     "gateway/rest/routes/overviews.py:folder_sizes",
-    "backup/missing_settings.py:_buckets",
+    "gateway/rest/routes/buckets.py:_usage",
+    "backup/visible_settings.py:<module>",
 }
 """Functions that only show what exists, locks included."""
 DO_AS_TOLD = {
