@@ -44,7 +44,7 @@ def test_docstrings_name_modules_that_exist() -> None:
 
 
 def test_documents_name_source_files_that_exist() -> None:
-    folders = (*PACKAGES, "tests", "bin", "deploy", "docs/examples")
+    folders = (*PACKAGES, "tests", "bin", "deploy", "docs/examples", "tools")
     sources = [str(each) for folder in folders for each in (ROOT / folder).rglob("*")]
     suffix = r"\.py|\.md|\.js\b|\.service|\.timer|\.yml|\.toml"
     for document in DOCUMENTS:
