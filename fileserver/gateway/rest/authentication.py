@@ -105,6 +105,8 @@ async def admit_change(request: Request, upstream: Upstream, generation: int | N
         return
     if await upstream.confirm_writer(generation):
         return
+    if is_small and upstream.user() and path_of_url(request) == "/transaction":
+        return  # A transaction of checks needs only a permission to read.
     subject = _subject_of(request)  # The audit log records the denial under this name.
     with upstream.auxiliary() as uncounted:
         if idempotency.HEADER in headers:

@@ -46,7 +46,25 @@ def first_status(web: Web, *lines: str) -> int:
 @pytest.mark.parametrize("change", CHANGES)
 def test_the_refusal_precedes_the_body(web: Web, change: str, framing: str) -> None:
     assert first_status(web, change, framing) == 401
-    assert first_status(web, change, framing, "Authorization: Bearer reader.secret") == 403
+    may_only_check = "/transaction" in change and framing == FRAMINGS[1]
+    assert first_status(web, change, framing, "Authorization: Bearer reader.secret") == (100 if may_only_check else 403)
+
+
+@pytest.mark.parametrize(("step", "status"), [('"do": "check", "version": 0', b"200"), ('"do": "delete"', b"403")])
+def test_a_reader_can_check_even_if_the_body_arrives_late(web: Web, step: str, status: bytes) -> None:
+    body = f'{{"steps": [{{{step}, "path": "absent"}}]}}'
+    headers = "Authorization: Bearer reader.secret\r\nContent-Type: application/json\r\nExpect: 100-continue"
+    head = f"POST /transaction HTTP/1.1\r\nHost: localhost\r\n{headers}\r\nContent-Length: {len(body)}\r\n\r\n"
+    with web.connect() as client:
+        client.sendall(head.encode())
+        assert client.recv(100) == b"HTTP/1.1 100 Continue\r\n\r\n"
+        client.sendall(body.encode())
+        assert client.recv(12).endswith(status)
+
+
+@pytest.mark.parametrize("path", ["", "%00", "%ff", "a%0d%0ab", "a%20b", "%C3%A9" * 3000], ids=lambda path: path[:9])
+def test_a_malformed_path_is_refused_too(web: Web, path: str) -> None:
+    assert first_status(web, f"PUT /files/{path} HTTP/1.1", FRAMINGS[0]) in (400, 401)
 
 
 @pytest.mark.full
