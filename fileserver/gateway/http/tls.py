@@ -22,6 +22,7 @@ from raftnode.network.tls.tls_socket import FIRST_RECORD
 
 _PAUSE_SECONDS: Final = 0.1
 """How long to accept nobody after the system ran out of files."""
+_POLL_SECONDS: Final = 0.01
 _NEVER_SECONDS: Final = 365 * 24 * 3600
 """uvloop's timeout for closing would discard what a slow client hasn't read yet, so `Connection` has its own."""
 
@@ -88,6 +89,9 @@ class HttpsAcceptor:
         loop = asyncio.get_running_loop()
         listener.setblocking(False)
         while True:
+            if self._strangers.budget.should_pause(TLS_BYTES):
+                await asyncio.sleep(_POLL_SECONDS)
+                continue
             try:
                 accepted, _ = await loop.sock_accept(listener)
             except OSError:

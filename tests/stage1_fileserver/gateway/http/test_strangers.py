@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
+import ssl
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 
 import pytest
 
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.http.stranger import Strangers
+from fileserver.gateway.http.stranger import TLS_BYTES, Strangers
 from fileserver.host.http.errors import Problem
 from fileserver.host.http.limits import ConnectionLimits
 from fileserver.host.ports.stranger_budget import StrangerBudget
+from fileserver.host.ports.tls_acceptor import TlsPort
+from raftnode.network.tls.certificates import server_context
+from raftnode.network.tls.files import TlsFiles
 from tests.support.gateway import serving
+from tests.support.public_clients import NAME, PublicCa
 
 pytestmark = pytest.mark.full
 
@@ -87,3 +94,30 @@ def test_only_a_user_may_take_long_over_a_body(header: bytes, status: bytes) -> 
             client.sendall(b"0\r\n\r\n")
         client.settimeout(30)
         assert client.recv(12).endswith(status)
+
+
+@pytest.mark.usefixtures("running_clock")
+@pytest.mark.parametrize(("silent_count", "pause_seconds", "user_count"), [(0, 60, 50), (50, 0.1, 1)])
+def test_a_burst_of_users_waits_its_turn_but_not_for_strangers(
+    tmp_path: Path, silent_count: int, pause_seconds: float, user_count: int
+) -> None:
+    ca = PublicCa(tmp_path)
+    tls = TlsPort(server_context(TlsFiles(*ca.files("server"))))
+    trust = ssl.create_default_context(cafile=ca.root)
+    strangers = Strangers(lambda: True, StrangerBudget(20 * TLS_BYTES, pause_seconds))
+
+    async def visit(port: int) -> bytes:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trust, server_hostname=NAME)
+        writer.write(b"GET / HTTP/1.1\r\nHost: localhost\r\nUser: anna\r\n\r\n")
+        status = await reader.read(12)
+        writer.transport.abort()
+        return status
+
+    async def visit_together(port: int) -> list[bytes]:
+        async with asyncio.timeout(8):  # Silent connections would time out after 10 seconds.
+            return await asyncio.gather(*(visit(port) for _ in range(user_count)))
+
+    with serving(Greeter(), ConnectionLimits(), 1, tls=tls, strangers=strangers) as (port, _), ExitStack() as stack:
+        for _ in range(silent_count):
+            stack.enter_context(socket.create_connection(("127.0.0.1", port), 30))
+        assert asyncio.run(visit_together(port)) == [b"HTTP/1.1 204"] * user_count
