@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterable
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.utils import CryptographyDeprecationWarning
 
 
 def parse_chain(pem: str) -> list[x509.Certificate]:
     """Return the certificates in a PEM text. Raises ValueError if there are none, or one is malformed."""
     try:
-        return x509.load_pem_x509_certificates(pem.encode())
+        # The roots of GoDaddy and other CAs have the serial number 0, which the user can do nothing about.
+        with warnings.catch_warnings(action="ignore", category=CryptographyDeprecationWarning):
+            return x509.load_pem_x509_certificates(pem.encode())
     except x509.InvalidVersion as error:
         raise ValueError(str(error)) from error
 

@@ -30,6 +30,9 @@ def read_domain(name: str, cert_file: Path, key_file: Path, now: datetime) -> Do
     except (ValueError, UnsupportedAlgorithm) as error:
         raise ValueError(f"{cert_file} or {key_file} has an unsupported format: pass plain PEM files") from error
     leaf, *intermediates = chain
+    if leaf.public_key_algorithm_oid == x509.PublicKeyAlgorithmOID.RSASSA_PSS:
+        # Encoding it again would turn it into a plain RSA key, which the servers couldn't use with this certificate.
+        raise ValueError(f"{key_file} is an RSA-PSS key, which browsers reject: get a certificate for an RSA or EC key")
     _check_dates(leaf, cert_file, now)
     if intermediates:
         _check_issuer(leaf, intermediates, cert_file, now)
