@@ -104,5 +104,5 @@ def encode_domains(domains: Sequence[Domain]) -> bytes:
 
 
 def parse_domains(line: bytes) -> tuple[Domain, ...]:
-    """Return what `encode_domains` was given. Raises ValueError."""
+    """Decode the output of `encode_domains`. Raises ValueError."""
     return tuple(Domain.parse(each) for each in line.split(b"\t") if each)

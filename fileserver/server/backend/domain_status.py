@@ -12,7 +12,7 @@ from fileserver.protocol.details import format_date
 
 
 class _ChainDates(NamedTuple):
-    """What only a domain's chain says. A field is 0 if the chain doesn't have it."""
+    """The dates that are in a domain's chain but not in its record. Unknown ones are 0."""
 
     lifetime_seconds: int = 0
     issuer_expires_us: int = 0

@@ -97,12 +97,14 @@ class Screening:
         caller.account.cost += len(proposals) * QUERY_COST
         caller.tally.changes += len(proposals)
         caller.tally.proposals = proposals
-        results = [self._earlier_result(caller, each) for each in proposals]
         rights = self._access.rights(caller)
-        final = [_denial(rights, each) if it is None else it for each, it in zip(proposals, results, strict=True)]
+        results = []
+        for proposal in proposals:
+            earlier = self._earlier_result(caller, proposal)
+            results.append(_denial(rights, proposal) if earlier is None else earlier)
         if self._access.is_audited:
-            self._access.audit(caller, proposals, final)
-        caller.applied(proposals, final)
+            self._access.audit(caller, proposals, results)
+        caller.applied(proposals, results)
 
     def _earlier_result(self, caller: Caller, proposal: Proposal) -> Result | None:
         """Return the result of a request that is repeated. Otherwise have the connection remember its client."""

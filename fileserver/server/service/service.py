@@ -421,7 +421,7 @@ class Service:
             self._changes.add(caller, proposals, commands, size)
 
     def _postpone(self, caller: Caller, proposals: Sequence[Proposal]) -> bool:
-        """Take over proposals that can't go to the log yet, and return whether they are such."""
+        """Postpone proposals that need a read barrier or an introduction first. Return whether they did."""
         if is_hopeless(self.access.rights(caller), proposals[0]):
             caller.screened_bytes = sum(each.content_bytes for each in proposals)
             self.after_barrier(caller, partial(self._screen, caller, proposals))

@@ -106,7 +106,7 @@ def _set(cluster: ClusterAccess, new: Domain, *, as_json: bool) -> None:
 
 
 def _refuse_to_displace(status: ServerStatus, name: str) -> None:
-    """Fail if the cluster has room for only one name, and serves another. Its clients would all be locked out."""
+    """Fail if the cluster allows only one name and already serves another, whose clients would be locked out."""
     current = status.domain
     if status.cluster_version < SEVERAL_DOMAINS_SINCE and current and current.expires and current.name != name:
         release = FIRST_RELEASES[SEVERAL_DOMAINS_SINCE]
