@@ -169,7 +169,7 @@ class AsyncClient(Operations):
 
     def watch(self, prefix: AnyName = b"", *, after: int | None = None, with_content: bool = True) -> AsyncWatch:
         """Watch files as `Client.watch` does. Begin with ``async with``, and iterate with ``async for``."""
-        watch = AsyncWatch(Watcher(self.session, prefix, after, with_content=with_content, reports_tls=True))
+        watch = AsyncWatch(Watcher(self.session, prefix, after, with_content=with_content))
         self._watches.add(watch)
         return watch
 

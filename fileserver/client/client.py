@@ -670,7 +670,7 @@ class Client:
         """
         from fileserver.client.watches.watch import Watch, Watcher  # noqa: PLC0415 - it takes time, and few need it
 
-        watch = Watch(Watcher(self.session, prefix, after, with_content=with_content, reports_tls=True))
+        watch = Watch(Watcher(self.session, prefix, after, with_content=with_content))
         self._watches.add(watch)
         return watch
 

@@ -10,7 +10,21 @@ from fileserver.model.errors import Error
 
 
 class UntrustedClusterError(NotAppliedError):
-    """Every attempt ended in an `UntrustedServerError`, so waiting for the cluster won't help."""
+    """Every attempt ended in an `UntrustedServerError`."""
+
+
+class TrustWarning:
+    """Tells a program once that its watch or waiter is stuck. They keep retrying, since a new CA file cures that."""
+
+    _is_logged = False
+
+    def log_if_untrusted(self, error: Exception) -> None:
+        """Log the first `UntrustedClusterError`."""
+        if isinstance(error, UntrustedClusterError) and not self._is_logged:
+            import logging  # noqa: PLC0415 - it takes time, and few programs need it
+
+            self._is_logged = True
+            logging.getLogger("fileserver.client").warning("still retrying, but no server is trusted: %s", error)
 
 
 class AttemptError(Exception):

@@ -15,7 +15,7 @@ from collections.abc import Awaitable
 from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.client.arguments import AnyName, Seconds, check_wait, encode_name, whole_seconds
-from fileserver.client.core.failures import UntrustedClusterError
+from fileserver.client.core.failures import TrustWarning
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import (
@@ -172,6 +172,7 @@ class Contender:
         return await self._place.predecessor() is not None
 
     async def _wait(self) -> LockFile | None:
+        trust_warning = TrustWarning()
         while not self._is_stopped:
             try:
                 if self._now() >= self._until:
@@ -179,9 +180,8 @@ class Contender:
                     break
                 if lock_file := await self._advance():
                     return lock_file
-            except UntrustedClusterError:
-                raise
-            except (NotAppliedError, OutcomeUnknownError):  # A waiter outlasts an outage.
+            except (NotAppliedError, OutcomeUnknownError) as error:  # A waiter outlasts an outage.
+                trust_warning.log_if_untrusted(error)
                 if self._now() >= self._until:
                     break
                 await self._pause(_POLL_SECONDS)

@@ -18,7 +18,7 @@ from fileserver.client.arguments import AnyName, Seconds, check_version, check_w
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.driver import run
-from fileserver.client.core.failures import AttemptError, LateReplyError, UntrustedClusterError
+from fileserver.client.core.failures import AttemptError, LateReplyError, TrustWarning
 from fileserver.client.core.messages import expect, files_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import DeniedError, GoneError, NotAppliedError
@@ -51,12 +51,10 @@ class Watcher:
         *,
         confirm_seconds: float = math.inf,
         with_content: bool = True,
-        reports_tls: bool = False,
     ) -> None:
         """``confirm_seconds`` says how often to renew the feed's ``confirmed_at``, if that is needed.
 
-        Unless ``with_content``, changes may lack their content, and no files follow a ``reset``. With
-        ``reports_tls``, a wait raises if no server has a trusted certificate, instead of waiting for one.
+        Unless ``with_content``, changes may lack their content, and no files follow a ``reset``.
         """
         self._subscription: Subscription | None = None
         self._is_closed = False
@@ -67,7 +65,7 @@ class Watcher:
         self._is_path: Final = isinstance(prefix, PathLike)
         self._confirm_seconds: Final = confirm_seconds
         self._with_content: Final = with_content
-        self._reports_tls: Final = reports_tls
+        self._trust_warning: Final = TrustWarning()
         self._patience_seconds = _PATIENCE_SECONDS
         self.replacements = session.servers.replacements
         """The session's count for the cluster that the feed follows. A ``reset`` comes with each change of it."""
@@ -154,8 +152,7 @@ class Watcher:
             if not self._session.servers.renew_token_after(error):
                 raise
         except NotAppliedError as error:  # No server is available. Unlike a request, a watch outlasts an outage.
-            if self._reports_tls and isinstance(error, UntrustedClusterError):
-                raise
+            self._trust_warning.log_if_untrusted(error)
             await self.driver.sleep(min(_PAUSE_SECONDS, max(until - self._now(), 0)))
             return self._now() < until
         return True
@@ -257,8 +254,7 @@ class Watch(Following, Iterator[Change]):
     def wait(self, seconds: Seconds = math.inf) -> Change | None:
         """Return the next change; None if there is none within this time, or if the watch was closed.
 
-        While no server can be reached, this goes on trying. If no server has a trusted certificate, it raises
-        NotAppliedError, and you can call it again.
+        While no server can be reached, this goes on trying.
         """
         with self._reader:
             return run(self._core.wait(seconds))

@@ -7,6 +7,7 @@ input cancels the wait for a lock.
 # ruff: noqa: T201 - the test reads the output
 
 import asyncio
+import logging
 import os
 import sys
 import threading
@@ -96,7 +97,17 @@ async def contend(client):
     return str(sum(await asyncio.gather(*map(compete, range(30)))))
 
 
+class ExitOnWarning(logging.Handler):
+    """Treats a warning as the outcome. Python's client rereads its CA file, so it warns where the others give up."""
+
+    def emit(self, record):
+        if "no server is trusted" in record.msg:
+            print("error:", record.getMessage(), flush=True)
+            os._exit(0)
+
+
 async def main():
+    logging.getLogger("fileserver.client").addHandler(ExitOnWarning())
     tls = TlsFiles(ca=Path(os.environ["SSL_CERT_FILE"])) if servers[0].startswith("https") else None
     addresses = [server.partition("://")[2] for server in servers]
     timeout_seconds = seconds if seconds and action == "read" else 30

@@ -234,6 +234,31 @@ async def test_a_watch_outlasts_an_expired_certificate(make_cluster: MakeCluster
     assert change.what == "write"
 
 
+@pytest.mark.slow
+async def test_a_watch_warns_until_it_gets_the_new_ca(
+    make_cluster: MakeCluster, pki: Pki, certificates: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    cluster = cluster_with(make_cluster, pki)
+    await cluster.start()
+    ca = tmp_path / "client-ca.pem"
+    ca.write_text(pki.text("ca.pem"))
+    with Client(f"127.0.0.1:{cluster.port(1)}", tls=TlsFiles(ca=ca)) as client, client.watch("file") as changes:
+        await cluster.stop(1)
+        ca.write_text((certificates / "other/ca.pem").read_text())
+        await cluster.start(1)
+        for _ in range(30):
+            assert changes.wait(1) is None
+            if caplog.messages:
+                break
+        assert "no server is trusted" in caplog.text
+
+        ca.write_text(pki.text("ca.pem"))
+        client.write("file", "content")
+        change = changes.wait(30)
+    assert change is not None
+    assert change.what == "write"
+
+
 async def test_a_new_gateway_ignores_bad_files_and_follows_good_ones(make_cluster: MakeCluster, pki: Pki) -> None:
     cluster = cluster_with(make_cluster, pki)
     await cluster.start()
