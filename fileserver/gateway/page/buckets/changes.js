@@ -99,8 +99,9 @@ export async function changeExpiry({ buckets }, bucket, details) {
 
 function confirmExpiry(usage, days, { versioned }) {
   const due = usage.due_files;
-  let now = due > 0 ? `${plural(due, "file")} will be deleted at once.` : "No file is that old yet.";
-  if (!usage.is_complete) now = `At least ${plural(due, "file")} will be deleted at once, and possibly many more.`;
+  const deletion = `${plural(due, "file")} will be deleted at once or by midnight UTC`;
+  let now = due > 0 ? `${deletion}.` : "No file is that old yet.";
+  if (!usage.is_complete) now = `At least ${deletion}, and possibly many more.`;
   return confirmDanger(`Delete files after ${plural(days, "day")}?`, "Let files expire", [
     `This applies to all future files, and to the ${describeUsage(usage)} in the bucket. ${now}`,
     versioned

@@ -189,8 +189,8 @@ def _policy(call: S3Call, settings: BucketSettings) -> dict[str, Any]:
 
 
 async def _usage(call: S3Call, days: int) -> dict[str, Any]:
-    """Count the files that the sender may read, and those that an expiry after some days would delete at once."""
-    now_us = time.time_ns() // 1000
+    """Count the files that the sender may read, and those that an expiry after some days would delete by midnight."""
+    tonight_us = midnight_after(time.time_ns() // 1000, 0)
     marker = call.target.marker
     listed = files = size_bytes = due_files = 0
     listing = await call.sender.upstream.download(ListFiles(marker, limit=SIZED_FILES_MAX, with_details=bool(days)))
@@ -201,7 +201,7 @@ async def _usage(call: S3Call, days: int) -> dict[str, Any]:
                 continue
             files += 1
             size_bytes += file.size
-            if days and midnight_after(max(file.modified_us, file.renamed_us), days) <= now_us:
+            if days and midnight_after(max(file.modified_us, file.renamed_us), days) <= tonight_us:
                 due_files += 1
     return {"files": files, "bytes": size_bytes, "due_files": due_files, "is_complete": listed < SIZED_FILES_MAX}
 

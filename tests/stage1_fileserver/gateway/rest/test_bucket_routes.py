@@ -8,9 +8,10 @@ import pytest
 from botocore.exceptions import ClientError
 
 from fileserver.client import Client
+from fileserver.model.keeping.kept import DAY_US
 from tests.support.gateway import Web
 from tests.support.s3_clients import s3_client
-from tests.support.without_raft import server_without_raft
+from tests.support.without_raft import CLOCK_ERROR_VARIABLE, server_without_raft
 
 pytestmark = pytest.mark.full
 NUMBERS = count()
@@ -159,6 +160,16 @@ def test_the_usage_says_what_an_expiry_would_delete(site, bucket):
     site.root.write(f"{bucket}/folder/a", b"123")
     usage = site.ask("GET", f"/buckets/{bucket}?usage&days=1").json
     assert usage == {"files": 1, "bytes": 3, "due_files": 0, "is_complete": True}
+
+
+def test_the_usage_counts_the_files_that_would_expire_tonight(tmp_path, monkeypatch):
+    clock_error = tmp_path / "clock-error"
+    clock_error.write_text(str(-DAY_US))  # The store dates the file a day back, and the gateway keeps the real time.
+    monkeypatch.setenv(CLOCK_ERROR_VARIABLE, str(clock_error))
+    with server_without_raft() as server, Client(server.servers) as client:
+        client.write("logs/yesterday", b"1")
+        web = Web(server.address(port="http").port, 0)
+        assert [web("GET", f"/buckets/logs?usage&days={days}").json["due_files"] for days in (1, 3)] == [1, 0]
 
 
 def test_a_replaced_key_can_stay_valid(site, bucket):
