@@ -251,3 +251,23 @@ def test_a_replaced_key_is_copied_without_https(browser, server, operator):
         assert s3.list_buckets()["Buckets"] == []
     with s3_client(port, "o'neil", old_key) as s3, pytest.raises(s3.exceptions.ClientError, match="Signature"):
         s3.list_buckets()
+
+
+def test_an_application_gets_no_bucket_with_a_similar_name(page, server, operator):
+    operator.write("a%20b;c/private", "1")  # This is the name of a file in the bucket "a b;c".
+    operator.write("a%2520b;c/own", "1")
+    page.goto(f"{server.url()}/#/bucket/a%2520b%3Bc/")
+    button(page, "Connect an application").click()
+    button(page, "Create the key").click()
+    expect(page.get_by_role("dialog")).to_contain_text("aws s3 ls s3://'a%20b;c'")
+    with s3_client(server.address(port="s3").port, shown(page, "Access key"), shown(page, "Secret key")) as s3:
+        assert [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]] == ["a%20b;c"]
+
+
+def test_deleting_a_bucket_names_the_users_that_would_reach_its_successor(page, server, operator):
+    operator.write("shop/order", "1")
+    for name in ("shop", "shopping"):
+        operator.users.add(f"{name}-app", write=[f"{name}/"])
+    page.goto(f"{server.url()}/#/bucket/shop/")
+    button(page, "Delete this bucket").click()
+    expect(page.get_by_role("dialog")).to_contain_text("A new bucket of this name will be open to shop-app. To")

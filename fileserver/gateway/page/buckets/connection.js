@@ -14,9 +14,9 @@ const NO_USERS =
   "This cluster has no users, so any key reaches every bucket. " +
   "To give an application only this one, first add an admin under Admin, and remove the user anyone.";
 
-export async function connectApplication({ users }, bucket) {
+export async function connectApplication({ buckets, users }, bucket) {
   const title = `Connect an application to ${shownPath(nameOf(bucket))}`;
-  const [existing, s3] = await Promise.all([users.list(null), users.s3Settings()]);
+  const [existing, s3, details] = await Promise.all([users.list(null), users.s3Settings(), buckets.details(bucket)]);
   if (existing.length === 0) {
     const buttons = [{ name: "done", text: "Done", kind: "main" }];
     await ask({ title, content: [element("p", {}, NO_USERS)], buttons, canCancel: false });
@@ -43,7 +43,7 @@ export async function connectApplication({ users }, bucket) {
     ],
     buttons: [{ name: "create", text: "Create the key", kind: "main" }],
     check: () => (name() === ANYONE ? `${ANYONE} stands for everybody. Choose another name.` : whyInvalidUser(name())),
-    run: async () => (added = await users.add(name(), [{ level: level.value, prefix: bucket }])),
+    run: async () => (added = await users.add(name(), [{ level: level.value, prefix: details.permission_prefix }])),
   });
   if (!pressed) return;
   const key = await users.newKey(name()).catch((error) => {

@@ -21,14 +21,15 @@ export async function deleteBucket(page, bucket) {
     throw new Error(`Only an admin can delete ${name}, because it has settings.`);
   }
   const entries = await files.list(bucket, { isRecursive: true });
+  const remains = [element("p", { class: "hint" }, WHAT_REMAINS), ...(await warningsAboutUsers(page, bucket, details))];
   const isEmpty = entries.every((entry) => isMarker(entry, bucket));
   const title = `Delete the bucket ${name}?`;
-  if (isEmpty && !(await confirmDeletion(title, "It has no files.", WHAT_REMAINS))) return false;
+  if (isEmpty && !(await confirmDeletion(title, "It has no files.", ...remains))) return false;
   // Only the server knows whether kept versions are in the way.
   const isDeleted = isEmpty && (await buckets.remove(bucket));
   if (!isDeleted) {
     refuseIfProtected(name, details, entries.filter((entry) => !isMarker(entry, bucket)));
-    if (!(await confirmEmptying(name, entries, details))) return false;
+    if (!(await confirmEmptying(name, entries, details, remains))) return false;
     await empty(page, bucket, entries, details);
     if (!(await buckets.remove(bucket))) {
       throw new Error(`${name} wasn't deleted, because it still has protected versions, or a client is writing to it.`);
@@ -37,6 +38,16 @@ export async function deleteBucket(page, bucket) {
   if (currentAddress().path.startsWith(bucket)) location.hash = folderAddress("");
   notify(`Deleted the bucket ${name}`);
   return true;
+}
+
+/** Name the users with permissions for just this bucket. A forgotten key would reach a later bucket of its name. */
+async function warningsAboutUsers({ users }, bucket, { is_admin: isAdmin }) {
+  const listed = isAdmin ? await users.list(null) : [];
+  const own = listed.filter(({ permissions }) => permissions.some(({ prefix }) => prefix.startsWith(bucket)));
+  if (own.length === 0) return [];
+  const names = someOf(own.map(({ name }) => name));
+  const text = `A new bucket of this name will be open to ${names}. To prevent that, first remove their access.`;
+  return [element("p", { class: "note warn" }, text)];
 }
 
 function isMarker({ path, size: bytes }, bucket) {
@@ -53,7 +64,7 @@ function refuseIfProtected(name, { locked_days: days }, entries) {
   throw new Error(`${name} can't be deleted yet, because ${why}. Nothing was changed.`);
 }
 
-async function confirmEmptying(name, entries, { has_rules: hasRules }) {
+async function confirmEmptying(name, entries, { has_rules: hasRules }, remains) {
   const bytes = entries.reduce((sum, each) => sum + each.size, 0);
   const number = countFiles(entries);
   const contents = [number > 0 && `${plural(number, "file")} (${size(bytes)})`, hasRules && "all kept versions"];
@@ -63,7 +74,7 @@ async function confirmEmptying(name, entries, { has_rules: hasRules }) {
     title: `Empty and delete ${name}?`,
     content: [
       element("p", {}, `Only an empty bucket can be deleted, so this first deletes ${lost}. This can't be undone.`),
-      element("p", { class: "hint" }, WHAT_REMAINS),
+      ...remains,
       element("label", { for: field.id }, "Type the bucket's name to confirm"),
       field,
     ],

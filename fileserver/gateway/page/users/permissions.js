@@ -94,7 +94,9 @@ export class PermissionEditor {
 
   /** Return the buckets, and then all files, so that the first choice is never the widest one. */
   #choices() {
-    return [...(this.#buckets ?? []), ALL_FILES];
+    // In a permission, a%20b/ stands for the bucket "a b".
+    const unambiguous = (this.#buckets ?? []).filter((bucket) => !/%[0-9A-F]{2}/.test(bucket));
+    return [...unambiguous, ALL_FILES];
   }
 
   async #offerBuckets(buckets) {

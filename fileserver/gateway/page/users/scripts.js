@@ -38,6 +38,6 @@ function trust(ca, variable) {
 }
 
 /** Quote a text for a POSIX shell, if it needs that. */
-function shellWord(text) {
+export function shellWord(text) {
   return /^[\w@%+:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }

@@ -6,7 +6,7 @@ import { ask } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { sentence } from "../parts/format.js";
 import { labelledButton } from "../parts/icons.js";
-import { CA_FILE, awsScript, rcloneScript } from "./scripts.js";
+import { CA_FILE, awsScript, rcloneScript, shellWord } from "./scripts.js";
 
 /**
  * @typedef {object} S3Access
@@ -58,7 +58,7 @@ export function clientSettings({ endpoint, region, bucket, accessKey, key, ca })
 
 function scripts(s3) {
   if (s3.endpoint === null) return [];
-  const bucket = s3.bucket ?? "";
+  const bucket = s3.bucket ? shellWord(s3.bucket) : "";
   const part = (title, caption, script, trial) =>
     element(
       "div",

@@ -172,6 +172,7 @@ async def _details(call: S3Call) -> dict[str, Any]:
     documents = await call.settings()
     has_settings = bool(settings.rules or rules) or documents not in (NO_SETTINGS, WITHOUT_CORS)
     return _item(settings, _open_to_all(settings), marker) | {
+        "permission_prefix": marker.decode(),  # Permissions take names, in which %20 is a space.
         "is_admin": is_admin,
         "has_rules": bool(settings.rules),
         "needs_admin_to_delete": has_settings,
