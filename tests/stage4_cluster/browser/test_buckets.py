@@ -222,3 +222,28 @@ def test_download_saves_the_stored_bytes_of_an_encoded_file(page, s3):
     with page.expect_download() as download:
         button(page.get_by_role("article"), "Download").click()
     assert download.value.path().read_bytes() == content
+
+
+def test_slow_lists_of_buckets_are_requested_less_often(page):
+    page.goto("/#/files/")
+    pauses_seconds = page.evaluate("""async () => {
+        const { BucketSettings } = await import(
+            performance.getEntriesByType("resource").find(({ name }) => name.endsWith("/buckets/settings.js")).name
+        );
+        let [nowMs, requests] = [0, 0];
+        performance.now = () => nowMs;
+        const list = async () => {
+            [nowMs, requests] = [nowMs + 2000, requests + 1];
+            return { buckets: [], settings: [] };
+        };
+        const settings = new BucketSettings({ list });
+        await settings.refresh();
+        const pauses = [0, 0];
+        for (; requests <= pauses.length; await new Promise((resolve) => setTimeout(resolve))) {
+            nowMs += 5000;
+            pauses[requests - 1] += 5;
+            settings.refreshIfOld();
+        }
+        return pauses;
+    }""")
+    assert pauses_seconds == [5, 100]

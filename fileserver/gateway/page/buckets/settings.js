@@ -4,6 +4,8 @@ import { count, plural, size } from "../parts/format.js";
 
 /** The pause grows with the number of buckets, so that an open page is never a burden. */
 const [AGAIN_MS, AGAIN_MS_PER_BUCKET] = [5000, 30];
+/** Finding the buckets also lists the files at the top level, which can be millions. */
+const PAUSE_FACTOR = 50;
 const NEARLY_FULL = 0.9;
 
 /** Events: `change` when the settings have changed. */
@@ -16,6 +18,7 @@ export class BucketSettings extends EventTarget {
   /** As in the answer of `/buckets`, the longest prefix first. */
   #settings = [];
   #dueAtMs = 0;
+  #tookMs = 0;
   #latest = null;
   #isDenied = false;
 
@@ -37,12 +40,17 @@ export class BucketSettings extends EventTarget {
   }
 
   async refresh() {
+    const beganMs = performance.now();
     const question = this.#buckets.list();
     this.#latest = question;
     this.#dueAtMs = Infinity;
     const found = await question.catch(() => undefined); // The banner reports an outage.
     if (question !== this.#latest) return;
-    this.#dueAtMs = performance.now() + AGAIN_MS + AGAIN_MS_PER_BUCKET * (found?.buckets?.length ?? 0);
+    const tookMs = found ? performance.now() - beganMs : 0;
+    const usualMs = Math.min(tookMs, this.#tookMs); // A single slow response may be due to an election.
+    this.#tookMs = tookMs;
+    const leastMs = AGAIN_MS + AGAIN_MS_PER_BUCKET * (found?.buckets?.length ?? 0);
+    this.#dueAtMs = performance.now() + Math.max(leastMs, PAUSE_FACTOR * usualMs);
     if (found === undefined) return;
     this.#settings = found?.settings.sort((one, other) => other.prefix.length - one.prefix.length) ?? [];
     this.emptied = found?.emptied ?? [];
