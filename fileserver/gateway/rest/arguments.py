@@ -21,7 +21,7 @@ _DIGITS_MAX: Final = 18
 _FILES: Final = b"/files/"
 _COMPARED_BYTES_MAX: Final = PATH_BYTES_MAX + 4
 """Longer than any path, even without an incomplete character at its end."""
-_NEVER_EMPTY: Final = frozenset(("expires_in", "version", "days", "versions", "incr"))
+_NEVER_EMPTY: Final = frozenset(("expires_in", "version", "days", "versions", "incr", "keep_old_seconds"))
 """An empty value usually stems from an unset variable. The default would silently do something else."""
 _ON: Final = (b"", b"true", b"1", b"yes", b"on")
 _OFF: Final = (b"false", b"0", b"no", b"off")

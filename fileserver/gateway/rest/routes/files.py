@@ -25,6 +25,7 @@ from fileserver.gateway.rest.arguments import (
     file_and_parameters,
     number,
     refuse_body,
+    switch,
 )
 from fileserver.gateway.rest.authentication import COOKIE
 from fileserver.gateway.rest.idempotency import announce
@@ -73,7 +74,7 @@ async def read(request: Request, upstream: Upstream) -> Response:
             why = f"{absence.cause}; /versions/<path> lists the versions that can be read"
             raise Problem(HTTPStatus.GONE, why) from None
     if "Content-Encoding" in response.headers:
-        encodings.hide_from_page(request, response, is_download="download" in given)
+        encodings.hide_from_page(request, response, is_download=switch(given, "download"))
     if COOKIE in request.headers.get("cookie", ""):  # The browser's cache would outlast the page's sign-in.
         response.headers["Cache-Control"] = "no-store"
     if "preview" in given:

@@ -15,7 +15,7 @@ from fileserver.client.session import KnownServers, Session, expect, rule_set_in
 from fileserver.gateway.asyncio_channel import open_channel
 from fileserver.gateway.asyncio_driver import AsyncioDriver
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest.arguments import Prefix, checked_name, parameters, switch
+from fileserver.gateway.rest.arguments import Prefix, checked_name, parameters
 from fileserver.gateway.rest.authentication import principal_of
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.upstreams import STATUS_SECONDS, Upstream, ask_member, ask_status
@@ -72,7 +72,7 @@ async def admin_view(request: Request, upstream: Upstream, *, tls: SSLContext | 
 
     The page lists the users less often than the rest, so it asks for ``?without_users``.
     """
-    without_users = switch(parameters(request, "without_users"), "without_users")
+    without_users = request.raw_query == b"without_users"  # Release 0.10.0 accepts any query here.
     own = (await upstream.ask(Top(), Status)).values  # First, so that only admins make this server call others.
     status = status_in(await upstream.call(queries.GetStatus()))
     others = [server_id for server_id in status.addresses if server_id != status.id]

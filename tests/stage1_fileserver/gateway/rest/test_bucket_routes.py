@@ -183,15 +183,21 @@ def test_a_replaced_key_can_stay_valid(site, bucket):
     site.ask("POST", f"/s3-key?user={user}")
     with s3_client(port, user, second) as s3, pytest.raises(ClientError):
         s3.head_bucket(Bucket=bucket)
+    assert site.ask("POST", f"/s3-key?user={user}&keep_old_seconds=").status == 400
     assert site.ask("POST", "/s3-key?user=root", user).status == 403
     assert [site.ask("POST", f"/s3-key?user={name}").status for name in ("", "*", "anyone")] == [400] * 3
 
 
 def test_a_download_is_not_decoded(site, bucket):
     site.s3.put_object(Bucket=bucket, Key="a.gz", Body=gzip.compress(b"text"), ContentEncoding="gzip")
-    assert site.ask("GET", f"/files/{bucket}/a.gz").headers["content-encoding"] == "gzip"
+    for query in ("", "?download=false"):
+        assert site.ask("GET", f"/files/{bucket}/a.gz{query}").headers["content-encoding"] == "gzip"
     assert "content-encoding" not in site.ask("GET", f"/files/{bucket}/a.gz?download").headers
 
 
 def test_the_admin_view_can_leave_out_the_users(site):
     assert ["users" in site.ask("GET", target).json for target in ("/admin", "/admin?without_users")] == [True, False]
+
+
+def test_the_admin_view_ignores_other_parameters(site):
+    assert "users" in site.ask("GET", "/admin?_=123").json
