@@ -206,6 +206,31 @@ def _check_hidden_from_neighbour(world):
     require(all(map(folder.startswith, shown)), f"a policy reveals the names {shown}")
 
 
+@step(name=NAMES, way=("s3", "http", "client"))
+def configure_as_page(world, name, way):
+    """The web page's requests need the same permissions as S3's, and have the same effect."""
+    check_way(world, "s3")
+    assume(not world.model.may_refuse_content)
+
+    def send(method, query=""):
+        return world.via("http", "request", method, f"/buckets/{world.top[:-1]}{query}")
+
+    if world.model.tree.files:
+        require(send("DELETE").status, "a bucket with files is deleted")
+    is_admin = world.model.may(world.user, "admin", "")
+    for query in ("?public=true", "?expiry_days=30"):
+        require(is_admin != bool(send("PATCH", query).status), f"{query} ignores the permissions")
+    assume(is_admin)
+    method = "read_unsigned" if way == "s3" else "read"
+    check_read(world.via(way, method, world.top + name, user="anyone"), world.model.tree.files.get(name))
+    (rule,) = answer(world, "get_bucket_lifecycle_configuration")["Rules"]
+    require(rule["Expiration"] == {"Days": 30}, f"the expiry is shown as {rule}")
+    for query in ("?public=false", "?expiry_days=0"):
+        require(not send("PATCH", query).status, f"{query} is refused")
+    usual = world.model.seen_by("anyone")
+    check_read(world.via(way, method, world.top + name, user="anyone"), usual.files.get(name))
+
+
 @step(weight=0.5, setting=tuple(_SETTINGS))
 def change_setting(world, setting):
     key, value = _SETTINGS[setting]
