@@ -168,7 +168,15 @@ class SignatureV2:
             text = "\n".join((*lines, resource + suffix))
             if _is_signature_v2(self._signature, secret, text):
                 return
-        raise _mismatch(AWSAccessKeyId=self.access_key, StringToSign=text, SignatureProvided=self._signature)
+        fields = {"AWSAccessKeyId": self.access_key, "StringToSign": text, "SignatureProvided": self._signature}
+        is_type_in_url = headers.get("content-type") == _headers_in(query).get("content-type")
+        if _is_presigned(request.raw_query) and not is_type_in_url:
+            why = (
+                "The signature is wrong. In version 2 it covers Content-Type, which browsers add by themselves. "
+                "Presign the URL with the type that is sent, or with version 4. Otherwise check the secret key."
+            )
+            raise S3Error("SignatureDoesNotMatch", why, None, **fields)
+        raise _mismatch(**fields)
 
 
 @attrs.define(slots=True)

@@ -264,6 +264,14 @@ def test_a_signed_safeguard_must_be_sent(name):
     check_safeguards(Request("GET", request.raw_path, request.raw_query, request.headers, None))
 
 
+def test_a_url_of_version_2_blames_a_content_type_that_was_added():
+    request = signed("v2 url")
+    assert "Content-Type" not in refusal(request, secret=b"another").message
+    request.headers["content-type"] = "image/png"
+    error = refusal(request)
+    assert (error.code, "covers Content-Type" in error.message) == ("SignatureDoesNotMatch", True)
+
+
 def test_a_url_from_the_future_is_not_valid_yet():
     assert refusal(signed("v4 url"), later=-1000).message == "Request is not valid yet"
     check_expiry(signed("v4 url"), 0)
