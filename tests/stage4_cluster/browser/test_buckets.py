@@ -247,3 +247,47 @@ def test_slow_lists_of_buckets_are_requested_less_often(page):
         return pauses;
     }""")
     assert pauses_seconds == [5, 100]
+
+
+def submit(page, text):
+    page.locator("dialog input").first.fill("")
+    page.keyboard.type(f"{text}\n")
+
+
+def open_dialog(page, action):
+    button(page, action).click()
+    expect(page.get_by_role("dialog")).to_be_visible()
+
+
+def test_a_stale_dialog_asks_before_it_shortens_what_another_admin_has_set(page, s3, client):
+    client.keep("shared/", days=30)
+    for content in "12":
+        client.write("shared/a", content)
+    expire_after_days(s3, "shared", 7)
+    page.goto("/#/bucket/shared/")
+    open_dialog(page, "Change retention")
+    client.keep("shared/", days=365)
+    submit(page, "60")
+    expect(page.get_by_role("dialog")).to_contain_text("were kept for 365 days, and will be kept for 60 days")
+    button(page, "Cancel").click()
+    open_dialog(page, "Change expiry")
+    s3.delete_bucket_lifecycle(Bucket="shared")
+    submit(page, "14")
+    expect(page.get_by_role("dialog", name="Delete files after 14 days?")).to_be_visible()
+    assert client.rules("shared/")[0].days == 365
+
+
+def test_a_bucket_that_changes_during_the_question_keeps_its_files(page, client):
+    client.write("busy/a", "1")
+    page.goto("/#/bucket/busy/")
+    for change, problem in (
+        (lambda: client.write("busy/b", "2"), "has just written busy/b"),
+        (lambda: client.keep("busy/"), "has just set a retention rule"),
+        (lambda: page.request.put("/rules?prefix=busy/&days=30&lock=true"), "protected for 30 days"),
+    ):
+        open_dialog(page, "Delete this bucket")
+        change()
+        submit(page, "busy")
+        expect(page.locator("#notices")).to_contain_text(problem)
+        assert client.exists("busy/a")
+        button(page.locator("#notices"), "Close").click()

@@ -271,3 +271,12 @@ def test_deleting_a_bucket_names_the_users_that_would_reach_its_successor(page, 
     page.goto(f"{server.url()}/#/bucket/shop/")
     button(page, "Delete this bucket").click()
     expect(page.get_by_role("dialog")).to_contain_text("A new bucket of this name will be open to shop-app. To")
+
+
+def test_a_key_that_the_list_does_not_show_yet_is_not_replaced_without_a_question(page, operator):
+    operator.users.add("late", write=["shop/"])
+    page.reload()
+    expect(row(page, "late")).to_contain_text("No S3 key")
+    operator.users.new_key("late")
+    button(page, "New S3 key: late").click()
+    expect(page.get_by_role("dialog", name="Replace the S3 key of late?")).to_be_visible()

@@ -70,13 +70,12 @@ async function confirmQuota(usage, bytesMax) {
 }
 
 export async function changeExpiry({ buckets }, bucket, details) {
-  const oldDays = details.lifecycle.rules[0]?.days ?? null;
+  const oldDays = expiryDaysOf(details);
   const field = element("input", { type: "number", id: "expiry-days", min: "1", value: oldDays, autofocus: true });
   const days = () => Number(field.value);
   const isRemoval = (pressed) => pressed === "remove";
   const run = async (pressed) => {
-    const isSooner = !isRemoval(pressed) && days() < (oldDays ?? Infinity);
-    if (isSooner && !(await confirmExpiry(await buckets.usage(bucket, { days: days() }), days(), details))) return false;
+    if (!isRemoval(pressed) && !(await confirmExpiry(buckets, bucket, days()))) return false;
     await buckets.change(bucket, { expiry_days: isRemoval(pressed) ? 0 : days() });
     return true;
   };
@@ -97,14 +96,22 @@ export async function changeExpiry({ buckets }, bucket, details) {
   if (pressed) notify(isRemoval(pressed) ? "Removed the expiry" : `Files expire after ${plural(days(), "day")}`);
 }
 
-function confirmExpiry(usage, days, { versioned }) {
+function expiryDaysOf({ lifecycle }) {
+  return lifecycle.rules[0]?.days ?? null;
+}
+
+/** Return whether to set an expiry. Ask first if it deletes files sooner than the current one. */
+async function confirmExpiry(buckets, bucket, days) {
+  const details = await buckets.details(bucket); // Another admin may have changed them while the dialog was open.
+  if (days >= (expiryDaysOf(details) ?? Infinity)) return true;
+  const usage = await buckets.usage(bucket, { days });
   const due = usage.due_files;
   const deletion = `${plural(due, "file")} will be deleted at once or by midnight UTC`;
   let now = due > 0 ? `${deletion}.` : "No file is that old yet.";
   if (!usage.is_complete) now = `At least ${deletion}, and possibly many more.`;
   return confirmDanger(`Delete files after ${plural(days, "day")}?`, "Let files expire", [
     `This applies to all future files, and to the ${describeUsage(usage)} in the bucket. ${now}`,
-    versioned
+    details.versioned
       ? "The retention rule keeps the last version of an expired file, within its own limits."
       : "No retention rule keeps versions here, so expired files are gone for good.",
   ]);

@@ -28,9 +28,9 @@ export async function deleteBucket(page, bucket) {
   // Only the server knows whether kept versions are in the way.
   const isDeleted = isEmpty && (await buckets.remove(bucket));
   if (!isDeleted) {
-    refuseIfProtected(name, details, entries.filter((entry) => !isMarker(entry, bucket)));
+    refuseIfProtected(bucket, details, entries);
     if (!(await confirmEmptying(name, entries, details, remains))) return false;
-    await empty(page, bucket, entries, details);
+    await empty(page, bucket, await listIfUnchanged(page, bucket, details, entries), details);
     if (!(await buckets.remove(bucket))) {
       throw new Error(`${name} wasn't deleted, because it still has protected versions, or a client is writing to it.`);
     }
@@ -55,13 +55,31 @@ function isMarker({ path, size: bytes }, bucket) {
 }
 
 /** Deleting the files would succeed, but the bucket would stay with their versions. */
-function refuseIfProtected(name, { locked_days: days }, entries) {
-  const paths = entries.filter(({ fate }) => protectionBadges(fate).length > 0).map(({ path }) => path);
+function refuseIfProtected(bucket, { locked_days: days }, entries) {
+  const name = shownPath(nameOf(bucket));
+  const isProtected = (entry) => !isMarker(entry, bucket) && protectionBadges(entry.fate).length > 0;
+  const paths = entries.filter(isProtected).map(({ path }) => path);
   if (!days && paths.length === 0) return;
   const why = days
     ? `its versions are protected for ${plural(days, "day")} after they are replaced or deleted`
     : `it has protected files: ${someOf(paths)}`;
   throw new Error(`${name} can't be deleted yet, because ${why}. Nothing was changed.`);
+}
+
+/** Return a bucket's current entries. Refuse if it has gained files or rules since the user was asked. */
+async function listIfUnchanged({ buckets, files }, bucket, oldDetails, oldEntries) {
+  const details = await buckets.details(bucket);
+  const entries = await files.list(bucket, { isRecursive: true });
+  refuseIfProtected(bucket, details, entries);
+  const oldVersions = new Map(oldEntries.map(({ path, version }) => [path, version]));
+  const written = entries.filter(({ path, version }) => oldVersions.get(path) !== version).map(({ path }) => path);
+  if (written.length > 0) {
+    throw new Error(`Nothing was deleted, because a client has just written ${someOf(written)}. Stop it, and try again.`);
+  }
+  if (details.has_rules && !oldDetails.has_rules) {
+    throw new Error("Nothing was deleted, because somebody has just set a retention rule. Check it, and try again.");
+  }
+  return entries;
 }
 
 async function confirmEmptying(name, entries, { has_rules: hasRules }, remains) {

@@ -124,8 +124,10 @@ export async function changeRule({ kept, cluster }, folder, rules, { protects = 
       notify("The retention rule has ended");
       return;
     }
-    if (!(await confirmLimits(kept, folder, limits, rules))) return;
-    const extendsLock = wasLocked && (limits.days ?? Infinity) > (own.days ?? Infinity);
+    // Another admin may have lengthened or protected the rule while the dialog was open.
+    const current = await loadRules({ kept }, folder);
+    if (!(await confirmLimits(kept, folder, limits, current))) return;
+    const extendsLock = current.own?.locked && (limits.days ?? Infinity) > (current.own.days ?? Infinity);
     if ((locks() || extendsLock) && !(await confirmProtection(cluster, limits))) return;
     await kept.setRule(folder, limits, locks());
     notify("The retention rule is saved");

@@ -114,7 +114,9 @@ function confirmLoss({ name }, lost, losesAdmin) {
   ]);
 }
 
-export async function issueKey({ users }, { name, has_key: hasKey }) {
+export async function issueKey({ users }, { name }) {
+  // The list on the screen may not yet show a key that another admin has created.
+  const hasKey = (await users.list(null, { maySignIn: false })).some((user) => user.name === name && user.has_key);
   const keepOldSeconds = hasKey ? await askForOverlap(name) : 0;
   if (keepOldSeconds === null) return;
   await showSecrets(`New S3 key for ${name}`, { s3: await accessWithNewKey(users, name, keepOldSeconds) });
