@@ -291,3 +291,27 @@ def test_a_bucket_that_changes_during_the_question_keeps_its_files(page, client)
         expect(page.locator("#notices")).to_contain_text(problem)
         assert client.exists("busy/a")
         button(page.locator("#notices"), "Close").click()
+
+
+def test_a_number_with_a_unit_or_a_comma_is_refused_rather_than_misread(page, s3):
+    s3.create_bucket(Bucket="typed")
+    page.goto("/#/bucket/typed/")
+    for action, text, problem in (
+        ("Set retention", "1y", "a number of days"),
+        ("Set quota", "500 MB", "choose its unit"),
+        ("Set quota", "1,5", "choose its unit"),
+        ("Set expiry", "6m", "a whole number of days"),
+        ("Set expiry", "99999999999", "The maximum is 2,147,483,647 days"),
+    ):
+        open_dialog(page, action)
+        submit(page, text)
+        expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text(problem)
+        button(page, "Cancel").click()
+
+
+def test_a_files_expiry_does_not_drop_a_typed_unit(page, client):
+    client.write("weekly/a", "1")
+    page.goto("/#/file/weekly/a")
+    open_dialog(page, "Never expires")
+    submit(page, "7d")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("choose its unit")

@@ -4,9 +4,13 @@ import { shownPath } from "../files/paths.js";
 import { ask, confirmDanger, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural, size } from "../parts/format.js";
+import { isCount, numberField, numberIn } from "../parts/numbers.js";
 import { nameOf } from "./requests.js";
 
 const UNITS = { TB: 2 ** 40, GB: 2 ** 30, MB: 2 ** 20, KB: 2 ** 10, bytes: 1 };
+/** As in S3. */
+const EXPIRY_DAYS_MAX = 2 ** 31 - 1;
+const SIZE_RULE = "Enter a number, such as 500 or 1.5, and choose its unit. The maximum is 8,000 TB.";
 
 /** "3 files (1.4 MB)". The server stops counting in a large bucket. */
 export function describeUsage({ files, bytes, is_complete: isComplete }) {
@@ -38,8 +42,8 @@ export async function changeQuota({ buckets }, bucket, { quota }) {
   const unit = element("select", { "aria-label": "Unit" }, units.map((each) => element("option", {}, each)));
   unit.value = oldBytes ? units.find((each) => oldBytes % UNITS[each] === 0) : "GB";
   const value = oldBytes && oldBytes / UNITS[unit.value];
-  const amount = element("input", { type: "number", id: "quota", min: "0", step: "any", value, autofocus: true });
-  const bytes = () => Math.round(Number(amount.value) * UNITS[unit.value]);
+  const amount = numberField("quota", value, { autofocus: true });
+  const bytes = () => Math.round(numberIn(amount) * UNITS[unit.value]);
   const isRemoval = (pressed) => pressed === "remove";
   const run = async (pressed) => {
     if (!isRemoval(pressed) && !(await confirmQuota(await buckets.usage(bucket), bytes()))) return false;
@@ -57,7 +61,7 @@ export async function changeQuota({ buckets }, bucket, { quota }) {
       ...(oldBytes ? [{ name: "remove", text: "Remove the quota" }] : []),
       { name: "save", text: "Save", kind: "main" },
     ],
-    check: (name) => (isRemoval(name) || isCount(bytes()) ? null : "Enter a size between 1 byte and 8,000 TB."),
+    check: (name) => (isRemoval(name) || isCount(bytes()) ? null : SIZE_RULE),
     run,
   });
   if (pressed) notify(isRemoval(pressed) ? "Removed the quota" : `The quota is ${size(bytes())}`);
@@ -71,8 +75,8 @@ async function confirmQuota(usage, bytesMax) {
 
 export async function changeExpiry({ buckets }, bucket, details) {
   const oldDays = expiryDaysOf(details);
-  const field = element("input", { type: "number", id: "expiry-days", min: "1", value: oldDays, autofocus: true });
-  const days = () => Number(field.value);
+  const field = numberField("expiry-days", oldDays, { autofocus: true });
+  const days = () => numberIn(field);
   const isRemoval = (pressed) => pressed === "remove";
   const run = async (pressed) => {
     if (!isRemoval(pressed) && !(await confirmExpiry(buckets, bucket, days()))) return false;
@@ -90,7 +94,7 @@ export async function changeExpiry({ buckets }, bucket, details) {
       ...(oldDays ? [{ name: "remove", text: "Remove the expiry" }] : []),
       { name: "save", text: "Save", kind: "main" },
     ],
-    check: (name) => (isRemoval(name) || isCount(days()) ? null : "Enter a whole number of at least 1."),
+    check: (name) => (isRemoval(name) ? null : whyInvalidExpiry(days())),
     run,
   });
   if (pressed) notify(isRemoval(pressed) ? "Removed the expiry" : `Files expire after ${plural(days(), "day")}`);
@@ -117,6 +121,7 @@ async function confirmExpiry(buckets, bucket, days) {
   ]);
 }
 
-function isCount(number) {
-  return Number.isSafeInteger(number) && number > 0;
+function whyInvalidExpiry(days) {
+  if (!isCount(days)) return "Enter a whole number of days, such as 90.";
+  return days > EXPIRY_DAYS_MAX ? `The maximum is ${plural(EXPIRY_DAYS_MAX, "day")}.` : null;
 }

@@ -4,8 +4,11 @@ import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { plural, remaining } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
+import { isCount, numberField, numberIn } from "../parts/numbers.js";
 
 const UNITS = { minutes: 60, hours: 3600, days: 86400 };
+const NUMBER_MAX = 1000000;
+const NUMBER_RULE = "Enter a whole number from 1 to 1,000,000, and choose its unit.";
 
 /** Create a button with the time that is left. `update(expiresAtMs, fate)` has to be called every second. */
 export function expiryButton(page, path) {
@@ -57,14 +60,8 @@ async function changeExpiry(page, path, expiresAtMs) {
 /** Return when the file shall expire, null for never, or undefined if the user doesn't want to change it. */
 async function askForExpiry(expiresAtMs) {
   const option = (value, text) => element("option", { value }, text);
-  const number = element("input", {
-    type: "number",
-    id: "expiry",
-    min: "1",
-    max: "1000000",
-    value: "1",
-    autofocus: true,
-  });
+  const number = numberField("expiry", "1", { autofocus: true });
+  const isValid = () => isCount(numberIn(number)) && numberIn(number) <= NUMBER_MAX;
   const unit = element(
     "select",
     { "aria-label": "Unit" },
@@ -82,8 +79,8 @@ async function askForExpiry(expiresAtMs) {
       ...(expiresAtMs === null ? [] : [{ name: "never", text: "Never" }]),
       { name: "set", text: "Set", kind: "main" },
     ],
-    check: () => (number.checkValidity() && number.value !== "" ? null : "Give a whole number of at least 1."),
+    check: (name) => (name === "never" || isValid() ? null : NUMBER_RULE),
   });
   if (pressed === null) return undefined;
-  return pressed === "never" ? null : Date.now() + Number(number.value) * UNITS[unit.value] * 1000;
+  return pressed === "never" ? null : Date.now() + numberIn(number) * UNITS[unit.value] * 1000;
 }

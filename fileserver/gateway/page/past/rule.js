@@ -4,6 +4,7 @@ import { shownPath } from "../files/paths.js";
 import { ask, attempt, confirmDanger, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural, size } from "../parts/format.js";
+import { isCount, numberField, numberIn } from "../parts/numbers.js";
 import { ruleFor } from "./requests.js";
 
 /**
@@ -85,18 +86,18 @@ function confirmProtection({ state }, limits) {
 /** Ask for the limits of a folder's own rule, and set or end it. `protects` preselects its protection. */
 export async function changeRule({ kept, cluster }, folder, rules, { protects = false } = {}) {
   const own = rules.rule?.prefix === folder ? rules.rule : undefined;
-  const field = (id, value, properties) => element("input", { type: "number", id, value, ...properties });
-  const days = field("days", rules.rule?.days, { min: "0", step: "any", placeholder: "For ever", autofocus: true });
-  const versions = field("versions", rules.rule?.versions, { min: "1", placeholder: "Any number" });
-  const limitIn = ({ value }) => (value === "" ? null : Number(value));
+  const days = numberField("days", rules.rule?.days, { placeholder: "For ever", autofocus: true });
+  const versions = numberField("versions", rules.rule?.versions, { placeholder: "Any number" });
   const wasLocked = Boolean(own?.locked);
   const lock = element("input", { type: "checkbox", id: "lock", checked: wasLocked || protects, disabled: wasLocked });
   const locks = () => lock.checked && !wasLocked;
   const check = (name) => {
     if (name === "end") return null;
-    if (limitIn(days) === 0) return "Give more than 0 days, or leave the field empty.";
-    if (locks() && limitIn(days) === null) return "Protection needs a number of days.";
-    if (lock.checked && limitIn(versions) !== null) return "Protection keeps every version, so leave their number empty.";
+    if (Number.isNaN(numberIn(days))) return "Enter a number of days, such as 30, or leave the field empty.";
+    if (!isCount(numberIn(versions) ?? 1)) return "Enter a whole number of versions, or leave the field empty.";
+    if (numberIn(days) === 0) return "Give more than 0 days, or leave the field empty.";
+    if (locks() && numberIn(days) === null) return "Protection needs a number of days.";
+    if (lock.checked && numberIn(versions) !== null) return "Protection keeps every version, so leave their number empty.";
     return null;
   };
   const protection = "Protect the versions, so that not even admins can remove them";
@@ -116,7 +117,7 @@ export async function changeRule({ kept, cluster }, folder, rules, { protects = 
     buttons: [...ending, { name: "save", text: "Save", kind: "main" }],
     check,
   });
-  const limits = { days: limitIn(days), versions: limitIn(versions) };
+  const limits = { days: numberIn(days), versions: numberIn(versions) };
   if (!pressed) return;
   await attempt(async () => {
     if (pressed === "end") {
