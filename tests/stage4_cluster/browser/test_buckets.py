@@ -315,3 +315,18 @@ def test_a_files_expiry_does_not_drop_a_typed_unit(page, client):
     open_dialog(page, "Never expires")
     submit(page, "7d")
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("choose its unit")
+
+
+def test_a_quota_below_the_files_and_their_kept_versions_asks_first(page, client):
+    client.keep("tight/")
+    for content in "12":
+        client.write("tight/a", content * 2048)
+    page.goto("/#/bucket/tight/")
+    for action in ("Set quota", "Change quota"):
+        open_dialog(page, action)
+        expect(page.get_by_role("dialog")).to_contain_text("Kept versions count too")
+        page.get_by_label("Unit").select_option("KB")
+        submit(page, "3")
+        expect(page.get_by_role("dialog").last).to_contain_text("already uses 4.0 KB")
+        button(page, "Set the quota").click()
+        expect(page.get_by_role("dialog")).to_have_count(0)

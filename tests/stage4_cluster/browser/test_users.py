@@ -280,3 +280,16 @@ def test_a_key_that_the_list_does_not_show_yet_is_not_replaced_without_a_questio
     operator.users.new_key("late")
     button(page, "New S3 key: late").click()
     expect(page.get_by_role("dialog", name="Replace the S3 key of late?")).to_be_visible()
+
+
+def test_a_buckets_view_refuses_unusable_names_and_says_what_removing_a_user_affects(page, server, operator):
+    operator.users.add("both", write=["one/", "two/"])
+    operator.write("one/a", "1")
+    page.goto(f"{server.url()}/#/bucket/one/")
+    button(page, "Connect an application").click()
+    page.get_by_label("Name", exact=True).fill("web,mobile")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("dialog")).to_contain_text("can't contain commas")
+    button(page, "Cancel").click()
+    button(page, "Remove: both").click()
+    expect(page.get_by_role("dialog")).to_contain_text("from the whole cluster (write one/, write two/)")

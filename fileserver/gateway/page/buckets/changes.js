@@ -36,7 +36,8 @@ export async function changePublicAccess({ buckets }, bucket, { policy }) {
   notify(isPublic ? `Removed the public access to ${name}` : `${name} is public`);
 }
 
-export async function changeQuota({ buckets }, bucket, { quota }) {
+export async function changeQuota(page, bucket, { quota, versioned }) {
+  const { buckets } = page;
   const oldBytes = quota?.prefix === bucket ? quota.bytes_max : null;
   const units = Object.keys(UNITS);
   const unit = element("select", { "aria-label": "Unit" }, units.map((each) => element("option", {}, each)));
@@ -46,7 +47,7 @@ export async function changeQuota({ buckets }, bucket, { quota }) {
   const bytes = () => Math.round(numberIn(amount) * UNITS[unit.value]);
   const isRemoval = (pressed) => pressed === "remove";
   const run = async (pressed) => {
-    if (!isRemoval(pressed) && !(await confirmQuota(await buckets.usage(bucket), bytes()))) return false;
+    if (!isRemoval(pressed) && !(await confirmQuota(page, bucket, bytes()))) return false;
     await buckets.change(bucket, { quota_bytes: isRemoval(pressed) ? 0 : bytes() });
     return true;
   };
@@ -54,6 +55,7 @@ export async function changeQuota({ buckets }, bucket, { quota }) {
     title: `Quota of ${shownPath(nameOf(bucket))}`,
     content: [
       element("p", {}, "Writes that would exceed the quota are refused. Deleting always works."),
+      versioned ? element("p", {}, "Kept versions count too, so deleting a file frees no space while it is kept.") : "",
       element("label", { for: amount.id }, "Maximum size"),
       element("div", { class: "together" }, amount, unit),
     ],
@@ -67,10 +69,20 @@ export async function changeQuota({ buckets }, bucket, { quota }) {
   if (pressed) notify(isRemoval(pressed) ? "Removed the quota" : `The quota is ${size(bytes())}`);
 }
 
-async function confirmQuota(usage, bytesMax) {
-  if (usage.bytes <= bytesMax) return true;
-  const effect = `The bucket already has ${describeUsage(usage)}. No file is deleted, but uploads will fail.`;
+async function confirmQuota(page, bucket, bytesMax) {
+  const used = await chargedBytes(page, bucket);
+  if (used <= bytesMax) return true;
+  const effect = `The bucket already uses ${size(used)}, counting kept versions. No file is deleted, but uploads will fail.`;
   return confirmDanger("Set a quota below the bucket's size?", "Set the quota", [effect]);
+}
+
+/** Return what counts towards a bucket's quota. The server only tracks that exactly once there is a quota. */
+async function chargedBytes({ buckets, kept }, bucket) {
+  const { quota } = await buckets.details(bucket);
+  if (quota?.prefix === bucket) return quota.bytes;
+  const [usage, { rules }] = await Promise.all([buckets.usage(bucket), kept.rules(bucket)]);
+  const ownRules = rules.filter(({ prefix }) => prefix.startsWith(bucket));
+  return ownRules.reduce((sum, rule) => sum + rule.kept_bytes, usage.bytes);
 }
 
 export async function changeExpiry({ buckets }, bucket, details) {

@@ -63,7 +63,8 @@ function refuseIfProtected(bucket, { locked_days: days }, entries) {
   const why = days
     ? `its versions are protected for ${plural(days, "day")} after they are replaced or deleted`
     : `it has protected files: ${someOf(paths)}`;
-  throw new Error(`${name} can't be deleted yet, because ${why}. Nothing was changed.`);
+  const advice = days ? " Delete its files, and try again when their protection has ended." : "";
+  throw new Error(`${name} can't be deleted yet, because ${why}. Nothing was changed.${advice}`);
 }
 
 /** Return a bucket's current entries. Refuse if it has gained files or rules since the user was asked. */

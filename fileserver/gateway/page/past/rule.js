@@ -78,6 +78,7 @@ function confirmProtection({ state }, limits) {
   );
   return confirmDanger("Protect the versions?", "Save and protect", [
     `Replaced and deleted versions will be protected ${describeLimits(limits)}, even if the disks fill up.`,
+    "Until then, they count towards quotas, and their bucket can't be deleted.",
     "Afterwards, only the operator on a server's machine can shorten or end the retention rule.",
     isUnrestricted && loophole,
   ]);
@@ -97,13 +98,16 @@ export async function changeRule({ kept, cluster }, folder, rules, { protects = 
     if (!isCount(numberIn(versions) ?? 1)) return "Enter a whole number of versions, or leave the field empty.";
     if (numberIn(days) === 0) return "Give more than 0 days, or leave the field empty.";
     if (locks() && numberIn(days) === null) return "Protection needs a number of days.";
+    if (wasLocked && (numberIn(days) ?? Infinity) < (own.days ?? Infinity)) {
+      return `The versions are protected ${describeLimits(own)}, so the retention rule can only be lengthened.`;
+    }
     if (lock.checked && numberIn(versions) !== null) return "Protection keeps every version, so leave their number empty.";
     return null;
   };
   const protection = "Protect the versions, so that not even admins can remove them";
   const ending = own && !wasLocked ? [{ name: "end", text: "End the rule" }] : [];
   const pressed = await ask({
-    title: folder === "" ? "Keep versions of all files" : `Keep versions in ${shownPath(folder)}`,
+    title: `Retention rule for ${shownPath(folder) || "all files"}`,
     content: [
       element("p", {}, describeRules(rules)),
       element("p", { class: "hint" }, "A retention rule lets you undo changes. S3 calls this versioning."),
@@ -131,6 +135,6 @@ export async function changeRule({ kept, cluster }, folder, rules, { protects = 
     const extendsLock = current.own?.locked && (limits.days ?? Infinity) > (current.own.days ?? Infinity);
     if ((locks() || extendsLock) && !(await confirmProtection(cluster, limits))) return;
     await kept.setRule(folder, limits, locks());
-    notify("The retention rule is saved");
+    notify(`Saved the retention rule, which keeps versions ${describeLimits(limits)}`);
   });
 }

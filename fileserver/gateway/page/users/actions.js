@@ -59,6 +59,7 @@ async function accessWithNewKey(users, name, keepOldSeconds = 0) {
 export function whyInvalidUser(name) {
   if (name === "") return "Give the user a name.";
   if (name === "." || name === "..") return "The name can't be just dots."; // Browsers resolve them in a URL.
+  if (name.includes(",")) return "The name can't contain commas, since S3 clients couldn't sign with it.";
   return whyInvalidName(name);
 }
 
@@ -162,12 +163,15 @@ export async function revoke({ users }, { name }) {
   notify(`Revoked the key and links of ${name}`);
 }
 
-export async function removeUser({ users, login, servers }, { name, isOwn }) {
+export async function removeUser({ users, login, servers }, { name, isOwn, permissions }) {
+  const access = permissions.map(describePermission).join(", ");
   const effects = [
     isOwn && `You are signed in as ${name}. This signs you out, and only another admin can let you back in.`,
     name === ANYONE
       ? `${OUTSIDERS} loses access at once, except to what bucket policies make public.`
       : "The user's token, S3 key and share links stop working at once. No files are deleted.",
+    // In a bucket's view, Remove could be mistaken for removing the user from that bucket.
+    access && `This removes the user from the whole cluster (${access}). To take away less, choose Permissions.`,
   ];
   if (!(await confirmDanger(isOwn ? "Remove your own user?" : `Remove ${name}?`, "Remove", effects))) return;
   await users.remove(name);
