@@ -106,7 +106,7 @@ def test_adds_a_rule_and_restores_deleted_files(server: testing.Cluster, page: P
         expect(page.get_by_text(f"Versions in bin/ are kept for {days} days")).to_be_visible()
     button(page, "Change retention").click()
     button(page, "End the rule").click()
-    expect(page.get_by_text("This folder's retention rule has ended. It still has 3 kept versions")).to_be_visible()
+    expect(page.get_by_text("This bucket's retention rule has ended. It still has 3 kept versions")).to_be_visible()
 
 
 def test_reverts_a_folder_to_an_earlier_state_and_undoes_that(server: testing.Cluster, page: Page) -> None:

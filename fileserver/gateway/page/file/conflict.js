@@ -40,7 +40,7 @@ export function conflictView({ base, mine, theirs, title, choose }) {
         element("button", { class: "main", onclick: () => choose(merged.text, false) }, icon("merge"), "Combine both"),
     ),
     theirs === null
-      ? element("p", { class: "note" }, "The present version isn't text.")
+      ? element("p", { class: "note" }, "The current version isn't text.")
       : comparison(theirs, mine, `Theirs: ${title}`, "Yours, not saved yet"),
   );
 }

@@ -140,7 +140,7 @@ export class Versions {
       element(
         "header",
         {},
-        element("p", {}, when, isPresent && element("span", { class: "tag" }, "present version")),
+        element("p", {}, when, isPresent && element("span", { class: "tag" }, "current version")),
         canUndo && element("button", { onclick: () => undoChange(this.#page, subject) }, "Undo this change"),
         canRestore &&
           element(

@@ -1,5 +1,6 @@
 /** Shows the rule that keeps a folder's versions and what it costs, and lets admins change it. */
 
+import { isBucket } from "../buckets/requests.js";
 import { shownPath } from "../files/paths.js";
 import { ask, attempt, confirmDanger, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
@@ -23,9 +24,9 @@ export async function loadRules({ kept }, folder, signal = null) {
 }
 
 /** Say what is kept, what that costs, and what protects it. */
-export function describeRules(rules) {
+export function describeRules(rules, folder) {
   const { rule, locked } = rules;
-  const sentences = [describeRule(rules, "folder")];
+  const sentences = [describeRule(rules, isBucket(folder) ? "bucket" : "folder")];
   if (rule?.state === "keeping" && locked) sentences.push(`They are protected ${describeLimits(locked)}, even from admins.`);
   if (rule?.object_lock) sentences.push("The bucket has S3 Object Lock.");
   return sentences.join(" ");
@@ -109,7 +110,7 @@ export async function changeRule({ kept, cluster }, folder, rules, { protects = 
   const pressed = await ask({
     title: `Retention rule for ${shownPath(folder) || "all files"}`,
     content: [
-      element("p", {}, describeRules(rules)),
+      element("p", {}, describeRules(rules, folder)),
       element("p", { class: "hint" }, "A retention rule lets you undo changes. S3 calls this versioning."),
       element("label", { for: days.id }, "Days after a version is replaced or deleted"),
       days,

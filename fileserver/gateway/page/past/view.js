@@ -129,7 +129,7 @@ export class PastView {
     const onclick = () => this.#act(() => changeRule(this.#page, this.#folder, rules));
     const text = rules.rule?.prefix === this.#folder ? "Change retention" : "Set retention";
     this.#rule.hidden = false;
-    fill(this.#rule, element("span", {}, describeRules(rules)), rules.isAdmin && element("button", { onclick }, text));
+    fill(this.#rule, element("span", {}, describeRules(rules, this.#folder)), rules.isAdmin && element("button", { onclick }, text));
   }
 
   async #showDeleted(signal) {
