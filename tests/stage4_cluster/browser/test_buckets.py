@@ -330,3 +330,14 @@ def test_a_quota_below_the_files_and_their_kept_versions_asks_first(page, client
         expect(page.get_by_role("dialog").last).to_contain_text("already uses 4.0 KB")
         button(page, "Set the quota").click()
         expect(page.get_by_role("dialog")).to_have_count(0)
+
+
+def test_deleting_an_empty_bucket_says_that_its_protection_stays(page, s3, client):
+    s3.create_bucket(Bucket="spent")
+    page.request.put("/rules?prefix=spent/&days=30&lock=true")
+    page.goto("/#/bucket/spent/")
+    open_dialog(page, "Delete this bucket")
+    expect(page.get_by_role("dialog")).to_contain_text("except for a quota or protection")
+    button(page, "Delete").click()
+    expect(page.get_by_text("Deleted the bucket spent")).to_be_visible()
+    assert client.rules("spent/")[0].locked

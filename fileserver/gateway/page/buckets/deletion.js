@@ -10,7 +10,8 @@ import { element } from "../parts/elements.js";
 import { plural, size } from "../parts/format.js";
 import { nameOf } from "./requests.js";
 
-const WHAT_REMAINS = "The bucket's settings are removed, except for a quota. Users keep their permissions for its name.";
+const WHAT_REMAINS =
+  "The bucket's settings are removed, except for a quota or protection. Users keep their permissions for its name.";
 
 /** Delete a bucket after a question. Return whether it is gone. */
 export async function deleteBucket(page, bucket) {
