@@ -125,9 +125,6 @@ class HttpsAcceptor:
                 uses_tls = beginning == bytes([FIRST_RECORD])
                 if uses_tls:
                     self._charge(task, TLS_BYTES)
-                    # Thousands of silent clients can begin in the same turn of the loop. Let them all be charged first,
-                    # so that only those that remain allocate buffers.
-                    await asyncio.sleep(0)
                 await loop.connect_accepted_socket(
                     partial(self._make, Handshake(handshake.close, lacks_tls=not (uses_tls or self._port.allow_plain))),
                     client,
