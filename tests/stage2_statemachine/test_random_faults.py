@@ -41,6 +41,7 @@ def play(seed: int) -> RaftCluster:
     return cluster
 
 
+@pytest.mark.no_cover
 @pytest.mark.parametrize("seed", first(15, range(SEEDS)))
 def test_safe_under_faults_and_well_after_them(seed: int) -> None:
     play(seed)

@@ -45,6 +45,7 @@ def play(seed: int) -> RaftCluster:
     return cluster
 
 
+@pytest.mark.no_cover
 @pytest.mark.parametrize("seed", first(12, range(60)))
 def test_safe_while_members_change_under_faults(seed: int) -> None:
     play(seed)

@@ -195,6 +195,7 @@ def test_a_chain_ends_at_a_number_of_ranges(monkeypatch, cluster_version, whole)
     assert [row.id for row in store.kept.index.rows_of(NAME, mask=KEPT) if not row.flags & EDITED] == whole
 
 
+@pytest.mark.no_cover
 @pytest.mark.full
 def test_a_restart_does_not_change_where_chains_end(monkeypatch):
     monkeypatch.setattr("fileserver.store.tables.kept.version_table.RANGES_MAX", 6)

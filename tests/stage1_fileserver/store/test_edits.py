@@ -286,6 +286,7 @@ def test_an_import_checks_undo_records(record):
 # Against plain bytes
 
 
+@pytest.mark.no_cover
 @pytest.mark.parametrize(("seed", "scale"), [(0, 200), (1, 200), (2, 400_000), *full((3, 400_000), (4, 400_000))])
 def test_all_versions_are_right_and_a_restored_store_goes_on_alike(seed, scale):
     chance, limit_bytes = random.Random(seed), 40 * scale

@@ -805,6 +805,7 @@ def pruned(monkeypatch):
     return lifetimes
 
 
+@pytest.mark.no_cover
 @pytest.mark.parametrize("seed", [0, 1, *full(2, 3, 4, 5)])
 def test_the_past_is_exact_or_unknown(seed, monkeypatch, pruned):
     monkeypatch.setattr("fileserver.store.tables.kept.row_index.LEAF_ROWS_MAX", 6)

@@ -25,6 +25,7 @@ from fileserver.store.tables.files.packed import entries
 from fileserver.store.tables.files.packed.pages import CorruptPage, OpenPage, open_page
 from fileserver.store.tables.files.packing_limits import PackingLimits
 from raftnode.versions import ReleaseTooOld
+from tests.support.effort import first
 from tests.support.store import commands as do
 from tests.support.store.commands import SECOND_US, propose, run, write
 from tests.support.store.packing import EAGER, NEVER, filled, load, remaining, sealing, store_with
@@ -93,7 +94,10 @@ def observations(store, name):
     }
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 40))])
+@pytest.mark.parametrize(
+    "seed",
+    [*first(2, range(12)), *(pytest.param(it, marks=[pytest.mark.slow, pytest.mark.no_cover]) for it in range(12, 40))],
+)
 def test_a_store_that_packs_behaves_like_one_that_does_not(seed):
     rng = Random(seed)
     paths = {"".join(rng.choices(PARTS, k=rng.randint(1, 4))) for _ in range(120)}
@@ -138,6 +142,7 @@ def test_a_store_that_packs_behaves_like_one_that_does_not(seed):
         assert bytes_of(file.content) == bytes_of(plain.lookup(name).content)
 
 
+@pytest.mark.no_cover
 @pytest.mark.full
 @pytest.mark.parametrize("pattern", [b"photos/2026/%032x.jpg", b"my%%20photos/IMG%%20%032x.jpg", b"user#%032x"])
 def test_a_file_takes_little_memory_even_after_a_scan(pattern):

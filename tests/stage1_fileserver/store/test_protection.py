@@ -359,6 +359,7 @@ def lines_of_search(waiting: int, *rules) -> int:
     return lines_run(vault.search)
 
 
+@pytest.mark.no_cover
 @pytest.mark.full
 @pytest.mark.parametrize("rules", [(LOCK_RULE,), (*WITH_DEFAULT, c.SetRule(b"b/", KEEPING, 1))])
 def test_a_search_does_not_look_at_waiting_versions(rules) -> None:

@@ -74,6 +74,7 @@ def reloaded(store: Store) -> Store:
     return again
 
 
+@pytest.mark.no_cover
 @given(st.lists(steps_with(0, 1, 300), min_size=5, max_size=25))
 @settings(max_examples=examples(100), deadline=None)
 def test_replaced_content_lasts_exactly_as_long_as_its_change(steps: list) -> None:
@@ -130,6 +131,7 @@ def held_bytes(store: Store) -> int:
     return sum(blob.size for blob in blobs[0] - blobs[1])
 
 
+@pytest.mark.no_cover
 @pytest.mark.full
 @given(
     st.lists(steps_with(0, 1, 300, 1100, PIECE_BYTES + 1), min_size=5, max_size=20),

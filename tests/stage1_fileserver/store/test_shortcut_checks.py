@@ -72,6 +72,7 @@ def test_the_shortcut_knows_every_check() -> None:
     )
 
 
+@pytest.mark.no_cover
 @pytest.mark.full
 @pytest.mark.parametrize("function", ["record", "write", "_add"])
 def test_a_new_check_is_noticed(function: str) -> None:

@@ -157,6 +157,7 @@ def changes_of(name, other):
 CHANGES = st.sampled_from(changes_of(NAME, OTHER) + changes_of(OTHER, NAME))
 
 
+@pytest.mark.no_cover
 @given(st.lists(st.lists(CHANGES, min_size=1, max_size=3), max_size=12))
 def test_every_version_without_the_mark_stays_readable(keeping, transactions):
     store = keeping()

@@ -155,12 +155,14 @@ async def run_randomly(nursery, seed):
         await member.stop()
 
 
+@pytest.mark.no_cover
 @pytest.mark.full
 @pytest.mark.parametrize("seed", range(10))
 async def test_random_copies_restarts_and_moves(nursery, autojump_clock, seed):
     await run_randomly(nursery, seed)
 
 
+@pytest.mark.no_cover
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("verdict", "empty", "finding"),

@@ -103,6 +103,7 @@ def refuse(path: Path) -> LogCorrupt:
     return caught.value
 
 
+@pytest.mark.no_cover
 @pytest.mark.parametrize("state", ["closed", "killed"])
 def test_any_flipped_byte(state: str, request: pytest.FixtureRequest) -> None:
     """A log is corrupt if its header or any frame but the last one is damaged. A damaged last frame is torn."""

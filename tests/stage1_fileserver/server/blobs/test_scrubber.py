@@ -73,6 +73,7 @@ async def scrub(directory: Directory, seconds: float, **limits: int) -> tuple[in
     return scrubber.passes, [*states.damaged]
 
 
+@pytest.mark.no_cover
 @pytest.mark.parametrize(("days", "passes"), [(6.9, 1), (7.1, 2)])
 async def test_each_file_is_read_once_a_week(days: float, passes: int, autojump_clock) -> None:
     directory = Directory()
@@ -80,6 +81,7 @@ async def test_each_file_is_read_once_a_week(days: float, passes: int, autojump_
     assert sorted(directory.checked) == sorted(passes * IDS)
 
 
+@pytest.mark.no_cover
 async def test_hourly_restarts_neither_prevent_nor_repeat_a_pass(autojump_clock) -> None:
     directory = Directory()
     hours = [hour for hour in range(8 * 24) if (await scrub(directory, HOUR))[0]]
@@ -87,6 +89,7 @@ async def test_hourly_restarts_neither_prevent_nor_repeat_a_pass(autojump_clock)
     assert sorted(directory.checked) == sorted(2 * IDS)
 
 
+@pytest.mark.no_cover
 async def test_a_server_that_restarts_within_each_slice_still_finishes_its_pass(autojump_clock) -> None:
     directory = Directory()
     one_file_per_second = {"scrubbed_bytes_per_second": FILE_BYTES_MIN, "scrubbed_at_once_bytes": FILE_BYTES_MIN}
@@ -110,6 +113,7 @@ async def test_the_position_of_an_earlier_release_leads_to_a_complete_pass(autoj
     assert sorted(directory.checked) == IDS
 
 
+@pytest.mark.no_cover
 async def test_a_full_disk_does_not_stop_the_scrubber(autojump_clock) -> None:
     directory = Directory()
     directory.disk.fail(Call.WRITE, errno.ENOSPC, times=10**6)

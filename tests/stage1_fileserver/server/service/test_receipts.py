@@ -105,6 +105,7 @@ def test_long_receipts_fit_into_a_snapshot(store: Store) -> None:
     assert {run(copy, KeepReceipt(), key) for key in keys} == {b"n" * NOTE_BYTES_MAX + b" 0"}
 
 
+@pytest.mark.no_cover
 @pytest.mark.full
 def test_a_key_takes_less_than_300_bytes(store: Store) -> None:
     keys = 10_000
