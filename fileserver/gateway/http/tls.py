@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from fileserver.config import ClusterConfig
-from fileserver.gateway.http.stranger import PLAIN_BYTES, TLS_BYTES, Strangers
+from fileserver.gateway.http.stranger import TLS_BYTES, Strangers
 from fileserver.host.http.limits import LINGER_SECONDS, REQUEST_SECONDS, ConnectionLimits
 from fileserver.host.ports.listeners import other_machine
 from fileserver.host.ports.tls import CHECK_SECONDS, Encryption, InUse
@@ -119,12 +119,13 @@ class HttpsAcceptor:
             assert task is not None, "`_begin` has started it"
             handshake.callback(self._strangers.budget.release, task.cancel)
             try:
-                self._charge(task, PLAIN_BYTES)
+                # Thousands of silent clients can all begin their handshake before an eviction frees anything, so each
+                # is charged for its TLS buffers in advance.
+                if self._strangers.are_limited():
+                    self._strangers.budget.hold(task.cancel, TLS_BYTES)
                 async with asyncio.timeout(min(seconds, limits.idle_seconds)):
                     beginning = await _first_byte(client)
                 uses_tls = beginning == bytes([FIRST_RECORD])
-                if uses_tls:
-                    self._charge(task, TLS_BYTES)
                 await loop.connect_accepted_socket(
                     partial(self._make, Handshake(handshake.close, lacks_tls=not (uses_tls or self._port.allow_plain))),
                     client,
@@ -135,10 +136,6 @@ class HttpsAcceptor:
             except BaseException:
                 client.close()
                 raise
-
-    def _charge(self, task: asyncio.Task[None], size_bytes: int) -> None:
-        if self._strangers.are_limited():
-            self._strangers.budget.hold(task.cancel, size_bytes)
 
 
 async def _first_byte(client: socket.socket) -> bytes:

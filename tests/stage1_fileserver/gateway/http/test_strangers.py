@@ -8,6 +8,8 @@ import ssl
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from threading import Event
+from weakref import WeakSet
 
 import pytest
 
@@ -20,7 +22,7 @@ from fileserver.host.ports.tls_acceptor import TlsPort
 from raftnode.network.tls.certificates import server_context
 from raftnode.network.tls.files import TlsFiles
 from tests.support.gateway import serving
-from tests.support.public_clients import NAME, PublicCa
+from tests.support.public_clients import NAME, PublicCa, presented
 
 pytestmark = pytest.mark.full
 
@@ -121,3 +123,31 @@ def test_a_burst_of_users_waits_its_turn_but_not_for_strangers(
         for _ in range(silent_count):
             stack.enter_context(socket.create_connection(("127.0.0.1", port), 30))
         assert asyncio.run(visit_together(port)) == [b"HTTP/1.1 204"] * user_count
+
+
+def test_silent_strangers_that_all_begin_a_handshake_stay_within_the_budget(tmp_path: Path) -> None:
+    have_all_begun = Event()
+    alive = WeakSet[ssl.SSLObject]()
+    counts = []
+
+    class CountedObject(ssl.SSLObject):
+        def do_handshake(self) -> None:
+            have_all_begun.wait(60)  # The gateway is busy, so all first bytes arrive in one turn.
+            alive.add(self)
+            counts.append(len(alive))
+            super().do_handshake()
+
+    ca = PublicCa(tmp_path)
+    context = server_context(TlsFiles(*ca.files("server")))
+    context.sslobject_class = CountedObject
+    strangers = Strangers(lambda: True, StrangerBudget(20 * TLS_BYTES, pause_seconds=0))
+    gateway = serving(Greeter(), ConnectionLimits(), 1, tls=TlsPort(context, allow_plain=True), strangers=strangers)
+    with gateway as (port, _), ExitStack() as stack:
+        *silent, last = (stack.enter_context(socket.create_connection(("127.0.0.1", port), 30)) for _ in range(100))
+        assert is_served(last)
+        for client in silent:
+            with suppress(OSError):  # It was evicted.
+                client.sendall(b"\x16")
+        have_all_begun.set()
+        assert presented(("127.0.0.1", port), NAME, ca.root) == "server"
+    assert max(counts) <= 40  # Evicted connections take a turn or two to close.
