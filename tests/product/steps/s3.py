@@ -210,7 +210,7 @@ def _check_hidden_from_neighbour(world):
 def configure_as_page(world, name, way):
     """The web page's requests need the same permissions as S3's, and have the same effect."""
     check_way(world, "s3")
-    assume(not world.model.may_refuse_content)
+    assume(not world.model.lacks_room)
 
     def send(method, query=""):
         return world.via("http", "request", method, f"/buckets/{world.top[:-1]}{query}")
