@@ -64,7 +64,7 @@ async def test_an_http_request_with_a_wrong_token_is_not_executed_as_anyone(one:
 
 async def test_a_client_that_has_not_signed_in_cannot_fill_the_memory_with_a_transaction(one: ProcessCluster) -> None:
     async with connected(one.port(1)) as client:
-        await client.send(b"begin\r\n" + change("write", "x", bytes(100_000)) * 2)
+        await client.send(b"begin\r\n" + change("write", "x", bytes(40_000)) * 2)
         assert [reply.split()[0] for reply in await client.replies(3)] == [b"OK", b"QUEUED", b"ERR_DENIED"]
         assert await client.is_closed()
 
