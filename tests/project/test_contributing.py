@@ -39,6 +39,7 @@ def test_the_example(client):
 {command}
     assert largest == [b"photos/b", b"photos/a"]
 """
+SAMPLES = "tests/support/protocol/samples.py"
 PERMISSIONS = "tests/stage1_fileserver/server/service/test_permissions.py"
 REPLAY = "tests/project/released/test_logs.py::test_a_released_log_has_the_same_results"
 
@@ -89,7 +90,7 @@ def test_the_example_of_a_command(source: Path, tmp_path: Path) -> None:
     )
     insert(source / "store/commands/handlers.py", "        case commands.Touch():", handler)
     insert(source / "protocol/grammar.py", '    Syntax("touch ', rule)
-    insert(tmp_path / PERMISSIONS, '    b"copy"', request)
+    insert(tmp_path / SAMPLES, '    b"copy"', request)
     (tmp_path / "tests/test_example.py").write_text(CHECK)
     done = run_tests(tmp_path, "tests/test_example.py", PERMISSIONS, "-k", "example or behead or every")
     assert done.returncode == 0, done.stdout + done.stderr
