@@ -100,16 +100,17 @@ class UserClient(SimulatedClient):
             self._disconnect()
 
     def _judge(self, request: Request, reply: Reply) -> None:
-        if reply.word == b"ERR_DENIED" and (not request.commands or gives_reason(reply, Reason.SIGN_IN_FIRST)):
-            # Everybody may read everything and send large content, unless the token was replaced.
-            if self._environment.consistency.model.users.credentials.get(self._name) == self._credential:
-                raise Violation(f"denied without a reason: {request}")
+        is_denied = reply.word == b"ERR_DENIED"
+        is_token_replaced = self._environment.consistency.model.users.credentials.get(self._name) != self._credential
+        if is_denied and is_token_replaced:  # Such a client may write nothing, so its changes don't reach the log.
             self._environment.record(request, reply)
             if request.commands and request.once is None:  # Otherwise an earlier copy may have been applied.
                 self._environment.consistency.refused(request)
+        elif is_denied and (not request.commands or gives_reason(reply, Reason.SIGN_IN_FIRST)):
+            raise Violation(f"denied without a reason: {request}")  # Everybody may read, and send large content.
         else:
             super()._judge(request, reply)
-        if reply.word == b"ERR_DENIED" and not self._waiting and self._rng.random() < 0.5:
+        if is_denied and not self._waiting and self._rng.random() < 0.5:
             self._disconnect()  # It may need to sign in again.
 
 
