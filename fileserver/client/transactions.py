@@ -78,7 +78,7 @@ def note_direct_change(session: Session) -> None:
 
 
 def _open_blocks() -> tuple[_Block, ...]:
-    """Return the `current_blocks` that are still open. A block can end in another context than it began in."""
+    """Return the `current_blocks` that are still open. A block can end in a different context from its start."""
     return tuple(block for block in current_blocks.get() if block.is_open)
 
 

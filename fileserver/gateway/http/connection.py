@@ -4,7 +4,7 @@ Start reading at `Connection._serve`. Each module in this list uses only those b
 
 * ``responder`` runs the API for one request, and sends the response
 * ``body_reader`` and ``streaming`` move the bodies of requests and responses
-* ``stranger`` limits a connection until it has proved a user
+* ``stranger`` limits a connection while it is unauthenticated
 * ``reservation`` charges the connection's buffers to the memory budget
 * ``wire`` wraps the socket, and holds the state that the others share
 """

@@ -1,4 +1,4 @@
-"""One connection's share of the `StrangerBudget`, until a request on it has proved a user."""
+"""One connection's share of the `StrangerBudget`, until one of its requests is authenticated."""
 
 from __future__ import annotations
 

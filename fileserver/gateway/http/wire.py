@@ -63,7 +63,7 @@ class Wire:
         self.has_eof = False
         """Whether the client has stopped sending. It may still be reading."""
         self.has_user = False
-        """Whether any request so far has proved a user."""
+        """Whether any request so far was authenticated."""
         self.has_uploaded = False
         """Whether a large upload has succeeded. Later ones then needn't pause until their sender is identified."""
         self.is_lost = False

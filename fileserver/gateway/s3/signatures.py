@@ -54,7 +54,7 @@ _is_safeguard: Final = re.compile("if-(none-)?match|content-md5|x-amz-(checksum|
 _is_never_moved: Final = re.compile(
     "host|content-length|transfer-encoding|authorization|origin|referer|sec-.*"
 ).fullmatch
-"""These headers frame a request or say where it comes from, so a URL can't stand in for them."""
+"""The headers that frame a request or name its origin. A URL can't replace them."""
 is_header_name: Final = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII).fullmatch
 has_control_character: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]").search
 _is_timestamp: Final = re.compile(r"[0-9]{8}T[0-9]{6}Z").fullmatch

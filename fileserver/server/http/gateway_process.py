@@ -122,7 +122,7 @@ class GatewayProcess:
         self._rule_generation: SharedNumber | None = None
         self._disks_flag: SharedNumber | None = None
         self._access_generation: SharedNumber | None = None
-        """These exist while a gateway runs."""
+        """Set only while a gateway runs."""
         self._are_disks_encrypted = config.encrypted_disks
         self._store.on_rules_changed = self._note_rules
         self.domains: Final = DomainWatch(self._store)

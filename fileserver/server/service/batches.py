@@ -198,7 +198,7 @@ class QueryBatch:
         self.barrier: Final = barrier
         self.callers: Final[list[Caller]] = []
         self.callbacks: Final[list[Callable[[Error | None], None]]] = []
-        """These wait for the barrier without a query, and get the error if it fails. They must not raise."""
+        """Callbacks that await the barrier without a query. They get its error, and must not raise."""
         self.queries = 0
         self._observe: Final = observe
 
