@@ -204,10 +204,8 @@ class RestApi:
         request.cleanups.append(upstream.close)
         request.user = upstream.user
         try:
-            if operation in self._changes:
-                generation = self._access_generation()
-                if not upstream.is_known_writer(generation):
-                    await admit_change(request, upstream, generation)
+            if operation in self._changes and not upstream.is_known_writer(self._access_generation()):
+                await admit_change(request, upstream, self._access_generation())
             if idempotency.HEADER in request.headers and idempotency.applies_to(method, route):
                 return await idempotency.respond(handler, request, upstream, self._body_bytes_max)
             return await handler(request, upstream)
