@@ -131,7 +131,7 @@ class Reason(Enum):
     # Permissions
     NO_PERMISSION = "this needs a permission: sign in, or ask an admin for it"
     WRONG_TOKEN = "there is no such user, or the token is wrong"
-    MEMBERS_RESTRICTED = "the members are restricted to the operator: run bin/fs members as root on a server's machine"
+    MEMBERS_RESTRICTED = "the members are restricted to the operator: run bin/fs members on a server's machine, as root"
     SIGN_IN_FIRST = "sign in first: auth <user> <token>"
 
     # Limits
