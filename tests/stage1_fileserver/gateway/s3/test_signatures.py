@@ -342,3 +342,10 @@ def test_a_canonical_query_escapes_every_reserved_byte():
         text = f"a{chr(byte)}"
         escaped = quote(text.encode("latin-1"), safe="")
         assert canonical_query([(text, text)]) == f"{escaped}={escaped}"
+
+
+@EACH_SIGNER
+def test_opening_a_url_for_an_upload_names_the_method(signer):
+    request = signed(signer)
+    request.method = "GET"
+    assert ("presigned for GET" in refusal(request).message) == signer.endswith("url")
