@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -108,6 +109,19 @@ def test_a_mistyped_folder_is_named(fs, since, path):
     done = fs("undo", path, "--since", since)
     assert done.returncode == 2
     assert b"did you mean 'shop/'?" in done.stderr
+
+
+def test_a_pattern_is_not_reported_as_unchanged(fs, since):
+    done = fs("undo", "shop/pri*es", "--since", since)
+    assert done.returncode == 2
+    assert b"not as a pattern" in done.stderr
+
+
+def test_one_date_for_both_ends_is_not_reported_as_a_day_without_changes(fs, since):
+    today = f"{datetime.now(UTC):%F} UTC"
+    done = fs("undo", "shop/", "--since", today, "--until", today)
+    assert done.returncode == 2
+    assert b"are the same instant" in done.stderr
 
 
 @pytest.mark.parametrize(("answer", "is_done"), [(b"n\n", False), (b"y\n", True)])

@@ -120,6 +120,7 @@ def undo(
             _show_result(job, as_json=as_json)
         if not plan.ready and not plan.in_the_way:
             _refuse_mistyped(client, path, mistake, plan)
+            _refuse_empty_selection(path, mistake, plan)
             warn(_why_nothing(plan, mistake))
         if plan.in_the_way and not skips_changed:
             _fail_for_changed(job, is_dry_run=dry_run)
@@ -218,6 +219,18 @@ def _refuse_mistyped(client: Client, path: str, mistake: Mistake, plan: UndoPlan
         other = run(plan_undo(client.session, mistake._replace(name=encode_prefix(meant)), skips_unknown=True))
         if other.authors_in_period:
             fail(shown(f"nothing was changed in {path}: did you mean {meant!r}?", sys.stderr))
+
+
+def _refuse_empty_selection(path: str, mistake: Mistake, plan: UndoPlan) -> None:
+    """Fail if a pattern or a single instant has found nothing. Success would suggest that nothing can be recovered."""
+    if plan.authors_in_period or plan.unknown:
+        return
+    if "*" in path:
+        advice = "name a file or a folder, and narrow that down with --exclude"
+        fail(shown(f"nothing was changed in {path}, which is taken as a name, not as a pattern: {advice}", sys.stderr))
+    if isinstance(mistake.since, datetime) and mistake.since == mistake.until:
+        instant = mistake.since.astimezone().isoformat(" ")
+        fail(f"--since and --until are the same instant, {instant}: for a whole day or minute, end with the next one")
 
 
 def _why_nothing(plan: UndoPlan, mistake: Mistake) -> str:
