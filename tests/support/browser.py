@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from playwright.sync_api import Locator, Page, ViewportSize
+from playwright.sync_api import Locator, Page, Route, ViewportSize
 
 PATIENCE_SECONDS: Final = 20
 PHONE: Final[ViewportSize] = {"width": 375, "height": 667}
@@ -21,3 +21,19 @@ def choose(page: Page, name: str) -> None:
     """Click an item in the menu above the list of files."""
     button(page, "More").click()
     page.get_by_role("menuitem", name=name, exact=True).click()
+
+
+def lose_next_response(page: Page, method: str, url_pattern: str) -> None:
+    """Let the server execute the next matching request, but break the connection before its response."""
+    is_lost = False
+
+    def lose(route: Route) -> None:
+        nonlocal is_lost
+        if is_lost or route.request.method != method:
+            route.fallback()
+            return
+        is_lost = True
+        route.fetch()
+        route.abort()
+
+    page.route(url_pattern, lose)

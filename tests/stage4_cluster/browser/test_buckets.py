@@ -10,7 +10,7 @@ from playwright.sync_api import expect
 
 from fileserver import testing
 from fileserver.client import Client
-from tests.support.browser import button, choose
+from tests.support.browser import button, choose, lose_next_response
 from tests.support.s3_clients import s3_client
 
 
@@ -341,3 +341,17 @@ def test_deleting_an_empty_bucket_says_that_its_protection_stays(page, s3, clien
     button(page, "Delete").click()
     expect(page.get_by_text("Deleted the bucket spent")).to_be_visible()
     assert client.rules("spent/")[0].locked
+
+
+def test_a_bucket_is_created_and_deleted_although_the_responses_are_lost(page, server):
+    page.goto("/#/files/")
+    lose_next_response(page, "PUT", "**/buckets/lossy")
+    button(page, "New bucket").click()
+    page.keyboard.type("lossy\n")
+    expect(page).to_have_url(f"{server.url()}/#/files/lossy/")
+
+    page.goto("/#/bucket/lossy/")
+    lose_next_response(page, "DELETE", "**/buckets/lossy")
+    button(page, "Delete this bucket").click()
+    button(page.get_by_role("dialog"), "Delete").click()
+    expect(page.get_by_text("Deleted the bucket lossy")).to_be_visible()

@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 from fileserver import testing
 from fileserver.client import Client
 from fileserver.client.errors import DeniedError
-from tests.support.browser import button
+from tests.support.browser import button, lose_next_response
 from tests.support.s3_clients import s3_client
 
 
@@ -293,3 +293,38 @@ def test_a_buckets_view_refuses_unusable_names_and_says_what_removing_a_user_aff
     button(page, "Cancel").click()
     button(page, "Remove: both").click()
     expect(page.get_by_role("dialog")).to_contain_text("from the whole cluster (write one/, write two/)")
+
+
+def test_an_application_gets_its_key_although_a_response_is_lost(page, server, operator):
+    operator.write("lossy/a", "1")
+    page.goto(f"{server.url()}/#/bucket/lossy/")
+    lose_next_response(page, "PUT", "**/users/*")
+    button(page, "Connect an application").click()
+    button(page, "Create the key").click()
+    with s3_client(server.address(port="s3").port, "lossy-app", shown(page, "Secret key")) as s3:
+        assert s3.get_object(Bucket="lossy", Key="a")["Body"].read() == b"1"
+
+
+def test_a_lost_response_gives_a_new_user_a_token_and_takes_none_from_an_existing_one(page, server, operator):
+    annas_token = operator.users.add("anna", read=["a/"])
+    button(page, "Add a user").click()
+    page.get_by_label("Bucket or folder").fill("a/")
+    lose_next_response(page, "PUT", "**/users/anna")
+    page.get_by_label("Name", exact=True).fill("anna")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("already a user named anna")
+    assert accepts(server, "anna", annas_token)
+
+    lose_next_response(page, "PUT", "**/users/bob")
+    page.get_by_label("Name", exact=True).fill("bob")
+    page.keyboard.press("Enter")
+    assert accepts(server, "bob", shown(page, "Token"))
+
+
+def test_the_first_admin_learns_how_to_replace_a_token_that_was_lost(browser, server, operator):
+    with admin_view(browser, server) as page:
+        lose_next_response(page, "PUT", "**/users/root")
+        button(page, "Add a user").click()
+        page.keyboard.type("root\n")
+        button(page, "Add and sign in").click()
+        expect(page.get_by_text("sudo quintet-fs users token root")).to_be_visible()

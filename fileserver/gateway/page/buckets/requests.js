@@ -41,7 +41,7 @@ export class Buckets {
   }
 
   async create(bucket) {
-    await this.#change("PUT", targetOf(bucket));
+    await this.#change("PUT", targetOf(bucket)).catch((error) => throwUnlessRepeated(error, 409));
   }
 
   /** Change one of `public`, `expiry_days` and `quota_bytes`. */
@@ -51,12 +51,22 @@ export class Buckets {
 
   /** Delete a bucket, and return true. Return false if it isn't empty. */
   async remove(bucket) {
-    return (await this.#change("DELETE", targetOf(bucket), { accept: [409] })).ok;
+    try {
+      return (await this.#change("DELETE", targetOf(bucket), { accept: [409] })).ok;
+    } catch (error) {
+      throwUnlessRepeated(error, 404);
+      return true;
+    }
   }
 
   #change(method, target, options = {}) {
     return this.#servers.request(target, { method, headers: this.#files.clientName(), ...options });
   }
+}
+
+/** Ignore the status with which a change is refused after its own earlier attempt, whose response was lost. */
+function throwUnlessRepeated(error, status) {
+  if (!(error.isInDoubt && error.status === status)) throw error;
 }
 
 function targetOf(bucket, parameters = {}) {

@@ -9,6 +9,7 @@
 
 import { ask } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
+import { shellWord } from "../users/scripts.js";
 
 export class Login extends EventTarget {
   /** The header that signs the user in without the cookie; empty until the form has been used. */
@@ -52,11 +53,19 @@ export class Login extends EventTarget {
 
   /** Run a request that ends the current sign-in and returns `{token}`, and sign in with that. Return its result. */
   switchTo(servers, user, request) {
-    const switching = request().then(async (result) => {
+    const signIn = async (result) => {
       // The caller must get the token in any case. If this fails, the next request asks for it.
       await this.#openSession(servers, { user, token: result.token }).catch(() => {});
       return result;
-    });
+    };
+    const explainLoss = (error) => {
+      if (!(error.isInDoubt && [401, 403].includes(error.status))) throw error;
+      throw new Error(
+        `The response with the new token of ${user} was lost. For another token, ask an admin, ` +
+          `or run this on a server's machine: sudo quintet-fs users token ${shellWord(user)}`,
+      );
+    };
+    const switching = request().then(signIn, explainLoss);
     this.#switching = switching.catch(() => {});
     return switching;
   }

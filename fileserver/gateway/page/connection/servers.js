@@ -11,6 +11,8 @@ const SEARCH_AGAIN_MS = 1000;
 const EDIT_PAUSE_MS = 300;
 const BUSY_TRIES = 5;
 const BUSY_MS_MAX = 5000;
+/** After these, a change may have been applied. 502 comes from a proxy. */
+const UNKNOWN_OUTCOMES = [502, 504];
 const ROUTES_WITH_KEYS = /^(files|revert|transaction|undo|versions)\b/;
 const KEY_REFUSAL = "Idempotency-Key can't be honoured";
 
@@ -21,13 +23,14 @@ export class Unreachable extends Error {
   }
 }
 
-/** A server has refused a request. */
+/** A server has refused a request. With `isInDoubt`, one of its attempts may have been applied all the same. */
 export class Refused extends Error {
-  constructor(status, detail) {
+  constructor(status, detail, isInDoubt = false) {
     // The server's explanation of a 401 is about HTTP headers, which only helps programmers.
     const why = status === 401 ? "you need to sign in first" : detail;
     super(why ? sentence(why) : `The server answered with status ${status}.`);
     this.status = status;
+    this.isInDoubt = isInDoubt;
   }
 }
 
@@ -110,6 +113,7 @@ export class Servers extends EventTarget {
    *
    * It is sent again, perhaps to another server, if there is no answer or if the server is busy. An idempotency key
    * makes that safe. For older clusters, a change also needs a condition, which makes the second time fail with 412.
+   * Changes of users and buckets have no key. Their response `isInDoubt` if an earlier attempt may have been applied.
    *
    * @param {object} options as for `fetch`; `as` is `json`, `text`, `arrayBuffer` or `blob`, and `accept` lists errors
    *   that the caller handles. Unless `maySignIn` is false, a 401 asks the user to sign in.
@@ -119,6 +123,7 @@ export class Servers extends EventTarget {
    */
   async request(path, { as = "text", accept = [], signal = null, maySignIn = true, ...options } = {}) {
     let key = this.newKey(path, options.method);
+    let attemptsInDoubt = 0;
     for (let tries = 1; ; tries += 1) {
       const { authorization } = this.#login;
       const response = await this.onAnyServer(async (base, givenUp) => {
@@ -126,20 +131,23 @@ export class Servers extends EventTarget {
         // Chromium would join the parts of a file that it has stored with those of the next version.
         const headers = { ...this.headers(base, options.method), ...key, ...options.headers };
         const request = { ...options, headers, cache: "no-store", credentials: "include", signal: either };
+        attemptsInDoubt += 1;
         const answer = await fetch(new URL(path, base), request);
         const { ok, status } = answer;
         return { ok, status, headers: answer.headers, body: await (ok ? answer[as]() : answer.text()) };
       }, signal);
+      if (!UNKNOWN_OUTCOMES.includes(response.status)) attemptsInDoubt -= 1;
+      const isInDoubt = attemptsInDoubt > 0;
       if (key !== null && response.status === 400 && response.body.includes(KEY_REFUSAL)) {
         key = null; // A revert or an undo in several transactions can't have one.
         continue;
       }
-      if (response.ok && isChange(options.method) && path !== "session") this.noteEdit();
-      if (response.ok || accept.includes(response.status)) return response;
+      if ((response.ok || isInDoubt) && isChange(options.method) && path !== "session") this.noteEdit();
+      if (response.ok || accept.includes(response.status)) return { ...response, isInDoubt };
       if (response.status === 401 && maySignIn && (await this.#login.recover(this, authorization))) continue;
-      // 503: nothing was changed. 502 (from a proxy) and 504: unknown, which the key or the condition takes care of.
-      if (![502, 503, 504].includes(response.status) || tries >= BUSY_TRIES) {
-        throw new Refused(response.status, detailOf(response.body));
+      // After 503, nothing was changed. The key or the condition takes care of an unknown outcome.
+      if (![503, ...UNKNOWN_OUTCOMES].includes(response.status) || tries >= BUSY_TRIES) {
+        throw new Refused(response.status, detailOf(response.body), isInDoubt);
       }
       const seconds = Number(response.headers.get("Retry-After")) || 1;
       await new Promise((resolve) => setTimeout(resolve, Math.min(seconds * 1000, BUSY_MS_MAX)));

@@ -24,9 +24,12 @@ export class Users {
 
   /** Create a user, and return its `token` and the server's `warnings`. */
   async add(name, permissions) {
-    const { ok, body } = await this.#put(name, permissions, { "If-None-Match": "*" });
-    if (!ok) throw new Error(`There is already a user named ${name}. Choose another name.`);
-    return body;
+    const wasTaken = (await this.list(null, { maySignIn: false })).some((user) => user.name === name);
+    const { ok, body, isInDoubt } = await this.#put(name, permissions, { "If-None-Match": "*" });
+    if (ok) return body;
+    if (wasTaken || !isInDoubt) throw new Error(`There is already a user named ${name}. Choose another name.`);
+    // An earlier attempt has created the user, and the token was lost with its response.
+    return name === ANYONE ? { warnings: [] } : { ...(await this.newToken(name)), warnings: [] };
   }
 
   /** Replace the permissions of a user from `list`, unless they have changed. Return the server's `warnings`. */
