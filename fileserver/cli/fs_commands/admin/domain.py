@@ -97,22 +97,24 @@ def _show(cluster: ClusterAccess, *, as_json: bool) -> None:
 def _set(cluster: ClusterAccess, new: Domain, *, as_json: bool) -> None:
     cluster.act_as_admin()
     with cluster.connected() as client:
-        _refuse_to_displace(_current_status(client), new.name)
+        before = _current_status(client)
         is_changed = _propose(client, SetDomain(to_json(new)))
         status = _current_status(client)
+    _warn_if_displaced(before, new.name)
     stored = next((each for each in status.all_domains if each.name == new.name), None)
     summary = _describe_all(status) if stored is None else _describe(stored)  # Another admin may have removed it.
     _report(cluster, status, stored, summary, is_changed=is_changed, as_json=as_json)
 
 
-def _refuse_to_displace(status: ServerStatus, name: str) -> None:
-    """Fail if the cluster allows only one name and already serves another, whose clients would be locked out."""
-    current = status.domain
-    if status.cluster_version < SEVERAL_DOMAINS_SINCE and current and current.expires and current.name != name:
+def _warn_if_displaced(before: ServerStatus, name: str) -> None:
+    """Warn if the cluster allows only one name, and has served another until now."""
+    previous = before.domain
+    if before.cluster_version < SEVERAL_DOMAINS_SINCE and previous and previous.name != name:
         release = FIRST_RELEASES[SEVERAL_DOMAINS_SINCE]
-        fail(
-            f"{name} would replace {current.name}, because cluster version {status.cluster_version} allows only one "
-            f"name: upgrade all servers to release {release} or later, or first run bin/fs domain {current.name} --off"
+        warn(
+            f"warning: {name} has replaced {previous.name}, because cluster version {before.cluster_version} allows "
+            f"only one name. To serve both, upgrade all servers to release {release} or later, and set "
+            f"{previous.name} again"
         )
 
 
