@@ -196,6 +196,12 @@ def test_two_names_survive_renewals_a_stopped_server_and_a_lost_machine(
     check_names(acme, first, [first, second, third], token)
     assert first.run(f"{OPERATOR} share shop/a").startswith(f"https://{SECOND_NAME}/shop/a?")
 
+    # After certbot has moved, a forgotten timer leaves the newer certificate alone.
+    set_up_name(second, acme, NAME)
+    first.run(f"systemctl start quintet-domain@{NAME}")
+    assert second.run(f"cat {LINEAGE}/cert.pem") in acme.curl(first, f"https://{NAME}:443/shop/a")
+    second.run(f"systemctl disable --now quintet-domain@{NAME}.timer")
+
     first.kill()
     invitation = second.run(guide("Growing to three")).split()[-1]
     spare.run(guide("Replacing a machine").splitlines()[1].replace("TOKEN", invitation))
