@@ -2,6 +2,9 @@
 
 Each write requires the version that was seen, or that there is no such file, so it never undoes a concurrent change. A
 file arrives whole or not at all, and equal files are skipped. So an interrupted restore can simply be run again.
+
+A SQLite journal is written only with its database, since SQLite would apply it to whichever database has that name.
+A dump is sorted, so the database's outcome is known first, or both are in one transaction.
 """
 
 from __future__ import annotations
@@ -35,12 +38,15 @@ from fileserver.model.commands import Cas, CheckUnlocked, Command, Proposal
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import CHECKSUM_PREFIX, PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, with_flags
+from fileserver.model.locks.file_locks import JOURNAL_MAGIC_NUMBERS, JOURNAL_SUFFIXES, database_of
 from fileserver.model.locks.lock_marks import is_lock, without_mark
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import Info, Query, ReadRange
 
 _BATCH_FILES: Final = 500
 _DAMAGED: Final = "in the backup, {}: try another backup"
+_NAME_TAKEN: Final = "a different file has this name"
+_WITHOUT_DATABASE: Final = "its database wasn't restored, and SQLite would apply this journal to another one"
 _FULL: Final = (Reason.OVER_QUOTA, Reason.OVER_QUOTA_KEPT)
 _REFUSALS: Final = (BadRequestError, LockHeldError, NoSuchFileError, VersionError)
 
@@ -48,8 +54,8 @@ _REFUSALS: Final = (BadRequestError, LockHeldError, NoSuchFileError, VersionErro
 class RestoreReport(Report, Protocol):
     """Receives what a partial restore does. Paths are those in the cluster."""
 
-    def skipped(self, path: bytes) -> None:
-        """Note a file that differs from the backup's, and stays as it is."""
+    def skipped(self, path: bytes, why: str) -> None:
+        """Note a file that only ``--overwrite`` would restore."""
 
 
 class _Step(NamedTuple):
@@ -63,6 +69,14 @@ class _Step(NamedTuple):
     def meets_lock(self) -> bool:
         """Whether the present file is a lock."""
         return self.present is not None and is_lock(self.present)
+
+    @property
+    def is_journal(self) -> bool:
+        """Whether SQLite would apply the file to a database. Large content isn't loaded, so only its name counts."""
+        file = self.entry.file
+        if not self.entry.name.endswith(JOURNAL_SUFFIXES):
+            return False
+        return file.size > SMALL_BYTES or bytes_of(file.content).startswith(JOURNAL_MAGIC_NUMBERS)
 
     @property
     def attributes(self) -> Attributes:
@@ -107,6 +121,7 @@ class Writer:
         self._report: Final = report
         self._overwrites: Final = overwrites
         self._is_dry_run: Final = is_dry_run
+        self._not_restored: Final[set[Name]] = set()
 
     def restore(self, selection: ChosenFiles) -> None:
         """Write the files, and report those that fail. Raises ClientError if the others would fail too."""
@@ -175,7 +190,7 @@ class Writer:
             if step.is_touched_folder and not self._overwrites:
                 self._report.unchanged()
             elif step.present and not self._overwrites:
-                self._report.skipped(path_of(step.entry.name))
+                self._skip(step.entry.name, _NAME_TAKEN)
             elif step.meets_lock:
                 self._fail(step.entry.name, "it is a lock now: wait until that is gone, or use --into")
             else:
@@ -232,6 +247,7 @@ class Writer:
 
     def _write_all(self, steps: Sequence[_Step]) -> None:
         """Write files in one transaction. If that is refused, halve it until the file at fault is alone."""
+        steps = self._without_stray_journals(steps)
         if len(steps) > 1 and not self._is_dry_run:
             with suppress(*_REFUSALS):
                 self._commit(steps)
@@ -253,6 +269,17 @@ class Writer:
                 self._refused(entry.name, error)
             else:
                 self._report.changed("put", path_of(entry.name), entry.file.size)
+
+    def _without_stray_journals(self, steps: Sequence[_Step]) -> list[_Step]:
+        """Report the journals whose databases were skipped or have failed, and return the other steps."""
+        report = self._fail if self._overwrites else self._skip
+        others = []
+        for step in steps:
+            if step.is_journal and database_of(step.entry.name) in self._not_restored:
+                report(step.entry.name, _WITHOUT_DATABASE)
+            else:
+                others.append(step)
+        return others
 
     def _without_outdated(self, steps: Sequence[_Step]) -> list[_Step]:
         """Report the files that have changed or expired since they were compared, and return the other steps."""
@@ -307,7 +334,12 @@ class Writer:
         if self._overwrites:
             self._fail(name, "it wasn't replaced, because somebody has just changed it")
         else:
-            self._report.skipped(path_of(name))
+            self._skip(name, _NAME_TAKEN)
+
+    def _skip(self, name: Name, why: str) -> None:
+        self._not_restored.add(name)
+        self._report.skipped(path_of(name), why)
 
     def _fail(self, name: Name, why: str) -> None:
+        self._not_restored.add(name)
         self._report.failed(path_of(name), why)

@@ -7,21 +7,17 @@ a failover, and corrupt it. An empty journal is ignored, so nothing has to be de
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
 from fileserver.backup.standby.comparing import Pair
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import File, Name
-from fileserver.model.locks.file_locks import database_of
-
-SUFFIXES: Final = (b"-journal", b"-wal")
-_MAGIC_NUMBERS: Final = tuple(map(bytes.fromhex, ("d9d505f920a163d7", "377f0682", "377f0683")))
+from fileserver.model.locks.file_locks import JOURNAL_MAGIC_NUMBERS, JOURNAL_SUFFIXES, database_of
 
 
 async def stale_journals(pair: Pair, gone: Iterable[Name]) -> dict[Name, File]:
     """Return the target's journals among the names that the source lacks, if their databases come from the source."""
-    names = [name for name in gone if name.endswith(SUFFIXES)]
-    found = await pair.target.look_up(names, max(map(len, _MAGIC_NUMBERS)))
-    journals = {name: file for name, file in found.items() if bytes_of(file.content).startswith(_MAGIC_NUMBERS)}
+    names = [name for name in gone if name.endswith(JOURNAL_SUFFIXES)]
+    found = await pair.target.look_up(names, max(map(len, JOURNAL_MAGIC_NUMBERS)))
+    journals = {name: file for name, file in found.items() if bytes_of(file.content).startswith(JOURNAL_MAGIC_NUMBERS)}
     databases = await pair.source.look_up(it for it in map(database_of, journals) if it.startswith(pair.prefix))
     return {name: file for name, file in journals.items() if database_of(name) in databases}

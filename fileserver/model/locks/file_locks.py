@@ -55,6 +55,11 @@ class Claim(NamedTuple):
     """Whether these spans have obstructed another lease since they were set."""
 
 
+JOURNAL_SUFFIXES: Final = (b"-journal", b"-wal")
+JOURNAL_MAGIC_NUMBERS: Final = tuple(map(bytes.fromhex, ("d9d505f920a163d7", "377f0682", "377f0683")))
+"""How a rollback journal or a write-ahead log begins if SQLite would apply it."""
+
+
 def database_of(name: Name) -> Name:
     """Return the database to which one of SQLite's companion files belongs. Return any other name as it is."""
     stem, _, suffix = name.rpartition(b"-")

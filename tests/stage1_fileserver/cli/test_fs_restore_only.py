@@ -6,8 +6,10 @@ import json
 import re
 import shutil
 import socket
+import sqlite3
 import tracemalloc
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -123,6 +125,46 @@ def test_a_journal_that_would_undo_the_restore_is_named(
     client.write("app/new.db-journal", b"")
     done = fs("restore", tmp_path / "backup", "--overwrite", "--only", *words.split())
     assert (done.returncode, re.findall(r"SQLite would apply (\S+):", done.stderr.decode())) == (3, named)
+
+
+@pytest.mark.parametrize("row_bytes", [10, SMALL_BYTES])
+def test_an_old_log_never_joins_a_newer_database(fs: Run, client: Client, tmp_path: Path, row_bytes: int) -> None:
+    app = tmp_path / "app"
+    app.mkdir()
+    for name in ("photo", "travel", "travel-journal"):
+        (app / name).write_text("saved")
+    with closing(sqlite3.connect(app / "db", isolation_level=None)) as database:
+        database.executescript("pragma journal_mode = wal; create table orders (content)")
+        database.execute("insert into orders values (zeroblob(?))", [row_bytes])
+        for name in ("db", "db-wal", "photo", "travel", "travel-journal"):
+            client.write(f"app/{name}", (app / name).read_bytes())
+        assert fs("backup", tmp_path / "backup").returncode == 0
+        database.execute("insert into orders values ('later')")
+    client.delete_all("app/")
+    client.write("app/db", (app / "db").read_bytes())
+    client.write("app/travel", b"later")
+
+    def restore(target: str, *options: str) -> tuple[int, int]:
+        """Return the exit status, and the number of orders afterwards."""
+        status = fs("restore", tmp_path / "backup", "--only", "app/", *options).returncode
+        assert fs("get", "app/", tmp_path / target).returncode == 0
+        with closing(sqlite3.connect(tmp_path / target / "db")) as restored:
+            return status, restored.execute("select count(*) from orders").fetchone()[0]
+
+    assert restore("spared") == (3, 2)
+    assert client.read("app/photo").content == client.read("app/travel-journal").content == b"saved"
+    assert restore("replaced", "--overwrite") == (0, 1)
+
+
+def test_a_log_stays_away_if_its_database_is_damaged_in_the_backup(fs: Run, client: Client, tmp_path: Path) -> None:
+    client.write("app/db", b"saved")
+    client.write("app/db-wal", bytes.fromhex("377f0682"))
+    assert fs("backup", "--into", tmp_path / "backups").returncode == 0
+    (tmp_path / "backups/latest/files/app/db").write_bytes(b"rusty")
+    client.write("app/db", b"later")
+    client.delete("app/db-wal")
+    done = fs("restore", tmp_path / "backups/latest", "--only", "app/", "--overwrite")
+    assert (done.returncode, files_of(client)) == (5, {"app/db": (b"later", {})})
 
 
 @pytest.mark.full
@@ -293,7 +335,7 @@ class Racing(PrintedReport):
     def unchanged(self) -> None:
         self.race()
 
-    def skipped(self, _path: bytes) -> None:
+    def skipped(self, _path: bytes, _why: str) -> None:
         self.counts["skipped"] += 1
 
 

@@ -21,18 +21,18 @@ from fileserver.client import Client, ClientError
 from fileserver.client.arguments import encode_prefix
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
-from fileserver.model.locks.file_locks import database_of
+from fileserver.model.locks.file_locks import JOURNAL_SUFFIXES, database_of
 from fileserver.model.names import name_of, path_of
 from fileserver.model.queries import MayWrite
 
 
 class _Report(PrintedReport):
-    def skipped(self, path: bytes) -> None:
+    def skipped(self, path: bytes, why: str) -> None:
         self.counts["skipped"] += 1
         if self._as_json:
             self._print_json(action="skip", path=path.decode(errors="replace"))
         else:
-            self.warn(f"{path.decode(errors='replace')}: not restored, because a different file has this name")
+            self.warn(f"{path.decode(errors='replace')}: not restored, because {why}")
 
     def summarize(self, *, is_dry_run: bool) -> None:
         self.hide_bar()
@@ -112,7 +112,7 @@ def restore_only(
 
 def _stale_journals(client: Client, prefix: bytes, selection: ChosenFiles) -> list[bytes]:
     """Return the journals that would stay next to a chosen database, and so undo its restore or damage it."""
-    journals = [it.name for it in client.scan(prefix) if it.size_bytes and it.name.endswith((b"-wal", b"-journal"))]
+    journals = [it.name for it in client.scan(prefix) if it.size_bytes and it.name.endswith(JOURNAL_SUFFIXES)]
     if not journals:
         return []
     chosen = {*journals, *map(database_of, journals)}.intersection(entry.name for entry in selection)
