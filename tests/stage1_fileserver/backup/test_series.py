@@ -253,6 +253,8 @@ def test_a_small_disk_without_links(client: Client, exfat: Path, capsys: pytest.
 def test_the_manuals_lines_for_restic(tmp_path: Path) -> None:
     blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/backups.md").read_text(), re.DOTALL)
     saving, restoring = (next(it for it in blocks if f"restic {word}" in it) for word in ("backup", "restore"))
+    nightly = next(it for it in blocks if "--keep 30" in it)
+    other_snapshot = "echo mail | restic backup --stdin\n"
     places = {"RESTIC_REPOSITORY": str(tmp_path / "restic"), "RESTIC_CACHE_DIR": str(tmp_path / "cache")}
 
     def follow(lines: str, address: object) -> None:
@@ -265,8 +267,11 @@ def test_the_manuals_lines_for_restic(tmp_path: Path) -> None:
         client.write("k/a", b"red")
         client.write("k/a", b"green")
         expected = everything(client)
-        follow(f"restic init\n{saving}", address)
-    shutil.rmtree(tmp_path / "quintet")
+        follow(f"{nightly * 2}restic init\n{other_snapshot * 2}{saving}{other_snapshot}", address)
+    assert len([*(tmp_path / "quintet").glob("2*")]) == 2
+    assert not (tmp_path / "quintet" / "latest").samefile(tmp_path / "for-restic" / "latest")
+    assert len([*(tmp_path / "restic" / "snapshots").iterdir()]) == 4
+    shutil.rmtree(tmp_path / "for-restic")
     with standalone_server() as address, Client([address]) as client:
         follow(restoring, address)
         assert everything(client) == expected
