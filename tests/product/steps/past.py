@@ -60,9 +60,13 @@ def _has_touched_lock(model, then):
 
 @step(name=NAMES, age=AGES)
 def read_earlier_file(world, name, age):
+    check_earlier_read(world, name, age, lambda version: world.fs("read", "--at", version, world.top + name))
+
+
+def check_earlier_read(world, name, age, read):
     then = world.model.instant(age)
     assume(not _has_touched_lock(world.model, then))
-    result = world.fs("read", "--at", world.version_of(then), world.top + name)
+    result = read(world.version_of(then))
     if world.model.knows(then) or not result.status:
         check_read(result, world.model.seen_by(world.user, _as_kept(world.model, then)).files.get(name))
 

@@ -8,7 +8,7 @@ from zipfile import ZipFile
 from tests.product.model import FOLDERS, NAMES, SUBFOLDERS, File, Intent, have_clash, require
 from tests.product.steps import step
 from tests.product.steps.files import EMPTY, check_read
-from tests.product.steps.past import AGES, check_revert, file_revert
+from tests.product.steps.past import AGES, check_earlier_read, check_revert, file_revert
 from tests.product.ways import ways_to
 from tests.product.world import Computed, assume
 
@@ -53,10 +53,7 @@ def keep_through_http(world):
 
 @step(way=ways_to("read_at"), name=NAMES, age=AGES)
 def read_at(world, way, name, age):
-    then = world.model.instant(age)
-    result = world.via(way, "read_at", world.top + name, world.version_of(then))
-    if world.model.knows(then) or not result.status:
-        check_read(result, world.model.seen_by(world.user, then.tree).files.get(name))
+    check_earlier_read(world, name, age, lambda version: world.via(way, "read_at", world.top + name, version))
 
 
 @step(weight=2, way=("http", "client", "async"), folder=FOLDERS, age=AGES)
