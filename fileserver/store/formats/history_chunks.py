@@ -79,6 +79,8 @@ class _Head(NamedTuple):
     replaced_bytes: int = 0
     last_lineage: int = 0
     in_lineages: int = 0
+    first_with_lost_marks: int | None = None
+    """Since cluster version 10. Earlier snapshots have no such marks."""
 
 
 class _Group(NamedTuple):
@@ -109,8 +111,10 @@ def history_chunks(
         replaced_bytes=replaced.size_bytes,
         last_lineage=lineages.last_number,
         in_lineages=len(replaced.in_lineages),
+        first_with_lost_marks=history.first_with_lost_marks,
     )
-    yield cbor2.dumps((chunks.HISTORY, *head))
+    head_fields = head if has_lost_versions else head[: _Head._fields.index("first_with_lost_marks")]
+    yield cbor2.dumps((chunks.HISTORY, *head_fields))
     yield from chunks.item_chunks(chunks.SPANS, bounds, _BOUNDS_PER_CHUNK)
     in_lineages = ((change, *place) for change, place in replaced.in_lineages.items())
     while some := [*islice(in_lineages, _IN_LINEAGES_PER_CHUNK)]:
@@ -288,7 +292,8 @@ class HistoryRestore:
         self._ropes: deque[Rope] = deque()
         if not 0 < head.first_version <= head.first_with_content <= head.next_version:
             raise BadSnapshot("the versions of the history are out of order")
-        self._history.begin_loading(head.first_version, head.first_with_content)
+        first_with_lost_marks = head.next_version if head.first_with_lost_marks is None else head.first_with_lost_marks
+        self._history.begin_loading(head.first_version, head.first_with_content, first_with_lost_marks)
         self._history.lineages.last_number = head.last_lineage
         # Release 0.2.0 left changes behind when history_bytes became 0.
         self._is_stale = head.transactions is None and head.first_version == head.next_version

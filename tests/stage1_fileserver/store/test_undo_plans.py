@@ -484,3 +484,51 @@ def test_snapshots_of_a_released_cluster_version_do_not_record_lost_versions():
     run(store, write(b"s/a", b"x" * 2000), write(b"s/a", b"small"))
     assert verdicts(store, 2) == {b"s/a": UNKNOWN}
     assert restored(store.snapshot(), version).history.replaced[2].version == 0
+
+
+def restarted(store):
+    return restored(store.snapshot(), store.cluster_version)
+
+
+def upgraded(store):
+    store = restarted(store)
+    store.upgrade(LOST_VERSIONS_SAVED_SINCE)
+    return store
+
+
+@pytest.mark.usefixtures("short_steps")
+@pytest.mark.parametrize("afterwards", [restarted, upgraded, lambda store: restarted(upgraded(store))])
+@pytest.mark.parametrize("has_overflowed", [False, True])
+def test_an_old_snapshot_does_not_turn_an_overwrite_into_a_creation(afterwards, has_overflowed):
+    store = new_store(History(limit_bytes=20_000, changes_min=10), LOST_VERSIONS_SAVED_SINCE - 1)
+    oversized = b"x" * 30_000
+    run(store, write(b"s/old", oversized))
+    if has_overflowed:
+        push_out_of_history(store)
+    run(store, write(b"s/large", oversized), write(b"s/deleted", oversized), write(b"s/purged", b"secret"))
+    run(store, write(b"s/again"), delete(b"s/again"))
+    since = store.version + 1
+    run(store, *(write(b"s/" + name, b"bad") for name in (b"old", b"large", b"purged", b"again", b"new")))
+    run(store, delete(b"s/deleted"))
+    erasing.drop_replaced(store.history, since + 2, store.version)
+    lost = dict.fromkeys((b"s/old", b"s/large", b"s/purged", b"s/deleted"), UNKNOWN)
+    assert verdicts(store, since) == lost | {b"s/again": READY, b"s/new": READY}
+
+    store = afterwards(store)
+    run(store, write(b"s/later"))
+    of_new = UNKNOWN if has_overflowed else READY
+    assert verdicts(store, since) == lost | {b"s/again": READY, b"s/new": of_new, b"s/later": READY}
+
+
+def test_a_snapshot_of_the_current_cluster_version_knows_which_files_were_new():
+    store = new_store(History(limit_bytes=20_000, changes_min=10))
+    push_out_of_history(store)
+    run(store, write(b"s/new"))
+    assert verdicts(restarted(store), store.version) == {b"s/new": READY}
+
+
+def test_an_old_snapshot_is_no_obstacle_if_the_period_shows_what_a_file_was():
+    store = new_store(History(limit_bytes=20_000, changes_min=10), LOST_VERSIONS_SAVED_SINCE - 1)
+    run(store, write(b"s/large", b"x" * 30_000), write(b"s/again"), delete(b"s/again"))
+    run(store, *(as_user(b"eve", write(name, b"bad")) for name in (b"s/large", b"s/again")))
+    assert verdicts(restarted(store), 1, by=b"eve") == {b"s/large": UNKNOWN, b"s/again": READY}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -18,6 +18,8 @@ from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.name_index import NameRange
 from fileserver.store.tables.history.replaced import LOST_VERSION, unpack_attributes
 from fileserver.store.tables.history.slots import OneChange
+
+_REMOVALS: Final = (EventKind.DELETE, EventKind.EXPIRE)
 
 
 class _Written(NamedTuple):
@@ -44,7 +46,11 @@ def _lineage_of(history: History, version: int) -> int:
 
 @attrs.define
 class HistorySteps:
-    """The changes of some files since a period began, newest first. None lets the caller pause."""
+    """The changes of some files since a period began, newest first for each file. None lets the caller pause.
+
+    Before cluster version 10, a snapshot didn't tell a change that created its file from one that replaced a purged or
+    oversized version. Such a change is *doubtful*, and is held back until its file's previous change settles that.
+    """
 
     _state: State
     _names: NameRange
@@ -52,11 +58,16 @@ class HistorySteps:
     is_complete: bool = False
     """After the iteration: whether the history has reached back to the beginning of the period."""
     _written: dict[Name, _Written] = attrs.Factory(dict)
+    _doubtful: dict[Name, FileStep] = attrs.Factory(dict)
     _renames_in: int = 0
     _renames: dict[int, list[int]] = attrs.Factory(dict)
     """For the transaction that begins with `_renames_in`: the changes that took each lineage from a file."""
 
     def __iter__(self) -> Iterator[tuple[Name, FileStep] | None]:
+        yield from self._since_period_began()
+        yield from self._settle_doubts()
+
+    def _since_period_began(self) -> Iterator[tuple[Name, FileStep] | None]:
         history = self._state.history
         period = self._period
         versions = range(period.first_version, period.now + 1)
@@ -64,16 +75,50 @@ class HistorySteps:
             for version, name in reversed(found.items()):
                 if version < history.first_version:  # The history has been trimmed during a pause.
                     return
-                step = self._step(history.change(version))
+                event = history.change(version)
+                step = self._step(event)
                 if period.begins_after(step.began):
                     self.is_complete = True
                     return
-                yield name, step
+                if name in self._doubtful:
+                    yield self._settle(name, was_missing=event.kind in _REMOVALS)
+                if self._is_doubtful(event, step):
+                    self._doubtful[name] = step
+                    yield None
+                else:
+                    yield name, step
             if self._is_before_period(start):
                 self.is_complete = True
                 return
             yield None
         self.is_complete = self._reaches_back()
+
+    def _is_doubtful(self, event: Event, step: FileStep) -> bool:
+        history = self._state.history
+        if event.version >= history.first_with_lost_marks or history.replaced[event.version].version:
+            return False
+        return bool(step.after) or event.kind in _REMOVALS  # An undo leaves locks alone anyway.
+
+    def _settle_doubts(self) -> Iterator[tuple[Name, FileStep] | None]:
+        """Search further back for the previous changes of the files that are still doubtful."""
+        history = self._state.history
+        doubtful = self._doubtful
+        earlier = range(max((step.change for step in doubtful.values()), default=0))
+        for _, found in search.find(history, self._names, earlier, reverse=True):
+            for version, name in reversed(found.items()):
+                is_previous = name in doubtful and history.first_version <= version < doubtful[name].change
+                if is_previous:
+                    yield self._settle(name, was_missing=history.change(version).kind in _REMOVALS)
+            if not doubtful:
+                return
+            yield None
+        has_all_changes = history.first_version <= 1
+        for name in [*doubtful]:
+            yield self._settle(name, was_missing=has_all_changes)
+
+    def _settle(self, name: Name, *, was_missing: bool) -> tuple[Name, FileStep]:
+        step = self._doubtful.pop(name)
+        return name, step if was_missing else step._replace(before=LOST_VERSION)
 
     def _is_before_period(self, version: int) -> bool:
         history = self._state.history
@@ -101,7 +146,7 @@ class HistorySteps:
         if event.version < history.first_with_content:
             before = LOST_VERSION
         began = instant_of(history, event, written.modified_us)
-        if event.kind in (EventKind.DELETE, EventKind.EXPIRE) or written.is_lock:
+        if event.kind in _REMOVALS or written.is_lock:
             return FileStep(
                 began, event.client, before, 0, is_expiry=event.kind is EventKind.EXPIRE, change=event.version
             )

@@ -64,6 +64,8 @@ class History(ChangeLog):
     dates: ChangeDates = attrs.field(factory=ChangeDates, init=False)
     purged: dict[int, int] = attrs.field(factory=dict, init=False)
     """Purged versions, which readers must not see. Each maps to the `next_version` at the time of its purge."""
+    first_with_lost_marks: int = attrs.field(default=0, init=False)
+    """Earlier changes come from a snapshot without `LOST_VERSION`, so they may only seem to have replaced nothing."""
     charges_copied_tails: bool = attrs.field(default=False, init=False)
 
     @property
@@ -82,7 +84,7 @@ class History(ChangeLog):
         self.starts = []
         self.purged = {}
         self.index = NameIndex()
-        self.emptied_slots = self.slots_bytes = 0
+        self.emptied_slots = self.slots_bytes = self.first_with_lost_marks = 0
         self.lineages = LineageTable(self.lineages.last_number)
         self.replaced = ReplacedTable(version, self.replaced.records_details)
         self.first_version = self.first_with_content = self.next_version = version
@@ -327,10 +329,11 @@ class History(ChangeLog):
         new.transactions = self.transactions.copy()
         return new
 
-    def begin_loading(self, first_version: int, first_with_content: int) -> None:
+    def begin_loading(self, first_version: int, first_with_content: int, first_with_lost_marks: int) -> None:
         """Prepare for the slots of a snapshot."""
         self.restart(first_version)
         self.first_with_content = first_with_content
+        self.first_with_lost_marks = first_with_lost_marks
         self.dates = ChangeDates(of_snapshot=self.dates.of_snapshot)
 
     def load(self, slot: Slot) -> None:
