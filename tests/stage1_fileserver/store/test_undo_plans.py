@@ -9,7 +9,7 @@ from fileserver.model.keeping.undo import NAMED_AUTHORS_MAX, UNKNOWN_SOURCE, Und
 from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.queries import PreviewUndo
 from fileserver.model.versions import KEPT_DEADLINES_SINCE, LOST_VERSIONS_SAVED_SINCE, SUPPORTED_VERSION
-from fileserver.store.queries.undo import planner
+from fileserver.store.queries.undo import finder, planner
 from fileserver.store.queries.undo.planner import Planner
 from fileserver.store.queries.undo.timeline import SOURCES_MAX
 from fileserver.store.tables.history import erasing
@@ -429,7 +429,7 @@ def test_namesakes_are_flagged(store):
 @pytest.fixture
 def short_steps(monkeypatch):
     monkeypatch.setattr(planner, "_LEAVES_AT_ONCE", 1)
-    monkeypatch.setattr(planner, "_STEPS_AT_ONCE", 1)
+    monkeypatch.setattr(finder, "_STEPS_AT_ONCE", 1)
 
 
 @pytest.mark.usefixtures("short_steps")

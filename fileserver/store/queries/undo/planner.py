@@ -1,9 +1,8 @@
 """Finds the files that an undo affects, in steps between which the store keeps changing.
 
 Theory of operation
-    The changes of a file come from its rows if a retention rule has kept all that matter, and otherwise from the
-    history. Either way they are summed up in a `timeline`, and `verdicts` compares that with the present file. A file
-    that neither source covers is unknown.
+    The `finder` sums up the changes of a file in a `timeline`, from its rows or from the history, and `verdicts`
+    compares that with the present file. A file that neither source covers is unknown.
 
     The search ignores changes that arrive while it runs. They are still noticed, because the file no longer has the
     version that its timeline ends with. The client then makes each change conditional on the version that was judged.
@@ -20,21 +19,16 @@ from fileserver.model.access.users import is_within
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Gap
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, UndoVerdict
-from fileserver.model.locks.file_locks import database_of
 from fileserver.model.queries import PreviewUndo
-from fileserver.model.values import replace
 from fileserver.store.queries.past import Past
 from fileserver.store.queries.undo import from_rows
-from fileserver.store.queries.undo.from_history import HistorySteps
-from fileserver.store.queries.undo.period import FileStep, Period
-from fileserver.store.queries.undo.timeline import Timeline, with_author
+from fileserver.store.queries.undo.finder import TimelineFinder
+from fileserver.store.queries.undo.period import Period
 from fileserver.store.queries.undo.verdicts import judge
 from fileserver.store.state import State
-from fileserver.store.tables.history.name_index import name_range
 from fileserver.store.tables.kept.leaf import Leaf
 
 _LEAVES_AT_ONCE: Final = 50
-_STEPS_AT_ONCE: Final = 50
 
 
 class Planner:
@@ -50,10 +44,6 @@ class Planner:
         self._readable: Final = readable
         self._index: Final = state.kept.index.copy()
         self._period = Period(query, 0, state.version)
-        self._authors: tuple[bytes, ...] = ()
-        self._recent: dict[Name, Timeline] | None = None
-        """The changes that the history has, once it has been searched."""
-        self._is_history_complete = False
         self.scope = UndoScope()
         """What holds for all files, once `plan` has finished."""
 
@@ -64,6 +54,7 @@ class Planner:
         if not self._query.until:  # The client only asks where a transaction begins.
             self.scope = UndoScope(self._period.first_version)
             return
+        finder = TimelineFinder(self._state, self._index, self._period, self._prefixes)
         names: dict[Name, None] = {}
         for count, leaf in enumerate(self._leaves(), 1):
             names |= dict.fromkeys(from_rows.changed_names(leaf, self._period))
@@ -71,18 +62,18 @@ class Planner:
                 yield None
         named_gaps, nameless_gaps = self._gaps()
         if named_gaps or nameless_gaps or self._limits_versions():
-            names |= dict.fromkeys((yield from self._recent_timelines()))
+            names |= dict.fromkeys((yield from finder.recent_timelines()))
             names |= dict.fromkeys(name for name, _ in named_gaps)
         for name in names:
-            yield (yield from self._reversal_of(name))
+            yield (yield from self._reversal_of(name, finder))
         unknown_prefixes: dict[Name, None] = {}
-        if not self._is_history_complete:
+        if not finder.is_history_complete:
             named_gaps, nameless_gaps = self._gaps()  # Versions may have been removed during the search.
             for name in dict.fromkeys(name for name, _ in named_gaps if name not in names):
                 yield Reversal(name, UndoVerdict.UNKNOWN)
             unknown_prefixes = dict.fromkeys(prefix for prefix, _ in nameless_gaps)
         known_since = self._known_since([gap for _, gap in (*named_gaps, *nameless_gaps)])
-        self.scope = UndoScope(self._period.first_version, known_since, tuple(unknown_prefixes), self._authors)
+        self.scope = UndoScope(self._period.first_version, known_since, tuple(unknown_prefixes), finder.authors)
 
     def _leaves(self) -> Iterator[Leaf]:
         for prefix in self._prefixes:
@@ -117,33 +108,8 @@ class Planner:
         found = (rule for prefix in self._prefixes for rule in (*rules.covering(prefix), *rules.within(prefix)))
         return any(rule.versions for rule in found)
 
-    def _recent_timelines(self) -> Generator[None, None, dict[Name, Timeline]]:
-        """Return the changes that the history has, and search it if that hasn't been done."""
-        if self._recent is not None:
-            return self._recent
-        timelines: dict[Name, Timeline] = {}
-        is_complete = True
-        for prefix in self._prefixes:
-            steps = HistorySteps(self._state, name_range(prefix, is_prefix=self._query.is_prefix), self._period)
-            for count, found in enumerate(steps, 1):
-                if found is not None:
-                    name, step = found
-                    if name not in timelines:
-                        timelines[name] = self._new_timeline(name)
-                    self._add(step, timelines[name])
-                if found is None or not count % _STEPS_AT_ONCE:
-                    yield None
-            is_complete &= steps.is_complete
-        self._recent = timelines
-        self._is_history_complete = is_complete
-        return timelines
-
-    def _new_timeline(self, name: Name) -> Timeline:
-        """SQLite deletes its companion files as a matter of routine, so only their last deletion can be a mistake."""
-        return Timeline(takes_last_only=self._query.only_deletes and database_of(name) != name)
-
-    def _reversal_of(self, name: Name) -> Generator[None, None, Reversal | None]:
-        timeline = yield from self._timeline_of(name)
+    def _reversal_of(self, name: Name, finder: TimelineFinder) -> Generator[None, None, Reversal | None]:
+        timeline = yield from finder.timeline_of(name)
         if timeline is None:
             return Reversal(name, UndoVerdict.UNKNOWN)
         if timeline.first is None:
@@ -160,41 +126,9 @@ class Planner:
         """Return whether a single file's source has a change that stays. In a folder, the client sees that itself."""
         if self._query.is_prefix or source == UNKNOWN_SOURCE:
             return False
-        search = Planner(self._state, replace(self._query, name=source), (source,), self._readable)
-        search._period = Period(search._query, self._period.first_version, self._period.now)
-        timeline = yield from search._timeline_of(source)
+        finder = TimelineFinder(self._state, self._index, self._period, (source,))
+        timeline = yield from finder.timeline_of(source)
         return timeline is None or timeline.is_interleaved
-
-    def _timeline_of(self, name: Name) -> Generator[None, None, Timeline | None]:
-        """Return the changes of a file from the source that knows them; None if neither does."""
-        timeline = self._new_timeline(name)
-        steps = from_rows.RowSteps(self._state, self._index, name, self._period)
-        for count, step in enumerate(steps, 1):
-            self._add(step, timeline)
-            if not count % _STEPS_AT_ONCE:
-                yield None
-        gaps = self._state.kept.rules.gaps_of(name, is_prefix=False)
-        has_gap = gaps is None or (not steps.is_unbroken and any(map(self._period.is_obscured_by, gaps)))
-        if not has_gap and not (steps.lacks_author and self._query.by is not None):
-            if timeline.first is None and self._recent is not None and self._is_history_complete:
-                return self._recent.get(name, timeline)  # A temporary file leaves no kept versions.
-            return timeline
-        recent = (yield from self._recent_timelines()).get(name) or Timeline()
-        return recent if self._is_history_complete or self._suffices(recent) else None
-
-    def _suffices(self, timeline: Timeline) -> bool:
-        """Return whether what an incomplete history has of a file is enough to take back its changes."""
-        if timeline.oldest is None:
-            return False
-        if self._query.only_deletes:
-            return timeline.first is not None
-        return 0 < timeline.oldest.before < self._period.first_version
-
-    def _add(self, step: FileStep, timeline: Timeline) -> None:
-        timeline.add_earlier(step, self._period)
-        is_change = (step.before or step.after) and not step.is_expiry
-        if is_change and step.author not in self._authors and self._period.contains(step.began):
-            self._authors = with_author(self._authors, step.author)
 
     def _known_since(self, gaps: list[Gap]) -> int:
         """Return the first version from which on either the rows or the history have all changes."""

@@ -1,0 +1,92 @@
+"""Collects the changes of each file: from its rows if a retention rule has kept all that matter, or from the history."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from typing import Final
+
+from fileserver.model.files import Name
+from fileserver.model.locks.file_locks import database_of
+from fileserver.store.queries.undo import from_rows
+from fileserver.store.queries.undo.from_history import HistorySteps
+from fileserver.store.queries.undo.period import FileStep, Period
+from fileserver.store.queries.undo.timeline import Timeline, with_author
+from fileserver.store.state import State
+from fileserver.store.tables.history.name_index import name_range
+from fileserver.store.tables.kept.row_index import RowIndex
+
+_STEPS_AT_ONCE: Final = 50
+
+
+class TimelineFinder:
+    """Finds the timelines of some files in one period. Its generators yield None to let the caller pause."""
+
+    def __init__(self, state: State, index: RowIndex, period: Period, prefixes: tuple[Name, ...]) -> None:
+        """``prefixes`` are whole names, unless the period's query is for a folder."""
+        self._state: Final = state
+        self._index: Final = index
+        self._period: Final = period
+        self._query: Final = period.query
+        self._prefixes: Final = prefixes
+        self._recent: dict[Name, Timeline] | None = None
+        """The changes that the history has, once it has been searched."""
+        self.is_history_complete = False
+        """Whether the history has been searched, and reaches back to the beginning of the period."""
+        self.authors: tuple[bytes, ...] = ()
+        """The authors of the period's changes that have been found so far."""
+
+    def timeline_of(self, name: Name) -> Generator[None, None, Timeline | None]:
+        """Return the changes of a file from the source that knows them; None if neither does."""
+        timeline = self._new_timeline(name)
+        steps = from_rows.RowSteps(self._state, self._index, name, self._period)
+        for count, step in enumerate(steps, 1):
+            self._add(step, timeline)
+            if not count % _STEPS_AT_ONCE:
+                yield None
+        gaps = self._state.kept.rules.gaps_of(name, is_prefix=False)
+        has_gap = gaps is None or (not steps.is_unbroken and any(map(self._period.is_obscured_by, gaps)))
+        if not has_gap and not (steps.lacks_author and self._query.by is not None):
+            if timeline.first is None and self._recent is not None and self.is_history_complete:
+                return self._recent.get(name, timeline)  # A temporary file leaves no kept versions.
+            return timeline
+        recent = (yield from self.recent_timelines()).get(name) or Timeline()
+        return recent if self.is_history_complete or self._suffices(recent) else None
+
+    def recent_timelines(self) -> Generator[None, None, dict[Name, Timeline]]:
+        """Return the changes that the history has, and search it if that hasn't been done."""
+        if self._recent is not None:
+            return self._recent
+        timelines: dict[Name, Timeline] = {}
+        is_complete = True
+        for prefix in self._prefixes:
+            steps = HistorySteps(self._state, name_range(prefix, is_prefix=self._query.is_prefix), self._period)
+            for count, found in enumerate(steps, 1):
+                if found is not None:
+                    name, step = found
+                    if name not in timelines:
+                        timelines[name] = self._new_timeline(name)
+                    self._add(step, timelines[name])
+                if found is None or not count % _STEPS_AT_ONCE:
+                    yield None
+            is_complete &= steps.is_complete
+        self._recent = timelines
+        self.is_history_complete = is_complete
+        return timelines
+
+    def _new_timeline(self, name: Name) -> Timeline:
+        """SQLite deletes its companion files as a matter of routine, so only their last deletion can be a mistake."""
+        return Timeline(takes_last_only=self._query.only_deletes and database_of(name) != name)
+
+    def _suffices(self, timeline: Timeline) -> bool:
+        """Return whether what an incomplete history has of a file is enough to take back its changes."""
+        if timeline.oldest is None:
+            return False
+        if self._query.only_deletes:
+            return timeline.first is not None
+        return 0 < timeline.oldest.before < self._period.first_version
+
+    def _add(self, step: FileStep, timeline: Timeline) -> None:
+        timeline.add_earlier(step, self._period)
+        is_change = (step.before or step.after) and not step.is_expiry
+        if is_change and step.author not in self.authors and self._period.contains(step.began):
+            self.authors = with_author(self.authors, step.author)
