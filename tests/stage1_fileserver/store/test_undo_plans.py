@@ -263,6 +263,18 @@ def test_a_version_that_s3_has_uncovered_is_unknown():
     assert verdicts(store, 2) == {b"s/a": UNKNOWN}
 
 
+@pytest.mark.parametrize(
+    ("mistake", "later"),
+    [(write(b"s/a", b"bad"), write(b"s/a")), (write(b"s/a", b"bad"), delete(b"s/a")), (delete(b"s/a"), write(b"s/a"))],
+    ids=["version", "marker", "version-after-marker"],
+)
+@pytest.mark.parametrize(("history_bytes", "verdict"), [(100_000, CHANGED), (0, UNKNOWN)])
+def test_a_later_change_stays_in_the_way_if_s3_removes_its_version(mistake, later, history_bytes, verdict):
+    store = new_store(History(limit_bytes=history_bytes))
+    run(store, keep(), write(b"s/a", b"good"), mistake, later, propose(DeleteVersion(b"s/a", 3)))
+    assert verdicts(store, 2, until=2) == {b"s/a": verdict}
+
+
 def test_a_file_with_unbroken_rows_is_known_in_spite_of_a_younger_rule():
     store = new_store(History(limit_bytes=0))
     run(store, write(b"s/a", b"1"), write(b"elsewhere"), keep(), write(b"s/a", b"2"))
@@ -518,6 +530,7 @@ def test_an_old_snapshot_does_not_turn_an_overwrite_into_a_creation(afterwards, 
     run(store, write(b"s/later"))
     of_new = UNKNOWN if has_overflowed else READY
     assert verdicts(store, since) == lost | {b"s/again": READY, b"s/new": of_new, b"s/later": READY}
+    assert verdicts(store, since, b"s/again") == {b"s/again": READY}
 
 
 def test_a_snapshot_of_the_current_cluster_version_knows_which_files_were_new():

@@ -1,4 +1,4 @@
-"""Collects the changes of each file: from its rows if a retention rule has kept all that matter, or from the history."""
+"""Finds a file's changes in its rows if a retention rule has kept all that matter, and otherwise in the history."""
 
 from __future__ import annotations
 
@@ -45,12 +45,20 @@ class TimelineFinder:
                 yield None
         gaps = self._state.kept.rules.gaps_of(name, is_prefix=False)
         has_gap = gaps is None or (not steps.is_unbroken and any(map(self._period.is_obscured_by, gaps)))
-        if not has_gap and not (steps.lacks_author and self._query.by is not None):
+        lacks_author = steps.lacks_author and self._query.by is not None
+        if not (has_gap or lacks_author or self._may_hide_conflict(name, timeline)):
             if timeline.first is None and self._recent is not None and self.is_history_complete:
                 return self._recent.get(name, timeline)  # A temporary file leaves no kept versions.
             return timeline
         recent = (yield from self.recent_timelines()).get(name) or Timeline()
         return recent if self.is_history_complete or self._suffices(recent) else None
+
+    def _may_hide_conflict(self, name: Name, timeline: Timeline) -> bool:
+        """Return whether a later change has lost its row, as when S3 removes the latest version or delete marker."""
+        first = timeline.first
+        if first is None or timeline.conflict is not None:
+            return False
+        return any(gap.start.version > first.began.version for gap in self._state.kept.rules.own_gaps(name))
 
     def recent_timelines(self) -> Generator[None, None, dict[Name, Timeline]]:
         """Return the changes that the history has, and search it if that hasn't been done."""

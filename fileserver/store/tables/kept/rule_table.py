@@ -261,7 +261,11 @@ class RuleTable:
             return None
         if is_prefix:
             return [gap for _, gap in (*self.nameless_gaps(name), *self.named_gaps(name))]
-        return [*self._inherited_gaps(name), *_as_gaps(self._gaps.get(name, ()))]
+        return [*self._inherited_gaps(name), *self.own_gaps(name)]
+
+    def own_gaps(self, name: Name) -> list[Gap]:
+        """Return the gaps that the removal of a file's versions has left."""
+        return [*_as_gaps(self._gaps.get(name, ()))]
 
     def is_skipped(self, version: int) -> bool:
         """Return whether a restore or a recovery has jumped over a version."""
