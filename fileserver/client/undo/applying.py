@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from graphlib import CycleError, TopologicalSorter
+from itertools import islice
 from os.path import commonprefix
 from typing import Final, NamedTuple
 
@@ -27,16 +28,17 @@ from fileserver.client.errors import (
 from fileserver.client.history.mount_locks import patiently, refuse_locked
 from fileserver.client.reverting import Streamer, commands_max_of, revert_as_permanent
 from fileserver.client.selection.clashes import existing
-from fileserver.client.session import Reply, Session, expect
+from fileserver.client.session import expect
+from fileserver.client.undo.earlier import EarlierVersions, new_spool, read_of
 from fileserver.client.undo.planning import UndoPlan
 from fileserver.model.answers import Excerpt
 from fileserver.model.attributes.metadata_table import COPY, attributes_after
 from fileserver.model.commands import KEEP_EXPTIME, Cas, Check, CheckUnlocked, Command, Delete, Proposal, Revert
 from fileserver.model.errors import Reason
-from fileserver.model.files import VERSION_MAX, Name
+from fileserver.model.files import File, Name
 from fileserver.model.keeping.undo import Reversal
 from fileserver.model.locks.file_locks import database_of
-from fileserver.model.queries import MayWrite, ReadRange
+from fileserver.model.queries import MayWrite
 
 BATCH_FILES: Final = 500
 BATCH_BYTES: Final = 16 << 20
@@ -68,20 +70,29 @@ class Undo:
         """
         self._refuse_if_in_the_way()
         pending = deque(batches_of(self.plan.ready.values(), commands_max_of(self._session)))
-        if len(pending) > 1:  # Otherwise a lock or a missing permission might show only after the first batches.
-            await refuse_locked(self._session, [*self.plan.ready])
-            await self._check_permission(sorted(self.plan.ready))
+        with new_spool() as spool:
+            versions = EarlierVersions(self._session, spool)
+            if len(pending) > 1:  # Otherwise a lock or a missing permission might show only after the first batches.
+                await refuse_locked(self._session, [*self.plan.ready])
+                await self._check_permission(sorted(self.plan.ready))
+                try:
+                    await _save(islice(pending, 1, None), versions)
+                except OSError:  # Without temporary space, as in some containers, the history has to suffice.
+                    versions.forget_saved()
+            await self._apply(pending, versions)
+        self._refuse_if_in_the_way()
+        return self.count
+
+    async def _apply(self, pending: deque[list[Reversal]], versions: EarlierVersions) -> None:
         while pending:
             batch = [each for each in pending.popleft() if each.name in self.plan.ready]
             try:
-                pending.extendleft(reversed(await self._attempt(batch)))
+                pending.extendleft(reversed(await self._attempt(batch, versions)))
             except ClientError as error:
                 if not self.count or isinstance(error, LockLostError):
                     raise
                 done = f"only {self.count:,} of {len(self.plan.ready):,} files are done"
                 raise OutcomeUnknownError(f"{done}, so repeat the undo: {error}") from error
-        self._refuse_if_in_the_way()
-        return self.count
 
     def _refuse_if_in_the_way(self) -> None:
         if self.plan.in_the_way and not self._skips_changed:
@@ -104,12 +115,12 @@ class Undo:
             return False
         return True
 
-    async def _attempt(self, batch: list[Reversal]) -> list[list[Reversal]]:
+    async def _attempt(self, batch: list[Reversal], versions: EarlierVersions) -> list[list[Reversal]]:
         """Apply a batch, or return what to try in its place."""
         if not batch:
             return []
         try:
-            version = await patiently(self._session, partial(self._commit, batch))
+            version = await patiently(self._session, partial(self._commit, batch, versions))
         except (VersionError, NoSuchFileError, GoneError, LockHeldError):
             if not await self._drop_changed(batch):
                 raise
@@ -138,36 +149,43 @@ class Undo:
                 self.plan.ready.pop(each.name, None)
         return bool(changed)
 
-    async def _commit(self, batch: Sequence[Reversal]) -> int:
+    async def _commit(self, batch: Sequence[Reversal], versions: EarlierVersions) -> int:
         commands: list[Command] = [CheckUnlocked(each.name) for each in batch]
         uploaded = [each for each in batch if each.needs_upload]
         for each in batch:
             if not each.needs_upload:
                 commands += _commands_for(each)
-        if len(uploaded) == 1 and uploaded[0].uploaded_bytes > BATCH_BYTES:
-            return await self._stream(uploaded[0], commands)
-        for each, reply in zip(uploaded, await self._read_all(uploaded), strict=True):
-            commands.append(_write_for(each, expect(Excerpt, reply)))
+        if _is_streamed(uploaded):
+            return await self._stream(uploaded[0], commands, versions)
+        commands += map(_write_for, uploaded, await versions.read_all(uploaded))
         return expect(int, await self._session.call(Proposal(tuple(commands), is_transaction=True)))
 
-    async def _read_all(self, reversals: Sequence[Reversal]) -> list[Reply]:
-        queries = [*map(_read_of, reversals)]
-        if not isinstance(self._session, Session):
-            return [await self._session.call(query) for query in queries]
-        replies = []
-        for outcome in await self._session.ask_all(queries):
-            if isinstance(outcome, ClientError):
-                raise outcome
-            replies.append(outcome)
-        return replies
-
-    async def _stream(self, reversal: Reversal, commands: Sequence[Command]) -> int:
-        with await self._session.download(_read_of(reversal)) as download:
-            old = expect(Excerpt, download.item)
-            with await self._session.upload((*commands, _write_for(reversal, old)), old.file.size) as upload:
+    async def _stream(self, reversal: Reversal, commands: Sequence[Command], versions: EarlierVersions) -> int:
+        saved = versions.saved_file(reversal.name)
+        if saved is not None:
+            with await self._session.upload((*commands, _write_for(reversal, saved)), saved.size) as upload:
+                for piece in versions.saved_pieces(reversal.name):
+                    await upload.send(piece)
+                return expect(int, await upload.commit())
+        with await self._session.download(read_of(reversal)) as download:
+            old = expect(Excerpt, download.item).file._replace(content=b"")
+            with await self._session.upload((*commands, _write_for(reversal, old)), old.size) as upload:
                 while piece := await download.read():
                     await upload.send(piece)
                 return expect(int, await upload.commit())
+
+
+async def _save(batches: Iterable[Sequence[Reversal]], versions: EarlierVersions) -> None:
+    for batch in batches:
+        uploaded = [each for each in batch if each.needs_upload]
+        if _is_streamed(uploaded):
+            await versions.save_large(uploaded[0])
+        else:
+            await versions.save(uploaded)
+
+
+def _is_streamed(uploaded: Sequence[Reversal]) -> bool:
+    return len(uploaded) == 1 and uploaded[0].uploaded_bytes > BATCH_BYTES
 
 
 class _Load(NamedTuple):
@@ -234,10 +252,6 @@ def _commands_for(reversal: Reversal) -> tuple[Command, ...]:
     return Check(name, reversal.current), Revert(name, reversal.earlier)
 
 
-def _read_of(reversal: Reversal) -> ReadRange:
-    return ReadRange(reversal.name, 0, VERSION_MAX, reversal.earlier, with_details=True, with_flags=True)
-
-
-def _write_for(reversal: Reversal, old: Excerpt) -> Cas:
-    attributes = attributes_after(COPY, old.file.attributes)
+def _write_for(reversal: Reversal, old: File) -> Cas:
+    attributes = attributes_after(COPY, old.attributes)
     return Cas(reversal.name, old.content, reversal.current, KEEP_EXPTIME, attributes)

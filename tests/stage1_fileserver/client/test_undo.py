@@ -1,11 +1,13 @@
 """Undo in the Python clients, under a retention rule and with the history alone."""
 
 import pickle
+import tempfile
 from datetime import UTC, datetime, timedelta
 from pathlib import PurePosixPath
 
 import pytest
 
+from fileserver import testing
 from fileserver.client import (
     BadRequestError,
     ChangedAgainError,
@@ -16,7 +18,7 @@ from fileserver.client import (
     UnknownPastError,
 )
 from fileserver.client.session import run
-from fileserver.client.undo import applying
+from fileserver.client.undo import applying, earlier
 from fileserver.client.undo.applying import BATCH_FILES, Undo
 from fileserver.client.undo.inverse import inverses_of
 from fileserver.client.undo.planning import Mistake, plan_undo
@@ -443,6 +445,29 @@ def test_undoing_an_undo_spares_what_others_did_between_its_batches(anna, server
     for inverse in run(inverses_of(anna.session, top.encode(), job.transactions, job.count)):
         anna.undo(top, inverse.since, until=inverse.until, by=inverse.by)
     assert sorted(contents(anna, top).values()) == [b"bad"] * count + [b"new"] * 2
+
+
+@pytest.mark.parametrize("batch_bytes", [applying.BATCH_BYTES, 100], ids=["in-memory", "streamed"])
+def test_a_large_undo_does_not_lose_the_content_that_it_pushes_out_of_the_history(batch_bytes, monkeypatch):
+    monkeypatch.setattr(applying, "BATCH_FILES", 2)
+    monkeypatch.setattr(applying, "BATCH_BYTES", batch_bytes)
+    monkeypatch.setattr(earlier, "_IN_MEMORY_BYTES", 5000)
+    files = {f"{number:02}": bytes([number]) * 1000 for number in range(20)} | {"empty": b""}
+    with testing.cluster(history_bytes=16_000) as cluster, Client(cluster.servers) as client:
+        for name, content in files.items():
+            last = client.write(f"small/{name}", content)
+        client.delete_all("small/")
+        assert client.undo("small/", last + 1) == len(files)
+        assert contents(client, "small/") == files
+
+
+def test_a_large_undo_needs_no_temporary_directory(anna, monkeypatch, tmp_path):
+    monkeypatch.setattr(applying, "BATCH_FILES", 1)
+    monkeypatch.setattr(earlier, "_IN_MEMORY_BYTES", 5)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
+    fill(anna, "no-space/", 4, "good")
+    assert anna.undo("no-space/", fill(anna, "no-space/", 4, "bad")) == 4
+    assert [*contents(anna, "no-space/").values()] == [b"good"] * 4
 
 
 def test_an_interrupted_undo_is_finished_by_repeating_it(anna, script, top):
