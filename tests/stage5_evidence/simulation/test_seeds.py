@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.full, pytest.mark.computing]
 SECOND_US = 1_000_000
 AS_FOUND = settings.parse(
     "shared=0 corner-cases=no old-majority=no tunnel=no standbys=0 updaters=0 services=0 sites=none racers=0 "
-    "keyed=0 marks=0 bandwidth=none bad-links=none"
+    "keyed=0 marks=0 undoers=0 bandwidth=none bad-links=none"
 )
 """Switches off what seeds didn't draw yet when they were chosen for what they do."""
 

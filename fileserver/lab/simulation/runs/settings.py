@@ -81,6 +81,9 @@ FIRST_SEED_WITH_MARKS: Final = 100
 FULL_DISKS: Final = 0.1
 FIRST_SEED_WITH_FULL_DISKS: Final = 100
 """This share of the runs, from this seed on, ends with disks that stay full."""
+UNDOERS: Final = 0.2
+FIRST_SEED_WITH_UNDOERS: Final = 100
+"""In this share of the runs without thousands of files, from this seed on, a program undoes the changes of others."""
 RELEASED_ONLY: Final = 0.25
 """In this share of the runs, the servers stay at the previous cluster version."""
 SHARED_NAMES: Final = 0.75
@@ -374,6 +377,7 @@ def draw(seed: int) -> Scenario:
     if seed >= FIRST_SEED_WITH_SERVICES and Random(f"services {seed}").random() < SERVICES and not load.initial_files:
         load = attrs.evolve(load, services=3)
     load = _with_marks(_with_protection(_with_keys(load, seed), seed), seed)
+    load = _with_undoers(load, seed)
     options, load = _with_sites(options, load, seed)
     rng = Random(f"blobs {seed}")
     options = options.with_tiny_blobs(rng)
@@ -427,6 +431,12 @@ def _with_marks(load: Load, seed: int) -> Load:
     if seed < FIRST_SEED_WITH_MARKS or not load.keepers or Random(f"marks {seed}").random() >= MARKS:
         return load
     return attrs.evolve(load, marks=0.3)
+
+
+def _with_undoers(load: Load, seed: int) -> Load:
+    if seed < FIRST_SEED_WITH_UNDOERS or load.initial_files or Random(f"undoers {seed}").random() >= UNDOERS:
+        return load
+    return attrs.evolve(load, undoers=1)
 
 
 def _with_sites(options: RunOptions, load: Load, seed: int) -> tuple[RunOptions, Load]:

@@ -32,6 +32,12 @@ def test_only_new_seeds_draw_distant_sites_and_clusters_of_three_get_all_kinds()
     assert {sites for options in drawn if options.servers == 3 for sites in options.link_quality.sites} == set(Sites)
 
 
+def test_only_new_seeds_draw_undo() -> None:
+    undoers = [settings.draw(seed).load.undoers for seed in range(200)]
+    assert not any(undoers[:100])
+    assert any(undoers[100:])
+
+
 def test_only_differences_need_to_be_written() -> None:
     one, other = settings.draw(1), settings.draw(2)
     values = settings.differences(one, other)
