@@ -44,6 +44,8 @@ class Result(NamedTuple):
     status: int
     output: bytes = b""
     errors: str = ""
+    exception: Exception | None = None
+    """What a library has raised."""
 
 
 class Computed(str):
@@ -321,7 +323,7 @@ class World(ExitStack):
         try:
             self.last = Result(0, action(*words, *([data.content] if data else [])) or b"")
         except REFUSALS as error:
-            self.last = Result(2, errors=repr(error))
+            self.last = Result(2, errors=repr(error), exception=error)
         return self.last
 
     def way(self, name: str, login: Login) -> Way:

@@ -14,7 +14,7 @@ from fileserver.model.copies.copy_records import CopyRecord, ForeignChange, inne
 from fileserver.model.files import Name
 from fileserver.model.locks.lock_marks import is_lock
 
-_COPY_BACK_OR_DISCARD: Final = (
+COPY_BACK_OR_DISCARD: Final = (
     "to keep the standby's files, copy them back; to discard its changes, "
     "run copy --delete once without --follow (--check lists the differences)"
 )
@@ -23,7 +23,7 @@ _COPY_BACK_OR_DISCARD: Final = (
 class Diverged(WrongSource):
     """The target may hold work that exists nowhere else."""
 
-    def __init__(self, finding: str, name: Name = b"", advice: str = _COPY_BACK_OR_DISCARD) -> None:
+    def __init__(self, finding: str, name: Name = b"", advice: str = COPY_BACK_OR_DISCARD) -> None:
         self.finding: Final = finding
         self.name: Final = name
         super().__init__(f"{finding}, so the copy stops: {advice}")

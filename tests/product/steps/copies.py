@@ -9,7 +9,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from fileserver.client import NoSuchFileError
+from fileserver.backup.standby.divergence import COPY_BACK_OR_DISCARD
+from fileserver.backup.standby.unrecorded import IF_MISSING, IF_UNEXPLAINED
+from fileserver.client import NoSuchFileError, VersionError
 from tests.product.clusters import PATIENCE_SECONDS, await_servers, eventually
 from tests.product.model import FOLDERS, File, Intent, check_outcome, require
 from tests.product.steps import step
@@ -24,7 +26,6 @@ _HEARTBEAT_WAIT_SECONDS = 0.7
 """Long enough for a standby to report to its source, with the interval in ``limits``."""
 _UNDO_ATTEMPTS = 31
 """An undo is conditional, so it can lose against each of the writes that a running copy has yet to send."""
-_NO_RECORD = "has no record of"
 _CHANGES = (
     "write",
     "append",
@@ -124,11 +125,16 @@ def start_standby(world, folder, deletes):
         return _catch_up(world, may_refuse=deletes and has_extra, may_have_diverged=not is_untouched)
 
     has_caught_up = follow()
-    if not has_caught_up and _NO_RECORD in world.last.errors:  # Earlier examples have overflowed the history.
+    if not has_caught_up and _advises_one_pass(world.last):  # Earlier examples have overflowed the history.
         world.fs(*_copy(world, folder), "--delete")
         has_caught_up = follow()
-        require(has_caught_up or _NO_RECORD not in world.last.errors or _is_swapped(world, folder), "a pass is no help")
+        require(has_caught_up or not _advises_one_pass(world.last) or _is_swapped(world, folder), "a pass is no help")
     require(not (has_caught_up and is_swapped), "the standby has deleted files that never came from this source")
+
+
+def _advises_one_pass(result):
+    """Return whether a copy has stopped for lack of a record. All refusals share a status, so the advice tells."""
+    return IF_MISSING in result.errors or IF_UNEXPLAINED in result.errors
 
 
 def _standby_state(world, folder):
@@ -166,7 +172,7 @@ def _catch_up(world, *, may_refuse=False, may_have_diverged=False):
     state = eventually(look, f"the standby doesn't reach version {version}")
     world.last = Result(standby.process.poll() or 0, errors=standby.output.with_suffix(".err").read_text())
     if state != "caught up":
-        has_diverged = "to discard its changes" in world.last.errors or _NO_RECORD in world.last.errors
+        has_diverged = COPY_BACK_OR_DISCARD in world.last.errors or _advises_one_pass(world.last)
         may_refuse = may_refuse or (may_have_diverged and has_diverged)
         require(may_stall or (may_refuse and world.last.status == 2), "the standby has ended")
         _stop(world, "KILL")
@@ -531,7 +537,7 @@ def _ask(world, cluster, method, *arguments, **options):
     with world.using(cluster):
         for _ in range(_UNDO_ATTEMPTS if method == "undo" else 1):
             result = world.via("client", method, *arguments, **options)
-            if "VersionError" not in result.errors:
+            if not isinstance(result.exception, VersionError):
                 break
         require(not result.status, f"{method} is refused")
 
