@@ -1,4 +1,7 @@
-"""The guides' shell examples that change files can be interrupted between any two commands, and run again."""
+"""The guides' shell examples that change files can be interrupted between any two commands, and run again.
+
+They leave the reader's own files alone, even if the cluster refuses every request.
+"""
 
 import os
 import re
@@ -24,6 +27,7 @@ EXAMPLES = [
     ("minio.md", "photos//avatars/"),
     ("sync.md", "cat.jpg"),
 ]
+LOCAL_FILES = ["report.pdf", "cat.jpg", "photos/dog.jpg"]
 
 
 @pytest.mark.parametrize(("page", "text"), EXAMPLES)
@@ -31,16 +35,18 @@ def test_no_file_is_lost_or_made_permanent(page, text, tmp_path):
     blocks = re.findall(r"(?s)```sh\n(.*?)```", (ROOT / "docs" / page).read_text())
     lines = next(block for block in blocks if text in block).splitlines()
     (tmp_path / "photos").mkdir()
-    for path in "report.pdf", "cat.jpg", "photos/dog.jpg":
+    for path in LOCAL_FILES:
         (tmp_path / path).write_text(path)
 
     with server_without_raft() as server, Client(server.servers) as client:
         fs = shlex.join([sys.executable, "-m", "fileserver", "fs", "--servers", *server.servers])
 
+        def localized(commands):
+            return "\n".join(commands).replace("bin/fs", fs).replace("localhost:8180", server.url())
+
         def run(commands):
             """Return each file's path with whether it expires."""
-            script = "\n".join(commands).replace("bin/fs", fs).replace("localhost:8180", server.url())
-            run_in(tmp_path, script)
+            run_in(tmp_path, localized(commands))
             return {(file.path, file.expires_in_seconds > 0) for file in client.list()}
 
         client.write("photos/avatars/1.png", "")
@@ -49,6 +55,11 @@ def test_no_file_is_lost_or_made_permanent(page, text, tmp_path):
         for count in range(1, len(lines)):
             later_files = run(lines[:count] + lines)
             assert files <= later_files, f"after an interruption at: {lines[count]}"
+
+        with Client(server.servers, auth=("root", client.users.add("root", admin=[""]))) as admin:
+            admin.users.remove("anyone")
+        run_in(tmp_path, localized(lines))
+    assert [(tmp_path / path).read_text() for path in LOCAL_FILES] == LOCAL_FILES
 
 
 def run_in(directory, script):

@@ -92,10 +92,13 @@ async def test_a_restic_repository_survives_a_stolen_admin_token(tmp_path):
         ):
             await destroy_everything(admin, s3)
 
+        too_late = download.splitlines()[0].replace("2026-05-04 09:00", "now")
         download, revert = (each.replace("2026-05-04 09:00", before) for each in (download, revert))
         assert "doom" in reader.run(contain)
         assert "doom" not in reader.run(f"{clean}bin/fs --user operator keep")
+        reader.run(too_late)
         assert "will expire" in reader.run(settings + download + revert)
+        assert not (tmp_path / "recovered" / "snapshots" / "ransom-note").exists()
         (remove,) = re.findall(r"`(bin/fs .* rm -r .*)`", GUIDE)
         key = reader.run(f"{remove}\n{revert}").split()[-1]
         assert (tmp_path / "restored" / "docs" / "data").read_bytes() == data
