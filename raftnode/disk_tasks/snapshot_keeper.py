@@ -418,9 +418,7 @@ class SnapshotKeeper:
         storage.snapshots.needed = ()
         first_index_kept = 1 + (latest.index if last_index is None else min(last_index, latest.index))
         self._step(SnapshotTaken(latest.index, latest.term, latest.size_bytes, first_index_kept))
-        await run_blocking(storage.compact, first_index_kept)
-        await run_blocking(storage.snapshots.remove_old, 1)
-        await run_blocking(storage.top_up_reserve)
+        await run_blocking(storage.recycle_covered, first_index_kept)
 
     async def _make(self, *, in_reserve: bool) -> None:
         """Make a snapshot, and then shorten the log. Raises DiskFull, DiskFailed."""

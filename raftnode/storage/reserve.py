@@ -10,8 +10,10 @@ It consists of these files::
     reserve-small                   gives way to a small file that the application replaces
 
 The disk is *full* while the reserve can't be topped up. Snapshots and segments are then written into these files, and
-those that they replace become the reserve in turn. The blocks and inodes never return to the file system, so neither
-uploads nor other programs can take them. Only what the new file needs beyond the old one has to be allocated again.
+those that they replace become the reserve in turn. Their blocks and inodes never return to the file system, so neither
+uploads nor other programs can take them. The space beyond a snapshot's size has to move between files, and is free from
+one system call to the next. It stays with ``reserve``: a busy log takes every segment that it is offered, and could end
+up with the space that the next snapshot needs.
 
 The space for the snapshot includes an *allowance*, by which the state may grow on a full disk. Growth uses it up twice:
 once in the new snapshot, and once more because the snapshot that it replaces is too small to hold the next one. The
@@ -104,6 +106,10 @@ def _small_bytes() -> int:
     return RESERVE_BYTES // 32
 
 
+def _allocated_bytes(size_bytes: int) -> int:
+    return size_bytes + -size_bytes % _BLOCK_BYTES
+
+
 def _grow(filesystem: FileSystem, handle: int, target_bytes: int) -> None:
     """Extend a file in ever smaller steps, since the free space that is reported ignores quotas. Raises OSError."""
     step_bytes = target_bytes
@@ -156,10 +162,6 @@ class Reserve:
         """Note how much space a snapshot of the current state needs."""
         self._snapshot_bytes = size_bytes
         self._wanted = self._compute_wanted()
-
-    def expect_at_least(self, size_bytes: int) -> None:
-        """Note the size of a snapshot that was just written or received."""
-        self.expect_snapshot(max(self._snapshot_bytes, size_bytes))
 
     @property
     def allowance_bytes(self) -> int:
@@ -272,11 +274,7 @@ class Reserve:
         if not wanted_bytes:
             return
         filesystem = self._filesystem
-        try:
-            handle = filesystem.open(self._directory / name, OpenMode.WRITE)
-        except FileNotFoundError:
-            self._sizes[name] = 0
-            handle = filesystem.open(self._directory / name, OpenMode.CREATE)
+        handle = self._open(name)
         try:
             if filesystem.size(handle) > self._sizes[name]:  # The file is from an earlier run.
                 _fill_holes(filesystem, handle)
@@ -285,6 +283,14 @@ class Reserve:
         finally:
             self._sizes[name] = filesystem.size(handle)
             filesystem.close(handle)
+
+    def _open(self, name: str) -> int:
+        """Open a file, and create it if it is missing. Raises OSError."""
+        try:
+            return self._filesystem.open(self._directory / name, OpenMode.WRITE)
+        except FileNotFoundError:
+            self._sizes[name] = 0
+            return self._filesystem.open(self._directory / name, OpenMode.CREATE)
 
     def repair(self) -> bool:
         """Do what `top_up` does, without assuming that the files for inodes are still there. Raises OSError."""
@@ -330,14 +336,43 @@ class Reserve:
             with opened(filesystem, path, OpenMode.WRITE) as handle:
                 for offset in range(0, size_bytes, _WIPED_AT_ONCE_BYTES):
                     write_all(filesystem, handle, [filler[: size_bytes - offset]], offset, flush=True)
-                with self._lock:
+                with self._lock, _lending:
                     filesystem.truncate(handle, size_bytes)
+                    replaced_bytes = _allocated_bytes(self._sizes[name])
                     filesystem.rename(path, self._directory / name)
                     self._sizes[name] = size_bytes
+                    self._take_freed(name, handle, replaced_bytes)
         except OSError as error:
             if error.errno not in FULL_ERRORS:
                 raise
             filesystem.unlink(path)
+
+    def shorten_snapshot(self, handle: int, size_bytes: int) -> None:
+        """Truncate a snapshot that was written into the reserve, and keep the rest of its space. Raises OSError."""
+        filesystem = self._filesystem
+        self.expect_snapshot(max(self._snapshot_bytes, size_bytes))
+        unused_bytes = _allocated_bytes(filesystem.size(handle)) - _allocated_bytes(size_bytes)
+
+        def move_unused() -> None:
+            reserve_handle = self._open(RESERVE_NAME)
+            try:
+                filesystem.truncate(handle, size_bytes)
+                self._take_freed(RESERVE_NAME, reserve_handle, unused_bytes)
+            finally:
+                filesystem.close(reserve_handle)
+
+        with self._lock, _lending:
+            _has_resources_for(move_unused)
+        filesystem.truncate(handle, size_bytes)  # There may have been no inode for the reserve's file.
+        self.top_up()
+
+    def _take_freed(self, name: str, handle: int, freed_bytes: int) -> None:
+        """Add the space that was just freed to an open file, before another program can take it. Raises OSError."""
+        size_bytes = self._sizes[name]
+        end = min(_allocated_bytes(size_bytes) + freed_bytes, self._target_bytes(name))
+        if freed_bytes > 0 and end > size_bytes:
+            _has_resources_for(partial(self._filesystem.take_space, handle, size_bytes, end))
+            self._sizes[name] = self._filesystem.size(handle)
 
     # Using space
 
@@ -387,11 +422,20 @@ class Reserve:
     def favour_snapshot(self) -> None:
         """Move space from the segments until a snapshot like the newest fits, before the log uses it up."""
         with self._lock:
+            # The size varies a little even if the state doesn't grow.
+            needed_bytes = self.saved_snapshot_bytes + _small_bytes()
             for name, kept_bytes in self._kept_for_log().items():
-                missing_bytes = self.saved_snapshot_bytes - self._sizes[RESERVE_NAME]
+                missing_bytes = needed_bytes - self._sizes[RESERVE_NAME]
                 if missing_bytes > 0 and self._release(name, missing_bytes, kept_bytes=kept_bytes):
                     with contextlib.suppress(OSError):  # Writing the snapshot reports a failing disk.
-                        self._extend(RESERVE_NAME, self.saved_snapshot_bytes, self._target_bytes(RESERVE_NAME))
+                        self._extend(RESERVE_NAME, needed_bytes, self._target_bytes(RESERVE_NAME))
+
+    def favour_log(self) -> None:
+        """Free enough of the snapshot's space that the next top-up provides half a segment."""
+        with self._lock:
+            missing_bytes = self.segment_bytes // 2 - max(self._sizes[name] for name in _SEGMENT_NAMES)
+            if missing_bytes > 0:
+                self._release(RESERVE_NAME, missing_bytes, kept_bytes=0)
 
     def _kept_for_log(self) -> dict[str, int]:
         smaller, larger = sorted(_SEGMENT_NAMES, key=self._sizes.__getitem__)

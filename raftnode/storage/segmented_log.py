@@ -559,6 +559,14 @@ class SegmentedLog:
             if not self._closed:
                 self._top_up_reserve()
 
+    def balance_reserve(self) -> None:
+        """Give the next snapshot its space, and a log of one segment a file to move to. Raises DiskFailed."""
+        with self._prepare_lock:
+            self.reserve.favour_snapshot()
+            if len(self._segments) == 1 and self._blank is None:  # No snapshot can free the segment in use.
+                self.reserve.favour_log()
+        self.top_up_reserve()
+
     def _top_up_reserve(self) -> None:
         held = self.reserve
         held.log_segment_bytes = max(held.log_segment_bytes, self._position.capacity_bytes)

@@ -321,10 +321,8 @@ class _TemporaryFile:
         """Return the part of the reserve's file that wasn't written."""
         self._require_open()
         if self._reserve is not None:
-            self._reserve.expect_at_least(size_bytes)
             try:
-                self._filesystem.truncate(self.handle, size_bytes)
-                self._reserve.top_up()
+                self._reserve.shorten_snapshot(self.handle, size_bytes)
             except OSError as error:
                 raise self._error(error) from error
 

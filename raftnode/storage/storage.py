@@ -24,8 +24,8 @@ Guarantees:
   the loss. Only damage to saves since the last :meth:`Storage.record_log_end` before a crash can go unnoticed.
 
 Threads: ``save``, ``reset_to``, ``upgrade_log``, ``save_clock`` and ``close`` must be called from one thread.
-``read_entries``, ``prepare_next``, ``top_up_reserve``, ``compact``, ``remove_spares``, ``record_log_end`` and all
-methods of ``snapshots`` and ``reserve`` may run in others at the same time.
+``read_entries``, ``prepare_next``, ``top_up_reserve``, ``compact``, ``recycle_covered``, ``remove_spares``,
+``record_log_end`` and all methods of ``snapshots`` and ``reserve`` may run in others at the same time.
 """
 
 from __future__ import annotations
@@ -301,6 +301,16 @@ class Storage:
         if first_index_kept > covered_index + 1:
             raise ValueError(f"no snapshot covers entry {first_index_kept - 1}")
         self._log.compact(first_index_kept)
+
+    def recycle_covered(self, first_index_kept: int) -> None:
+        """Refill the reserve with all snapshots but the newest, and with the segments that `compact` removes.
+
+        A waiting save takes a recycled segment at once. So the snapshots go first, and whatever the next snapshot still
+        lacks is taken from the segments right after them. Raises DiskFailed.
+        """
+        self.snapshots.remove_old(1)
+        self.compact(first_index_kept)
+        self._log.balance_reserve()
 
     def remove_spares(self) -> None:
         """Free the disk space of log segments kept for reuse. Raises DiskFailed."""
