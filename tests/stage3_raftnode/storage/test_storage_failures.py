@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+from contextlib import suppress
 from itertools import count, product
 from pathlib import Path
 from random import Random
@@ -12,7 +13,7 @@ import pytest
 from fileserver.lab.simulation.cluster.simulated_disk import Call, SimulatedDisk, Survival
 from raftnode.storage import reserve
 from raftnode.storage.errors import DiskFailed, DiskFull, DiskHealth
-from raftnode.storage.filesystem import OsFileSystem
+from raftnode.storage.filesystem import OpenMode, OsFileSystem
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.shortage import Shortage
 from raftnode.storage.storage import Storage
@@ -50,7 +51,45 @@ def no_room(disk: SimulatedDisk, left_bytes: int = 0) -> None:
     disk.space_bytes = disk.used_bytes() + left_bytes
 
 
+class ContestedDisk(SimulatedDisk):
+    """Once it is full, another program takes all free space whenever a file is opened."""
+
+    def open(self, path: Path, mode: OpenMode) -> int:
+        if self.space_bytes is not None:
+            no_room(self)
+        return super().open(path, mode)
+
+
 class TestDiskFull:
+    @pytest.mark.parametrize("disk_class", [SimulatedDisk, ContestedDisk])
+    def test_the_allowance_outlasts_a_busy_log_and_another_program(self, disk_class: type[SimulatedDisk]) -> None:
+        state = bytes(8 << 20)  # Larger than the allowance, so that the old snapshot becomes the reserve.
+        disk = disk_class()
+        with opened(disk) as (storage, _):
+            storage.save(None, [stretch(1, 1, b"first")])
+            storage.reserve.saved_snapshot_bytes = take_snapshot(storage, 1, 1, state).size_bytes
+            storage.reserve.expect_snapshot(storage.reserve.saved_snapshot_bytes)
+            storage.top_up_reserve()
+            no_room(disk)
+            held_bytes = len(disk.content(DIRECTORY / reserve.RESERVE_NAME))
+            index = 1
+
+            def fill_log() -> None:
+                nonlocal index
+                with suppress(DiskFull):
+                    while True:
+                        storage.save(None, [stretch(index + 1, 1, bytes(50_000))])
+                        index += 1
+
+            fill_log()
+            writer = storage.snapshots.create(index, 1, in_reserve=True)
+            writer.append(state)
+            writer.commit()
+            fill_log()
+            storage.snapshots.remove_old(1)
+            fill_log()
+            assert len(disk.content(DIRECTORY / reserve.RESERVE_NAME)) > held_bytes - 20_000
+
     def test_a_full_disk_shows_while_there_is_still_a_reserve(self, monkeypatch: pytest.MonkeyPatch) -> None:
         small_segments(monkeypatch, 4096)
         disk = SimulatedDisk()
