@@ -21,9 +21,9 @@ from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.ledger import Ledger
 from fileserver.gateway.http.metrics import HttpMetrics
 from fileserver.gateway.http.port import serve_port
-from fileserver.gateway.http.stranger import Strangers
 from fileserver.gateway.http.tls import follow_certificates
 from fileserver.gateway.http.turns import Turns
+from fileserver.gateway.http.unauthenticated import Unauthenticated
 from fileserver.gateway.private_connections import connect_privately
 from fileserver.gateway.rest.app import RestApi, rest_upstreams
 from fileserver.gateway.rest.routes.probes import Probes
@@ -71,8 +71,8 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     ledger = Ledger(partial(_report, writer), logs.enter_context(request_log(Path(blobs).parent, config)))
     budget = Budget()
     turns = Turns()
-    strangers = Strangers(access_generation.get)
-    http_port = Shared(rest, limits, metrics.http, ledger, budget, turns, RAW_PATHS, strangers)
+    unauthenticated = Unauthenticated(access_generation.get)
+    http_port = Shared(rest, limits, metrics.http, ledger, budget, turns, RAW_PATHS, unauthenticated)
     s3 = S3Api(
         config,
         s3_upstreams(config, connect, Path(blobs)),
@@ -81,7 +81,7 @@ async def serve(server_id: int, channel: socket.socket) -> None:
         probes.answer_as_minio,
         are_disks_encrypted=lambda: bool(disks_flag.get()),
     )
-    s3_port = Shared(s3, limits, metrics.s3, ledger, budget, turns, MINIO_PATHS, strangers)
+    s3_port = Shared(s3, limits, metrics.s3, ledger, budget, turns, MINIO_PATHS, unauthenticated)
 
     def adopt_domains(encoded: bytes) -> None:
         domains = parse_domains(encoded)

@@ -230,7 +230,7 @@ def test_connections_fit_under_a_silent_cap_on_open_files(soft: int, monkeypatch
     monkeypatch.setattr(resource, "getrlimit", limits.get)
     monkeypatch.setattr(resource, "setrlimit", limits.__setitem__)
     assert raise_open_files_limit() == 24576
-    assert Limits(stranger_bytes=1 << 20).max_connections < 24576
+    assert Limits(unauthenticated_bytes=1 << 20).max_connections < 24576
 
 
 @pytest.mark.filterwarnings("ignore:.*use of fork")

@@ -4,7 +4,7 @@ Start reading at `Connection._serve`. Each module in this list uses only those b
 
 * ``responder`` runs the API for one request, and sends the response
 * ``body_reader`` and ``streaming`` move the bodies of requests and responses
-* ``stranger`` limits a connection while it is unauthenticated
+* ``unauthenticated`` limits a connection until it has signed in
 * ``reservation`` charges the connection's buffers to the memory budget
 * ``wire`` wraps the socket, and holds the state that the others share
 """
@@ -26,9 +26,9 @@ from fileserver.gateway.http.messages import Api
 from fileserver.gateway.http.metrics import RequestCounts
 from fileserver.gateway.http.reservation import Reservation
 from fileserver.gateway.http.responder import Responder
-from fileserver.gateway.http.stranger import Stranger, Strangers
 from fileserver.gateway.http.tls import Handshake
 from fileserver.gateway.http.turns import Turns
+from fileserver.gateway.http.unauthenticated import Unauthenticated, UnauthenticatedShare
 from fileserver.gateway.http.wire import NO_DEADLINE, Phase, Wire
 from fileserver.host.http.errors import Problem
 from fileserver.host.http.limits import LINGER_SECONDS, REQUEST_SECONDS, ConnectionLimits
@@ -52,7 +52,7 @@ class Shared:
     """Divides the event loop's time among the connections of all ports."""
     probes: frozenset[bytes] = frozenset()
     """The paths whose requests neither queue nor are refused for lack of room."""
-    strangers: Strangers = attrs.field(factory=Strangers)
+    unauthenticated: Unauthenticated = attrs.field(factory=Unauthenticated)
     connections: set[Connection] = attrs.field(factory=set)
     """The connections that are open, or whose last request is still being executed."""
     idle: dict[Connection, None] = attrs.field(factory=dict)
@@ -82,7 +82,7 @@ class Connection(asyncio.Protocol):
             ledger=shared.ledger,
             port_connections=shared.connections,
         )
-        self._stranger: Stranger | None = None
+        self._share: UnauthenticatedShare | None = None
         self._machine = ""  # The client's address, unless it is local. Only other machines have a connection limit.
         self._has_slot = False  # The connection counts towards that limit. Without a slot, requests are rejected.
         self._is_spare = False  # File descriptors are running out, so the connection may only serve one probe.
@@ -103,9 +103,9 @@ class Connection(asyncio.Protocol):
         self._is_spare = is_spare(client.fileno())
         shared.connections.add(self)
         self._task = asyncio.create_task(self._take_turns())
-        if shared.strangers.are_limited() and not self._wire.certified_user:
-            self._stranger = Stranger(shared.strangers, self._wire, self._reservation, self._task.cancel)
-            self._stranger.charge()
+        if shared.unauthenticated.are_limited() and not self._wire.certified_user:
+            self._share = UnauthenticatedShare(shared.unauthenticated, self._wire, self._reservation, self._task.cancel)
+            self._share.charge()
 
     def data_received(self, data: bytes) -> None:
         """See asyncio.Protocol."""
@@ -119,8 +119,8 @@ class Connection(asyncio.Protocol):
         has_begun_head = parser.is_in_head and not was_in_head
         if parser.requests or parser.failure or has_begun_head:
             wire.wake()
-        if self._stranger is not None:
-            self._stranger.charge(len(data))
+        if self._share is not None:
+            self._share.charge(len(data))
 
     def eof_received(self) -> bool:
         """Keep answering a client that has half-closed, as ``nc -N`` does. TLS transports don't support that."""
@@ -165,8 +165,8 @@ class Connection(asyncio.Protocol):
             wire.deadline = monotonic() + self._shared.limits.closing_seconds
         if now >= wire.deadline:
             self._time_out()
-        elif self._stranger is not None:
-            self._stranger.enforce_deadline(now, self._shared.limits.stranger_body_seconds)
+        elif self._share is not None:
+            self._share.enforce_deadline(now, self._shared.limits.unauthenticated_body_seconds)
         self._responder.count_transfer()
 
     def is_delivering(self) -> bool:
@@ -221,13 +221,13 @@ class Connection(asyncio.Protocol):
                     if self._is_spare or not self._has_slot:
                         wire.must_close = True
                         rejection = self._rejection()
-                    if self._stranger is not None:
-                        self._stranger.begin_request()
+                    if self._share is not None:
+                        self._share.begin_request()
                     # The request stays queued until it is answered, which limits how far the parser reads ahead.
                     await self._responder.answer(parser.requests[0], rejection)
                     parser.requests.popleft()
-                    if self._stranger is not None:
-                        self._review_stranger(self._stranger)
+                    if self._share is not None:
+                        self._review_share(self._share)
                     if parser.unparsed or not wire.is_reading:
                         wire.parse()
                     if parser.requests:
@@ -253,13 +253,13 @@ class Connection(asyncio.Protocol):
         finally:
             self._close()
 
-    def _review_stranger(self, stranger: Stranger) -> None:
-        """Let a stranger that has been answered outlast idle ones, or stop treating it as one."""
-        stranger.release()
-        if stranger.is_identified:
-            self._stranger = None
+    def _review_share(self, share: UnauthenticatedShare) -> None:
+        """Let an answered connection outlast idle ones, or stop limiting it if it has signed in."""
+        share.release()
+        if share.is_identified:
+            self._share = None
         else:
-            stranger.charge()
+            share.charge()
 
     def _rejection(self) -> Problem | None:
         """Return why a connection that is over a limit can't serve its request; None if it can after all."""
@@ -342,8 +342,8 @@ class Connection(asyncio.Protocol):
         """
         self._shared.connections.remove(self)
         self._reservation.release()
-        if self._stranger is not None:
-            self._stranger.release()
+        if self._share is not None:
+            self._share.release()
         self._release_slot()
 
     # The limit on connections per machine

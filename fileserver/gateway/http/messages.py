@@ -97,7 +97,7 @@ class Api(Protocol):
     """What a port serves."""
 
     async def handle(self, request: Request) -> Response:
-        """Answer a request, or raise. The server cancels this only for strangers, so no change stops halfway."""
+        """Answer a request, or raise. This is cancelled only if it is unauthenticated, so no change stops halfway."""
 
     def error_response(self, error: Exception, request: Request | None) -> Response:
         """Report an exception of `handle`, or a `Problem` of the server. ``request`` is None if it didn't arrive."""

@@ -33,7 +33,7 @@ async def serve_port(
                 server = await loop.create_server(partial(Connection, shared), sock=each, backlog=BACKLOG)
                 accepting.callback(server.close)
         else:
-            acceptor = HttpsAcceptor(tls, shared.limits, shared.strangers, partial(Connection, shared))
+            acceptor = HttpsAcceptor(tls, shared.limits, shared.unauthenticated, partial(Connection, shared))
             acceptor.start(listeners)
             accepting.callback(acceptor.stop)
         await stop.wait()

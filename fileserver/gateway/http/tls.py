@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from fileserver.config import ClusterConfig
-from fileserver.gateway.http.stranger import TLS_BYTES, Strangers
+from fileserver.gateway.http.unauthenticated import TLS_BYTES, Unauthenticated
 from fileserver.host.http.limits import LINGER_SECONDS, REQUEST_SECONDS, ConnectionLimits
 from fileserver.host.ports.listeners import other_machine
 from fileserver.host.ports.tls import CHECK_SECONDS, Encryption, InUse
@@ -60,10 +60,10 @@ class HttpsAcceptor:
         self,
         port: TlsPort,
         limits: ConnectionLimits,
-        strangers: Strangers,
+        unauthenticated: Unauthenticated,
         make: Callable[[Handshake], asyncio.Protocol],
     ) -> None:
-        self._strangers: Final = strangers
+        self._unauthenticated: Final = unauthenticated
         self._port: Final = port
         self._limits: Final = limits
         self._make: Final = make
@@ -89,7 +89,7 @@ class HttpsAcceptor:
         loop = asyncio.get_running_loop()
         listener.setblocking(False)
         while True:
-            if self._strangers.budget.should_pause(TLS_BYTES):
+            if self._unauthenticated.budget.should_pause(TLS_BYTES):
                 await asyncio.sleep(_POLL_SECONDS)
                 continue
             try:
@@ -117,12 +117,12 @@ class HttpsAcceptor:
             seconds = LINGER_SECONDS if is_over_limit else REQUEST_SECONDS
             task = asyncio.current_task()
             assert task is not None, "`_begin` has started it"
-            handshake.callback(self._strangers.budget.release, task.cancel)
+            handshake.callback(self._unauthenticated.budget.release, task.cancel)
             try:
                 # Thousands of silent clients can all begin their handshake before an eviction frees anything, so each
                 # is charged for its TLS buffers in advance.
-                if self._strangers.are_limited():
-                    self._strangers.budget.hold(task.cancel, TLS_BYTES)
+                if self._unauthenticated.are_limited():
+                    self._unauthenticated.budget.hold(task.cancel, TLS_BYTES)
                 async with asyncio.timeout(min(seconds, limits.idle_seconds)):
                     beginning = await _first_byte(client)
                 uses_tls = beginning == bytes([FIRST_RECORD])

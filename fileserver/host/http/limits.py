@@ -64,7 +64,7 @@ class ConnectionLimits:
         return 0.9 * self.unread_seconds
 
     @property
-    def stranger_body_seconds(self) -> float:
+    def unauthenticated_body_seconds(self) -> float:
         """How long a whole body may take if its sender has to sign in. Forms and sign-ins have a shorter limit."""
         return 2 * self.head_seconds
 

@@ -20,7 +20,7 @@ import attrs
 import trio
 
 from fileserver.host.ports.listeners import address_of
-from fileserver.host.ports.stranger_budget import StrangerBudget, server_bytes_max
+from fileserver.host.ports.unauthenticated import UnauthenticatedBudget, server_bytes_max
 from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.errors import Error, invalid
 from fileserver.model.names import is_forbidden
@@ -174,7 +174,7 @@ class _WaitingRoom:
     call: Callable[..., None] = attrs.field(factory=lambda: trio.lowlevel.current_trio_token().run_sync_soon)
     """Call a method in this thread."""
     _silent: set[trio.CancelScope] = attrs.field(factory=set, init=False)  # Waits for the first byte of a client.
-    _budget: StrangerBudget = attrs.field(factory=lambda: StrangerBudget(server_bytes_max()), init=False)
+    _budget: UnauthenticatedBudget = attrs.field(factory=lambda: UnauthenticatedBudget(server_bytes_max()), init=False)
     _is_silence_over: bool = attrs.field(default=False, init=False)
 
     def start(self, task: Callable[..., Awaitable[None]], *arguments: object) -> None:

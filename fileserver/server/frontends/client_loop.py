@@ -35,7 +35,7 @@ from fileserver.server.frontends.conversation import Conversation
 from fileserver.server.frontends.limits import Limits
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.frontends.socket_connection import ClientSocket, SocketConnection
-from fileserver.server.frontends.strangers import Strangers
+from fileserver.server.frontends.unauthenticated import Unauthenticated
 from fileserver.server.service.accounting.tally import RELAYED
 from fileserver.server.service.service import Service
 from raftnode.eventloop.loop import EventLoop
@@ -90,7 +90,7 @@ class ClientLoop:
         self._listeners: Final = Listeners([*listeners, *chain.from_iterable(others.values())], self._welcome)
         self._acceptor: Final = TlsAcceptor(tls or {}, self._let_in)
         self._refused: Final = RefusedClients()
-        self._strangers: Final = Strangers(service.access, self._limits.stranger_bytes, self._drop)
+        self._unauthenticated: Final = Unauthenticated(service.access, self._limits.unauthenticated_bytes, self._drop)
         self._is_full = False
         self._is_stopping = False
         self._from_address: Final[Counter[str]] = Counter()  # Connections, if there is a limit.
@@ -162,8 +162,8 @@ class ClientLoop:
             conversation.receive(data)
             if conversation.input.is_unparsed or not data:  # The conversation may not want more.
                 self._updated.append(connection.fd)
-            if connection.is_stranger:
-                self._strangers.review(connection)
+            if connection.is_unauthenticated:
+                self._unauthenticated.review(connection)
         self.service.end_pass()
         self._flush()
 
@@ -282,7 +282,7 @@ class ClientLoop:
             silent_seconds_max = reserved.SILENT_SECONDS_MAX if self._is_full else math.inf
             self._acceptor.welcome(client, listener_fd, address, silent_seconds_max)
         else:
-            self._strangers.review(self._add(client, listener_fd))
+            self._unauthenticated.review(self._add(client, listener_fd))
 
     def serve(self, client: socket.socket, address: str, user: bytes) -> None:
         """Serve a client that is connected to another process of this server, which knows its address and user."""
@@ -352,7 +352,7 @@ class ClientLoop:
             connection.conversation.end_with(error)
         elif self._is_stopping:
             connection.conversation.end_with(STOPPING)
-        self._strangers.review(connection)
+        self._unauthenticated.review(connection)
         self._serve([(connection.fd, READABLE)])
 
     def _add(self, client: ClientSocket, listener_fd: int, user: bytes = b"", address: str = "") -> SocketConnection:
@@ -404,7 +404,7 @@ class ClientLoop:
         self._poller.unregister(connection.fd)
         del self._connections[connection.fd]
         self._reserved.pop(connection.fd, None)
-        self._strangers.forget(connection)
+        self._unauthenticated.forget(connection)
         if connection.counted_address:
             self._from_address[connection.counted_address] -= 1
             if not self._from_address[connection.counted_address]:
@@ -439,7 +439,7 @@ class ClientLoop:
                         self._drop(connection)
                 elif connection.has_stalled(limits, now):
                     conversation.end_stalled(limits.request_progress_timeout_seconds)
-            self._review_strangers(now)
+            self._review_unauthenticated(now)
             for fd, waiting in self._reserved.items():
                 if not waiting.has_asked and now - self._connections[fd].received_at > reserved.SILENT_SECONDS_MAX:
                     waiting.refuse()
@@ -447,10 +447,10 @@ class ClientLoop:
             self._refused.close(now - LINGER_SECONDS)
             self._flush()
 
-    def _review_strangers(self, now: float) -> None:
-        """Follow changes of permissions, which turn connections into strangers or back, and enforce their deadline."""
+    def _review_unauthenticated(self, now: float) -> None:
+        """Follow changes of permissions, which decide what counts as unauthenticated, and enforce the deadline."""
         has_users = bool(self.service.store.users.by_name)
         for connection in list(self._connections.values()):
-            if (has_users or connection.is_stranger) and connection.fd in self._connections:
-                self._strangers.review(connection)
-        self._strangers.drop_overdue(now, self._limits.sign_in_seconds)
+            if (has_users or connection.is_unauthenticated) and connection.fd in self._connections:
+                self._unauthenticated.review(connection)
+        self._unauthenticated.drop_overdue(now, self._limits.sign_in_seconds)

@@ -7,7 +7,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.host.ports.stranger_budget import server_bytes_max
+from fileserver.host.ports.unauthenticated import server_bytes_max
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
 from fileserver.platforms.machine import hidden_open_files_max
 from fileserver.server.service.uploads.staging_memory import STAGING_MEMORY_BYTES
@@ -66,7 +66,7 @@ class Limits:
 
     A client that may write nothing and hasn't signed in also has to send each request within this time.
     """
-    stranger_bytes: int = attrs.field(factory=server_bytes_max)
+    unauthenticated_bytes: int = attrs.field(factory=server_bytes_max)
     """How much memory all such clients may take."""
 
     @property

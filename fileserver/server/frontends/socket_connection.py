@@ -45,7 +45,7 @@ class SocketConnection:
         """Where the client comes from, if connections from there are counted."""
         self.is_relayed = False
         """Whether the gateway is the client. It enforces its own timeouts; its buffering hides client progress."""
-        self.is_stranger = False
+        self.is_unauthenticated = False
         """Whether the client may write nothing and hasn't signed in, as of the last review."""
         self.linger_until: float | None = None
         """When to close the socket, after the last reply."""

@@ -14,11 +14,11 @@ from weakref import WeakSet
 import pytest
 
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.http.stranger import TLS_BYTES, Strangers
+from fileserver.gateway.http.unauthenticated import TLS_BYTES, Unauthenticated
 from fileserver.host.http.errors import Problem
 from fileserver.host.http.limits import ConnectionLimits
-from fileserver.host.ports.stranger_budget import StrangerBudget
 from fileserver.host.ports.tls_acceptor import TlsPort
+from fileserver.host.ports.unauthenticated import UnauthenticatedBudget
 from raftnode.network.tls.certificates import server_context
 from raftnode.network.tls.files import TlsFiles
 from tests.support.gateway import serving
@@ -46,8 +46,8 @@ class Greeter:
 
 @contextmanager
 def port_with(limits: ConnectionLimits, *, are_limited: bool = True) -> Iterator[tuple[str, int]]:
-    strangers = Strangers(lambda: are_limited, StrangerBudget(BUDGET_BYTES))
-    with serving(Greeter(), limits, 1, strangers=strangers) as (port, _):
+    unauthenticated = Unauthenticated(lambda: are_limited, UnauthenticatedBudget(BUDGET_BYTES))
+    with serving(Greeter(), limits, 1, unauthenticated=unauthenticated) as (port, _):
         yield "127.0.0.1", port
 
 
@@ -106,7 +106,7 @@ def test_a_burst_of_users_waits_its_turn_but_not_for_strangers(
     ca = PublicCa(tmp_path)
     tls = TlsPort(server_context(TlsFiles(*ca.files("server"))))
     trust = ssl.create_default_context(cafile=ca.root)
-    strangers = Strangers(lambda: True, StrangerBudget(20 * TLS_BYTES, pause_seconds))
+    unauthenticated = Unauthenticated(lambda: True, UnauthenticatedBudget(20 * TLS_BYTES, pause_seconds))
 
     async def visit(port: int) -> bytes:
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trust, server_hostname=NAME)
@@ -119,7 +119,10 @@ def test_a_burst_of_users_waits_its_turn_but_not_for_strangers(
         async with asyncio.timeout(8):  # Silent connections would time out after 10 seconds.
             return await asyncio.gather(*(visit(port) for _ in range(user_count)))
 
-    with serving(Greeter(), ConnectionLimits(), 1, tls=tls, strangers=strangers) as (port, _), ExitStack() as stack:
+    with (
+        serving(Greeter(), ConnectionLimits(), 1, tls=tls, unauthenticated=unauthenticated) as (port, _),
+        ExitStack() as stack,
+    ):
         for _ in range(silent_count):
             stack.enter_context(socket.create_connection(("127.0.0.1", port), 30))
         assert asyncio.run(visit_together(port)) == [b"HTTP/1.1 204"] * user_count
@@ -140,8 +143,10 @@ def test_silent_strangers_that_all_begin_a_handshake_stay_within_the_budget(tmp_
     ca = PublicCa(tmp_path)
     context = server_context(TlsFiles(*ca.files("server")))
     context.sslobject_class = CountedObject
-    strangers = Strangers(lambda: True, StrangerBudget(20 * TLS_BYTES, pause_seconds=0))
-    gateway = serving(Greeter(), ConnectionLimits(), 1, tls=TlsPort(context, allow_plain=True), strangers=strangers)
+    unauthenticated = Unauthenticated(lambda: True, UnauthenticatedBudget(20 * TLS_BYTES, pause_seconds=0))
+    gateway = serving(
+        Greeter(), ConnectionLimits(), 1, tls=TlsPort(context, allow_plain=True), unauthenticated=unauthenticated
+    )
     with gateway as (port, _), ExitStack() as stack:
         *silent, last = (stack.enter_context(socket.create_connection(("127.0.0.1", port), 30)) for _ in range(100))
         assert is_served(last)

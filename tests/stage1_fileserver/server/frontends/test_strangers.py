@@ -28,7 +28,7 @@ async def _clients() -> AsyncIterator[None]:
 
 async def start(nursery: trio.Nursery, for_anyone: bytes) -> tuple[Server, ProtocolClient]:
     """Return a server with users, and its admin."""
-    server = await Server(Limits(stranger_bytes=BUDGET_BYTES)).start(nursery)
+    server = await Server(Limits(unauthenticated_bytes=BUDGET_BYTES)).start(nursery)
     root = await server.connect()
     change = b"change-user anyone %d\r\n%b\r\n" % (len(for_anyone), for_anyone)
     for request in (

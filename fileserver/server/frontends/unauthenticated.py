@@ -8,7 +8,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.host.ports.stranger_budget import Evict, StrangerBudget
+from fileserver.host.ports.unauthenticated import Evict, UnauthenticatedBudget
 from fileserver.server.frontends.socket_connection import SocketConnection
 from fileserver.server.service.access import AccessControl
 from raftnode.network.tls.tls_socket import TlsSocket
@@ -21,31 +21,31 @@ _FREE_BYTES: Final = 4096
 
 
 @attrs.define
-class _Stranger:
+class _Tracked:
     evict: Evict
     incomplete_since: float | None = None
     """When it was first seen in the middle of its current request."""
 
 
-class Strangers:
-    """Tracks the connections of one client loop whose `SocketConnection.is_stranger` is set."""
+class Unauthenticated:
+    """Tracks the connections of one client loop whose `SocketConnection.is_unauthenticated` is set."""
 
     def __init__(self, access: AccessControl, bytes_max: int, drop: Callable[[SocketConnection], None]) -> None:
         """``drop`` closes a connection, and calls `forget`."""
         self._access: Final = access
-        self._budget: Final = StrangerBudget(bytes_max)
+        self._budget: Final = UnauthenticatedBudget(bytes_max)
         self._drop: Final = drop
-        self._strangers: Final[dict[SocketConnection, _Stranger]] = {}
+        self._tracked: Final[dict[SocketConnection, _Tracked]] = {}
 
     def review(self, connection: SocketConnection) -> None:
-        """Decide whether a connection is a stranger, and charge it. This may drop any stranger, including this one."""
-        if not self._is_stranger(connection):
+        """Decide whether a connection is unauthenticated, and charge it. This may drop any such connection."""
+        if not self._is_unauthenticated(connection):
             self.forget(connection)
             return
-        if not connection.is_stranger:
-            connection.is_stranger = True
-            self._strangers[connection] = _Stranger(partial(self._evict, connection))
-        evict = self._strangers[connection].evict
+        if not connection.is_unauthenticated:
+            connection.is_unauthenticated = True
+            self._tracked[connection] = _Tracked(partial(self._evict, connection))
+        evict = self._tracked[connection].evict
         if size_bytes := self._size_of(connection):
             self._budget.hold(evict, size_bytes)
         else:
@@ -53,22 +53,22 @@ class Strangers:
 
     def forget(self, connection: SocketConnection) -> None:
         """Stop tracking a connection."""
-        if connection.is_stranger:
-            connection.is_stranger = False
-            self._budget.release(self._strangers.pop(connection).evict)
+        if connection.is_unauthenticated:
+            connection.is_unauthenticated = False
+            self._budget.release(self._tracked.pop(connection).evict)
 
     def drop_overdue(self, now: float, seconds_max: float) -> None:
-        """Drop the strangers that have been sending one request for too long, however steadily. Call this regularly."""
-        for connection, stranger in list(self._strangers.items()):
-            since = stranger.incomplete_since
+        """Drop the connections that have been sending one request for too long, however steadily. Call regularly."""
+        for connection, tracked in list(self._tracked.items()):
+            since = tracked.incomplete_since
             if not connection.conversation.input.parser.in_request:
-                stranger.incomplete_since = None
+                tracked.incomplete_since = None
             elif since is None or connection.sent_at > since:
-                stranger.incomplete_since = now
+                tracked.incomplete_since = now
             elif now - since > seconds_max and connection.conversation.awaits_input:
                 self._drop(connection)
 
-    def _is_stranger(self, connection: SocketConnection) -> bool:
+    def _is_unauthenticated(self, connection: SocketConnection) -> bool:
         conversation = connection.conversation
         return not (self._access.may_write(conversation) or self._access.user_of(conversation) or connection.is_relayed)
 
@@ -80,5 +80,5 @@ class Strangers:
 
     def _evict(self, connection: SocketConnection) -> None:
         # The charge is from when it last sent something. It may have signed in or been answered since.
-        if self._is_stranger(connection) and self._size_of(connection):
+        if self._is_unauthenticated(connection) and self._size_of(connection):
             self._drop(connection)

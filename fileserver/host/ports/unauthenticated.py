@@ -1,11 +1,11 @@
-"""Limits the memory and the open files of *strangers*: connections that may write nothing and haven't signed in.
+"""Limits the memory and the open files of connections that may write nothing and haven't signed in.
 
-Every connection begins as one. Refusing new connections would therefore lock users out, so the oldest stranger is
+Every connection begins as one. Refusing new connections would therefore lock users out, so the oldest one is
 disconnected instead. A user signs in within milliseconds, long before becoming the oldest.
 
 That fails if hundreds of users connect at once, because their handshakes take turns and all finish late. So when the
 budget is nearly used up, the gateway leaves further connections in the kernel's queue until the earlier ones have
-signed in. If they don't, they are real strangers, and there is no further pause for as long as they stay.
+signed in. If they don't, there is no further pause for as long as they stay.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ def gateway_bytes_max() -> int:
     return max(usable_bytes() // 8, 128 << 20)
 
 
-class StrangerBudget:
-    """What each stranger holds, oldest first."""
+class UnauthenticatedBudget:
+    """What each unauthenticated connection holds, oldest first."""
 
     def __init__(self, bytes_max: int, pause_seconds: float = PAUSE_SECONDS) -> None:
         files_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         # The rest is for evicted connections that are still closing, and for the allocator's fragmentation.
         self._bytes_max: Final = bytes_max * 3 // 4
-        # At this price, strangers get at most a quarter of the open files.
+        # At this price, they get at most a quarter of the open files.
         self._least_bytes: Final = 4 * self._bytes_max // files_max
         self._held: Final = OrderedDict[Evict, int]()
         self._used_bytes = 0

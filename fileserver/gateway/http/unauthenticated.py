@@ -1,4 +1,4 @@
-"""One connection's share of the `StrangerBudget`, until one of its requests is authenticated."""
+"""One connection's share of the `UnauthenticatedBudget`, until one of its requests is authenticated."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import attrs
 from fileserver.gateway.http.reservation import Reservation
 from fileserver.gateway.http.wire import NO_DEADLINE, Phase, Wire
 from fileserver.host.http.errors import Problem
-from fileserver.host.ports.stranger_budget import StrangerBudget, gateway_bytes_max
+from fileserver.host.ports.unauthenticated import UnauthenticatedBudget, gateway_bytes_max
 
 PLAIN_BYTES: Final = 16 * 1024
 TLS_BYTES: Final = 320 * 1024
@@ -22,19 +22,19 @@ _TLS_GROWTH_BYTES_MAX: Final = 512 * 1024
 
 
 @attrs.frozen
-class Strangers:
-    """What the strangers of all ports have in common."""
+class Unauthenticated:
+    """What the unauthenticated connections of all ports have in common."""
 
     are_limited: Callable[[], object] = lambda: False
-    """Returns whether clients have to sign in before they may write. Otherwise nobody is a stranger."""
-    budget: StrangerBudget = attrs.field(factory=lambda: StrangerBudget(gateway_bytes_max()))
+    """Returns whether clients have to sign in before they may write. Otherwise no connection is limited."""
+    budget: UnauthenticatedBudget = attrs.field(factory=lambda: UnauthenticatedBudget(gateway_bytes_max()))
 
 
 @attrs.define(eq=False)
-class Stranger:
+class UnauthenticatedShare:
     """Charges a connection's buffers, and limits how long it may take to send a body."""
 
-    _strangers: Strangers
+    _unauthenticated: Unauthenticated
     _wire: Wire
     _reservation: Reservation
     _cancel_request: Callable[[], object]
@@ -43,13 +43,13 @@ class Stranger:
 
     @property
     def is_identified(self) -> bool:
-        """Whether the connection has ceased to be a stranger."""
+        """Whether the connection has signed in, or no longer needs to."""
         wire = self._wire
         has_user = wire.has_user or (wire.request is not None and bool(wire.request.user()))
-        return has_user or not self._strangers.are_limited()
+        return has_user or not self._unauthenticated.are_limited()
 
     def charge(self, received_bytes: int = 0) -> None:
-        """Account for new input. This may evict any stranger, including this one."""
+        """Account for new input. This may evict any unauthenticated connection, including this one."""
         wire = self._wire
         if wire.is_lost or self.is_identified:
             self.release()
@@ -60,11 +60,11 @@ class Stranger:
             size_bytes += TLS_BYTES + min(_TLS_GROWTH_FACTOR * self._received_bytes, _TLS_GROWTH_BYTES_MAX)
         else:
             size_bytes += PLAIN_BYTES
-        self._strangers.budget.hold(self._evict, size_bytes)
+        self._unauthenticated.budget.hold(self._evict, size_bytes)
 
     def release(self) -> None:
-        """Return everything to the budget. The next charge makes this the newest stranger."""
-        self._strangers.budget.release(self._evict)
+        """Return everything to the budget. The next charge makes this the newest connection."""
+        self._unauthenticated.budget.release(self._evict)
 
     def begin_request(self) -> None:
         """Start the deadline for a body."""
@@ -83,6 +83,6 @@ class Stranger:
         if self.is_identified or self._reservation.admitted_bytes:  # Public downloads are in the budget for transfers.
             return
         wire.transport.abort()
-        # A stranger's request changes nothing, and one with a wrong token would keep its buffers for two more seconds.
+        # The request changes nothing, and one with a wrong token would keep its buffers for two more seconds.
         if wire.request is not None:
             self._cancel_request()
