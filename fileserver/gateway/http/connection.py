@@ -105,7 +105,7 @@ class Connection(asyncio.Protocol):
         self._task = asyncio.create_task(self._take_turns())
         if shared.unauthenticated.are_limited() and not self._wire.certified_user:
             self._share = UnauthenticatedShare(shared.unauthenticated, self._wire, self._reservation, self._task.cancel)
-            self._share.charge()
+            self._share.open()
 
     def data_received(self, data: bytes) -> None:
         """See asyncio.Protocol."""
@@ -166,7 +166,7 @@ class Connection(asyncio.Protocol):
         if now >= wire.deadline:
             self._time_out()
         elif self._share is not None:
-            self._share.enforce_deadline(now, self._shared.limits.unauthenticated_body_seconds)
+            self._share.tick(now, self._shared.limits.unauthenticated_body_seconds)
         self._responder.count_transfer()
 
     def is_delivering(self) -> bool:
@@ -254,12 +254,10 @@ class Connection(asyncio.Protocol):
             self._close()
 
     def _review_share(self, share: UnauthenticatedShare) -> None:
-        """Let an answered connection outlast idle ones, or stop limiting it if it has signed in."""
-        share.release()
+        """Account for an answer, and stop limiting the connection if it has signed in."""
+        share.end_request()
         if share.is_identified:
             self._share = None
-        else:
-            share.charge()
 
     def _rejection(self) -> Problem | None:
         """Return why a connection that is over a limit can't serve its request; None if it can after all."""

@@ -12,9 +12,9 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from fileserver.config import ClusterConfig
-from fileserver.gateway.http.unauthenticated import TLS_BYTES, Unauthenticated
+from fileserver.gateway.http.unauthenticated import NEWCOMER_BYTES, TLS_BYTES, Unauthenticated
 from fileserver.host.http.limits import LINGER_SECONDS, REQUEST_SECONDS, ConnectionLimits
-from fileserver.host.ports.listeners import other_machine
+from fileserver.host.ports.listeners import POLL_SECONDS, other_machine
 from fileserver.host.ports.tls import CHECK_SECONDS, Encryption, InUse
 from fileserver.host.ports.tls_acceptor import REFUSALS_MAX, TlsPort
 from raftnode.containment import contained
@@ -22,7 +22,6 @@ from raftnode.network.tls.tls_socket import FIRST_RECORD
 
 _PAUSE_SECONDS: Final = 0.1
 """How long to accept nobody after the system ran out of files."""
-_POLL_SECONDS: Final = 0.01
 _NEVER_SECONDS: Final = 365 * 24 * 3600
 """uvloop's timeout for closing would discard what a slow client hasn't read yet, so `Connection` has its own."""
 
@@ -89,8 +88,8 @@ class HttpsAcceptor:
         loop = asyncio.get_running_loop()
         listener.setblocking(False)
         while True:
-            if self._unauthenticated.budget.should_pause(TLS_BYTES):
-                await asyncio.sleep(_POLL_SECONDS)
+            if self._unauthenticated.budget.should_pause(NEWCOMER_BYTES):
+                await asyncio.sleep(POLL_SECONDS)
                 continue
             try:
                 accepted, _ = await loop.sock_accept(listener)
@@ -123,6 +122,7 @@ class HttpsAcceptor:
                 # is charged for its TLS buffers in advance.
                 if self._unauthenticated.are_limited():
                     self._unauthenticated.budget.hold(task.cancel, TLS_BYTES)
+                    self._unauthenticated.budget.add_newcomer(task.cancel)
                 async with asyncio.timeout(min(seconds, limits.idle_seconds)):
                     beginning = await _first_byte(client)
                 uses_tls = beginning == bytes([FIRST_RECORD])

@@ -19,6 +19,8 @@ TLS_BYTES: Final = 320 * 1024
 """What an idle connection takes. uvloop allocates 256 KiB for TLS, which a limit counts even while it is untouched."""
 _TLS_GROWTH_FACTOR: Final = 2
 _TLS_GROWTH_BYTES_MAX: Final = 512 * 1024
+NEWCOMER_BYTES: Final = 1 << 20
+"""About what a TLS connection takes if it begins with an upload."""
 
 
 @attrs.frozen
@@ -39,6 +41,8 @@ class UnauthenticatedShare:
     _reservation: Reservation
     _cancel_request: Callable[[], object]
     _received_bytes: int = attrs.field(default=0, init=False)
+    """Since the last answer."""
+    _received_bytes_max: int = attrs.field(default=0, init=False)
     _request_began_at: float = attrs.field(default=0.0, init=False)
 
     @property
@@ -48,6 +52,11 @@ class UnauthenticatedShare:
         has_user = wire.has_user or (wire.request is not None and bool(wire.request.user()))
         return has_user or not self._unauthenticated.are_limited()
 
+    def open(self) -> None:
+        """Charge a new connection."""
+        self.charge()
+        self._unauthenticated.budget.add_newcomer(self._evict)
+
     def charge(self, received_bytes: int = 0) -> None:
         """Account for new input. This may evict any unauthenticated connection, including this one."""
         wire = self._wire
@@ -55,9 +64,10 @@ class UnauthenticatedShare:
             self.release()
             return
         self._received_bytes += received_bytes
+        self._received_bytes_max = max(self._received_bytes_max, self._received_bytes)
         size_bytes = wire.parser.held_bytes
         if wire.is_encrypted:  # OpenSSL's buffers never shrink.
-            size_bytes += TLS_BYTES + min(_TLS_GROWTH_FACTOR * self._received_bytes, _TLS_GROWTH_BYTES_MAX)
+            size_bytes += TLS_BYTES + min(_TLS_GROWTH_FACTOR * self._received_bytes_max, _TLS_GROWTH_BYTES_MAX)
         else:
             size_bytes += PLAIN_BYTES
         self._unauthenticated.budget.hold(self._evict, size_bytes)
@@ -66,15 +76,26 @@ class UnauthenticatedShare:
         """Return everything to the budget. The next charge makes this the newest connection."""
         self._unauthenticated.budget.release(self._evict)
 
+    def end_request(self) -> None:
+        """Let the connection outlast idle ones. Its next request reuses the TLS buffers."""
+        self._received_bytes = 0
+        self.release()
+        self.charge()
+
     def begin_request(self) -> None:
         """Start the deadline for a body."""
         self._request_began_at = monotonic()
 
-    def enforce_deadline(self, now: float, seconds_max: float) -> None:
-        """Refuse a body that is still awaited after this long, however steadily it arrives."""
+    def tick(self, now: float, seconds_max: float) -> None:
+        """Follow a long request, and refuse a body that is awaited for ``seconds_max``, however steadily it arrives."""
         wire = self._wire
+        if self.is_identified:
+            self.release()
+            return
+        if wire.phase is Phase.STREAMING:
+            self._unauthenticated.budget.remove_newcomer(self._evict)
         awaits_body = wire.phase is Phase.ANSWERING and wire.deadline != NO_DEADLINE
-        if awaits_body and now > self._request_began_at + seconds_max and not self.is_identified:
+        if awaits_body and now > self._request_began_at + seconds_max:
             why = f"the body didn't arrive within {seconds_max:g} s; sign in if you need longer"
             wire.refuse_input(Problem(HTTPStatus.REQUEST_TIMEOUT, why))
 

@@ -87,10 +87,11 @@ class ClientLoop:
         self._connections: Final[dict[int, SocketConnection]] = {}
         self._reserved: Final[dict[int, reserved.ReservedConversation]] = {}  # Those beyond the limit.
         self._updated: Final[deque[int]] = deque()  # The descriptors that `_flush` has to look at.
-        self._listeners: Final = Listeners([*listeners, *chain.from_iterable(others.values())], self._welcome)
+        all_listeners = [*listeners, *chain.from_iterable(others.values())]
+        self._listeners: Final = Listeners(all_listeners, self._welcome, self._should_pause)
         self._acceptor: Final = TlsAcceptor(tls or {}, self._let_in)
         self._refused: Final = RefusedClients()
-        self._unauthenticated: Final = Unauthenticated(service.access, self._limits.unauthenticated_bytes, self._drop)
+        self._unauthenticated: Final = Unauthenticated(service.access, self._limits, self._drop)
         self._is_full = False
         self._is_stopping = False
         self._from_address: Final[Counter[str]] = Counter()  # Connections, if there is a limit.
@@ -242,6 +243,8 @@ class ClientLoop:
                     self._drop(connection)
                     continue
                 output.sent(size)
+                if connection.is_unauthenticated:
+                    self._unauthenticated.note_reply(connection)
                 # The send timeout runs from the last progress, or from when the socket first blocked.
                 was_blocked = connection.mask & WRITABLE
                 if size or not was_blocked:
@@ -264,6 +267,9 @@ class ClientLoop:
 
     # Beginning and end of connections
 
+    def _should_pause(self) -> bool:
+        return self._unauthenticated.should_pause(len(self._acceptor.waiting))
+
     def _welcome(self, client: socket.socket, listener_fd: int) -> None:
         """Serve a new client, or refuse it. Raises OSError if the system can't watch another socket."""
         if self._refuses(client, listener_fd):
@@ -282,7 +288,7 @@ class ClientLoop:
             silent_seconds_max = reserved.SILENT_SECONDS_MAX if self._is_full else math.inf
             self._acceptor.welcome(client, listener_fd, address, silent_seconds_max)
         else:
-            self._unauthenticated.review(self._add(client, listener_fd))
+            self._unauthenticated.welcome(self._add(client, listener_fd))
 
     def serve(self, client: socket.socket, address: str, user: bytes) -> None:
         """Serve a client that is connected to another process of this server, which knows its address and user."""
@@ -352,7 +358,7 @@ class ClientLoop:
             connection.conversation.end_with(error)
         elif self._is_stopping:
             connection.conversation.end_with(STOPPING)
-        self._unauthenticated.review(connection)
+        self._unauthenticated.welcome(connection)
         self._serve([(connection.fd, READABLE)])
 
     def _add(self, client: ClientSocket, listener_fd: int, user: bytes = b"", address: str = "") -> SocketConnection:

@@ -7,7 +7,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.host.ports.unauthenticated import server_bytes_max
+from fileserver.host.ports.unauthenticated import PAUSE_SECONDS, server_bytes_max
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
 from fileserver.platforms.machine import hidden_open_files_max
 from fileserver.server.service.uploads.staging_memory import STAGING_MEMORY_BYTES
@@ -68,6 +68,8 @@ class Limits:
     """
     unauthenticated_bytes: int = attrs.field(factory=server_bytes_max)
     """How much memory all such clients may take."""
+    accept_pause_seconds: float = PAUSE_SECONDS
+    """How long new connections wait for earlier ones that make no progress towards signing in."""
 
     @property
     def check_seconds(self) -> float:

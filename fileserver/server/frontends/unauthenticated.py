@@ -9,6 +9,7 @@ from typing import Final
 import attrs
 
 from fileserver.host.ports.unauthenticated import Evict, UnauthenticatedBudget
+from fileserver.server.frontends.limits import Limits
 from fileserver.server.frontends.socket_connection import SocketConnection
 from fileserver.server.service.access import AccessControl
 from raftnode.network.tls.tls_socket import TlsSocket
@@ -16,6 +17,8 @@ from raftnode.network.tls.tls_socket import TlsSocket
 _PLAIN_BYTES: Final = 8 * 1024
 _TLS_BYTES: Final = 64 * 1024
 """What an idle connection takes."""
+_NEWCOMER_BYTES: Final = 384 * 1024
+"""About what a connection takes if a large change follows its sign-in at once."""
 _FREE_BYTES: Final = 4096
 """Where everybody may read, connections are welcome to stay. They count only while they hold more input than this."""
 
@@ -30,12 +33,26 @@ class _Tracked:
 class Unauthenticated:
     """Tracks the connections of one client loop whose `SocketConnection.is_unauthenticated` is set."""
 
-    def __init__(self, access: AccessControl, bytes_max: int, drop: Callable[[SocketConnection], None]) -> None:
+    def __init__(self, access: AccessControl, limits: Limits, drop: Callable[[SocketConnection], None]) -> None:
         """``drop`` closes a connection, and calls `forget`."""
         self._access: Final = access
-        self._budget: Final = UnauthenticatedBudget(bytes_max)
+        self._budget: Final = UnauthenticatedBudget(limits.unauthenticated_bytes, limits.accept_pause_seconds)
         self._drop: Final = drop
         self._tracked: Final[dict[SocketConnection, _Tracked]] = {}
+
+    def should_pause(self, handshakes: int) -> bool:
+        """Return whether to delay new connections, given how many are still in their TLS handshake."""
+        return self._budget.should_pause(_NEWCOMER_BYTES, handshakes)
+
+    def welcome(self, connection: SocketConnection) -> None:
+        """`review` a new connection."""
+        self.review(connection)
+        if connection.is_unauthenticated:
+            self._budget.add_newcomer(self._tracked[connection].evict)
+
+    def note_reply(self, connection: SocketConnection) -> None:
+        """Note that a tracked connection has been answered."""
+        self._budget.remove_newcomer(self._tracked[connection].evict)
 
     def review(self, connection: SocketConnection) -> None:
         """Decide whether a connection is unauthenticated, and charge it. This may drop any such connection."""

@@ -28,6 +28,7 @@ pytestmark = pytest.mark.full
 
 BUDGET_BYTES = 1 << 20
 LONG_HEAD = b"GET / HTTP/1.1\r\nHost: localhost\r\nCookie: " + b"x" * 60_000
+UPLOAD = b"PUT / HTTP/1.1\r\nHost: localhost\r\nUser: anna\r\nContent-Length: %d\r\n\r\n%b"
 
 
 class Greeter:
@@ -99,9 +100,10 @@ def test_only_a_user_may_take_long_over_a_body(header: bytes, status: bytes) -> 
 
 
 @pytest.mark.usefixtures("running_clock")
-@pytest.mark.parametrize(("silent_count", "pause_seconds", "user_count"), [(0, 60, 50), (50, 0.1, 1)])
+@pytest.mark.parametrize("body", [b"", bytes(100_000)], ids=["empty", "upload"])
+@pytest.mark.parametrize(("silent_count", "pause_seconds", "user_count"), [(0, 60, 30), (50, 0.1, 1)])
 def test_a_burst_of_users_waits_its_turn_but_not_for_strangers(
-    tmp_path: Path, silent_count: int, pause_seconds: float, user_count: int
+    tmp_path: Path, silent_count: int, pause_seconds: float, user_count: int, body: bytes
 ) -> None:
     ca = PublicCa(tmp_path)
     tls = TlsPort(server_context(TlsFiles(*ca.files("server"))))
@@ -110,7 +112,7 @@ def test_a_burst_of_users_waits_its_turn_but_not_for_strangers(
 
     async def visit(port: int) -> bytes:
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trust, server_hostname=NAME)
-        writer.write(b"GET / HTTP/1.1\r\nHost: localhost\r\nUser: anna\r\n\r\n")
+        writer.write(UPLOAD % (len(body), body))
         status = await reader.read(12)
         writer.transport.abort()
         return status
@@ -126,6 +128,32 @@ def test_a_burst_of_users_waits_its_turn_but_not_for_strangers(
         for _ in range(silent_count):
             stack.enter_context(socket.create_connection(("127.0.0.1", port), 30))
         assert asyncio.run(visit_together(port)) == [b"HTTP/1.1 204"] * user_count
+
+
+@pytest.mark.usefixtures("running_clock")
+def test_idle_connections_that_were_answered_delay_nobody(tmp_path: Path) -> None:
+    ca = PublicCa(tmp_path)
+    tls = TlsPort(server_context(TlsFiles(*ca.files("server"))))
+    trust = ssl.create_default_context(cafile=ca.root)
+    unauthenticated = Unauthenticated(lambda: True, UnauthenticatedBudget(20 * TLS_BYTES, pause_seconds=600))
+    gateway = serving(Greeter(), ConnectionLimits(), 1, tls=tls, unauthenticated=unauthenticated)
+    with gateway as (port, _), ExitStack() as stack:
+        for _ in range(20):
+            plain = socket.create_connection(("127.0.0.1", port), 30)
+            assert is_served(stack.enter_context(trust.wrap_socket(plain, server_hostname=NAME)))
+
+
+def test_many_small_requests_do_not_use_up_the_budget(tmp_path: Path) -> None:
+    ca = PublicCa(tmp_path)
+    tls = TlsPort(server_context(TlsFiles(*ca.files("server"))))
+    trust = ssl.create_default_context(cafile=ca.root)
+    unauthenticated = Unauthenticated(lambda: True, UnauthenticatedBudget(3 * TLS_BYTES))
+    gateway = serving(Greeter(), ConnectionLimits(), 1, tls=tls, unauthenticated=unauthenticated)
+    with gateway as (port, _):
+        plain = socket.create_connection(("127.0.0.1", port), 30)
+        with trust.wrap_socket(plain, server_hostname=NAME) as client:
+            for _ in range(100):
+                assert is_served(client, LONG_HEAD[:4000] + b"\r\n\r\n")
 
 
 def test_silent_strangers_that_all_begin_a_handshake_stay_within_the_budget(tmp_path: Path) -> None:

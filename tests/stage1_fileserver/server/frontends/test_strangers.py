@@ -4,13 +4,18 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 import trio
 import trio.testing
 
+from fileserver.host.ports.tls_acceptor import TlsPort
 from fileserver.server.frontends.limits import Limits
+from raftnode.network.tls.certificates import client_context, server_context
+from raftnode.network.tls.files import TlsFiles
 from tests.stage1_fileserver.server.frontends.loop_server import Server
+from tests.stage1_fileserver.server.frontends.test_tls import connect_with_tls, files
 from tests.support.protocol.sessions import OK, user
 from tests.support.protocol_client import ProtocolClient, close_clients
 
@@ -26,9 +31,12 @@ async def _clients() -> AsyncIterator[None]:
     await close_clients()
 
 
-async def start(nursery: trio.Nursery, for_anyone: bytes) -> tuple[Server, ProtocolClient]:
+async def start(
+    nursery: trio.Nursery, for_anyone: bytes, tls: TlsPort | None = None, pause_seconds: float = 0
+) -> tuple[Server, ProtocolClient]:
     """Return a server with users, and its admin."""
-    server = await Server(Limits(unauthenticated_bytes=BUDGET_BYTES)).start(nursery)
+    limits = Limits(unauthenticated_bytes=BUDGET_BYTES, accept_pause_seconds=pause_seconds)
+    server = await Server(limits, tls=tls).start(nursery)
     root = await server.connect()
     change = b"change-user anyone %d\r\n%b\r\n" % (len(for_anyone), for_anyone)
     for request in (
@@ -58,6 +66,29 @@ async def test_unfinished_requests_share_a_budget(
     assert await root.reply() == b"OK 1\r\n"
     await newest.send(bytes(10_000) + b"\r\n")
     assert (await newest.reply()).startswith(b"ERR_DENIED" if is_limited else b"OK")
+
+
+async def test_a_burst_of_users_waits_its_turn(nursery: trio.Nursery, certificates: Path) -> None:
+    tls = TlsPort(server_context(files(certificates, "server-1")), allow_plain=True)
+    server, _ = await start(nursery, b"", tls, pause_seconds=60)
+    trust = client_context(TlsFiles(ca=certificates / "ca.pem"))
+
+    async def sign_in() -> None:
+        client = await connect_with_tls(server.port, trust)
+        await trio.sleep(0.2)  # A busy program needs a moment, in which the other handshakes could finish.
+        assert await client.ask(b"auth root token-of-root\r\n") == OK
+
+    async with trio.open_nursery() as burst:
+        for _ in range(20):
+            burst.start_soon(sign_in)
+
+
+async def test_silent_connections_delay_a_user_only_briefly(nursery: trio.Nursery) -> None:
+    server, _ = await start(nursery, b"", pause_seconds=0.1)
+    for _ in range(200):
+        newest = await server.connect()
+    with trio.fail_after(8):  # Silent connections would stop counting after 10 seconds.
+        assert await newest.ask(b"auth root token-of-root\r\n") == OK
 
 
 @pytest.mark.parametrize(("for_anyone", "is_limited"), [(b"", True), (b"read ", False)])
