@@ -10,10 +10,14 @@ that the programs find this project's ``statemachine``.
 
 The dependency group ``dev``, which uv installs by default, also becomes the extra ``dev``. A group that named the extra
 instead would make ``pip install --group dev`` fetch whichever package is called ``quintet`` in the index.
+
+A package index shows the README without the files that it links to. If ``QUINTET_REPOSITORY_URL`` is set, the links and
+images therefore point to the release's tag in that repository.
 """
 
 from __future__ import annotations
 
+import os
 import re
 import tomllib
 from pathlib import Path
@@ -24,15 +28,38 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 from hatchling.metadata.plugin.interface import MetadataHookInterface
 
 IMPORT = re.compile(r"^(\s*(?:from|import) )statemachine\b", re.MULTILINE)
+RELATIVE_LINK = re.compile(r"(?P<image>!\[[^]]*)?]\((?!\w+:|#)")
+"""Matches up to the start of the path."""
 
 
-class GroupsAsExtras(MetadataHookInterface):
-    """Offers each dependency group as an extra."""
+def _with_absolute_links(markdown: str, repository: str, tag: str) -> str:
+    def add_base(link: re.Match[str]) -> str:
+        view = "raw" if link["image"] else "blob"
+        return f"{link[0]}{repository}/{view}/{tag}/"
+
+    return RELATIVE_LINK.sub(add_base, markdown)
+
+
+class DynamicMetadata(MetadataHookInterface):
+    """Offers each dependency group as an extra, and adapts the README for a package index."""
 
     def update(self, metadata: dict[str, Any]) -> None:
-        """Fill in the dynamic field ``optional-dependencies``."""
+        """Fill in the dynamic fields ``optional-dependencies``, ``readme`` and ``urls``."""
         settings = tomllib.loads(Path(self.root, "pyproject.toml").read_text("utf-8"))
         metadata["optional-dependencies"] = settings["dependency-groups"]
+
+        readme = Path(self.root, "README.md").read_text("utf-8")
+        urls = {}
+        if repository := os.environ.get("QUINTET_REPOSITORY_URL", "").rstrip("/").removesuffix(".git"):
+            tag = f"v{metadata['version']}"
+            readme = _with_absolute_links(readme, repository, tag)
+            urls = {
+                "Source": repository,
+                "Documentation": f"{repository}/blob/{tag}/docs/README.md",
+                "Changelog": f"{repository}/blob/{tag}/CHANGELOG.md",
+            }
+        metadata["readme"] = {"content-type": "text/markdown", "text": readme}
+        metadata["urls"] = urls
 
 
 class PrivateStatemachine(BuildHookInterface):

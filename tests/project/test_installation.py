@@ -72,6 +72,11 @@ def python(version: str, directory: Path) -> str | Path:
     pytest.skip(f"there is no Python {version} with venv on this machine, and micromamba can't install it")
 
 
+def distribution_in(wheel: Path) -> PathDistribution:
+    (metadata,) = (each for each in zipfile.Path(wheel).iterdir() if each.name.endswith(".dist-info"))
+    return PathDistribution(metadata)
+
+
 def check_use(environment: Path, directory: Path) -> None:
     """Start a cluster of two with the installed programs, and run the user's program and the client."""
     ports = reserve()
@@ -134,8 +139,7 @@ def test_a_cluster_with_each_other_python(wheel: Path, tmp_path: Path, version: 
 
 
 def test_the_extra_dev_has_the_tools_of_the_dependency_group(wheel: Path) -> None:
-    (metadata,) = (each for each in zipfile.Path(wheel).iterdir() if each.name.endswith(".dist-info"))
-    extra = [each for each in map(Requirement, PathDistribution(metadata).requires) if "extra" in str(each.marker)]
+    extra = [each for each in map(Requirement, distribution_in(wheel).requires) if "extra" in str(each.marker)]
     group = map(Requirement, SETTINGS["dependency-groups"]["dev"])
     expected = {(it.name, f'{it.marker} and extra == "dev"' if it.marker else 'extra == "dev"') for it in group}
     assert {(each.name, str(each.marker)) for each in extra} == expected
@@ -200,11 +204,28 @@ def test_a_release_is_identical_each_time_and_works(clone: Path, tmp_path: Path)
         files = {name.partition("/")[2] for name in archive.getnames()}
     assert {"README.md", "LICENSE", "bin/start_cluster", "deploy/prometheus/quintet.rules.yml"} <= files
     assert {str(page.relative_to(clone)) for page in clone.glob("docs/*.md")} <= files
+    assert {".dockerignore", "deploy/container/Containerfile"} <= files
 
     environment = tmp_path / "environment"
     run(sys.executable, "-m", "venv", "--without-pip", environment)
     pip(environment, "install", *clone.glob("dist/*.whl"), THE_OTHER)
     check_use(environment, tmp_path / "data")
+
+
+def test_an_index_can_show_the_readme_with_its_links_and_images(tmp_path: Path) -> None:
+    repository = "https://example.org/anna/quintet"
+    build = sys.executable, "-m", "pip", "--quiet", "wheel", "--no-deps", "--wheel-dir", tmp_path, ROOT
+    run("env", f"QUINTET_REPOSITORY_URL={repository}.git", *build)
+    metadata = distribution_in(next(tmp_path.glob("*.whl"))).metadata
+    assert metadata["Description-Content-Type"] == "text/markdown"
+    assert f"Source, {repository}" in metadata.get_all("Project-URL")
+
+    def expected(path: str) -> str:
+        return f"{repository}/{'raw' if path.endswith('.png') else 'blob'}/v{metadata['Version']}/{path}"
+
+    target = re.compile(r"]\((.*?)\)")
+    links = target.findall((ROOT / "README.md").read_text())
+    assert target.findall(metadata["Description"]) == [each if "://" in each else expected(each) for each in links]
 
 
 @pytest.mark.evidence
