@@ -67,6 +67,7 @@ class UndoPlan:
     """The files that don't come back because a held lock has their name."""
     authors_in_period: tuple[bytes, ...] = ()
     """Who made any changes in the period, whether or not they are taken back."""
+    only_deletes: bool = False
     _left_expiring: list[Name] = attrs.Factory(list)
     _moved_to: defaultdict[Name, list[Reversal]] = attrs.Factory(lambda: defaultdict(list))
     _companions: defaultdict[Name, list[Name]] = attrs.Factory(lambda: defaultdict(list))
@@ -91,14 +92,20 @@ class UndoPlan:
                 self.ready[name] = reversal
                 self._companions[database_of(name)].append(name)
             case UndoVerdict.CHANGED:
-                author = f" by {_text(reversal.changed_by)}" if reversal.changed_by else ""
-                self.in_the_way[name] = f"it was changed again{author}"
+                self.in_the_way[name] = self._explain_conflict(reversal)
             case UndoVerdict.SAME if reversal.may_gain_expiry:
                 self._left_expiring.append(name)
             case UndoVerdict.EXPIRED:
                 self.expired.append(name)
             case UndoVerdict.LOCKED:
                 self.blocked.append(name)
+
+    def _explain_conflict(self, reversal: Reversal) -> str:
+        author = f" by {_text(reversal.changed_by)}" if reversal.changed_by else ""
+        is_deleted_again = self.only_deletes and reversal.changes > 1 and not reversal.current
+        if is_deleted_again:
+            return f"it was created again{author} between two deletions, so start the period at the last one"
+        return f"it was changed again{author}"
 
     def sources(self) -> list[Name]:
         """Return the names from which files were moved."""
@@ -189,7 +196,7 @@ async def plan_undo(
     is_excluded = await _exclusion_test(query.name, exclusions, reversals, warn)
     reversals = [each for each in reversals if not is_excluded(each.name)]
 
-    plan = UndoPlan(authors_in_period=scope.authors)
+    plan = UndoPlan(authors_in_period=scope.authors, only_deletes=mistake.only_deletes)
     plan.unknown = Unknown(
         tuple(each.name for each in reversals if each.verdict is UndoVerdict.UNKNOWN),
         tuple(each for each in scope.unknown_prefixes if not is_excluded(each[: each.rfind(b"/") + 1])),

@@ -155,6 +155,17 @@ def test_only_deletes_brings_back_the_last_version(anna, top):
     assert contents(anna, top) == {"a": b"2", "b": b"3"}
 
 
+def test_the_refusal_of_a_file_that_was_deleted_twice_names_the_way_out(anna, top):
+    first = anna.write(f"{top}a", "first")
+    anna.delete(f"{top}a")
+    second = anna.write(f"{top}a", "second")
+    anna.delete(f"{top}a")
+    with pytest.raises(ChangedAgainError, match="by anna between two deletions, so start the period at the last one"):
+        anna.undo(top, first, only_deletes=True)
+    assert anna.undo(top, second + 1, only_deletes=True) == 1
+    assert contents(anna, top) == {"a": b"second"}
+
+
 @pytest.mark.parametrize("batch_bytes", [applying.BATCH_BYTES, 1000], ids=["in-memory", "streamed"])
 def test_large_files_come_back_and_a_repetition_finds_them_unchanged(anna, script, top, batch_bytes, monkeypatch):
     monkeypatch.setattr(applying, "BATCH_BYTES", batch_bytes)
