@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from graphlib import CycleError, TopologicalSorter
-from itertools import islice
 from os.path import commonprefix
 from typing import Final, NamedTuple
 
@@ -29,7 +28,7 @@ from fileserver.client.history.mount_locks import patiently, refuse_locked
 from fileserver.client.reverting import Streamer, commands_max_of, revert_as_permanent
 from fileserver.client.selection.clashes import existing
 from fileserver.client.session import expect
-from fileserver.client.undo.earlier import EarlierVersions, new_spool, read_of
+from fileserver.client.undo.earlier import EarlierVersions, new_spool, read_of, worth_saving
 from fileserver.client.undo.planning import UndoPlan
 from fileserver.model.answers import Excerpt
 from fileserver.model.attributes.metadata_table import COPY, attributes_after
@@ -76,12 +75,22 @@ class Undo:
                 await refuse_locked(self._session, [*self.plan.ready])
                 await self._check_permission(sorted(self.plan.ready))
                 try:
-                    await _save(islice(pending, 1, None), versions)
+                    await self._save([*pending][1:], versions)
                 except OSError:  # Without temporary space, as in some containers, the history has to suffice.
                     versions.forget_saved()
             await self._apply(pending, versions)
         self._refuse_if_in_the_way()
         return self.count
+
+    async def _save(self, batches: Sequence[Sequence[Reversal]], versions: EarlierVersions) -> None:
+        uploaded = [each for batch in batches for each in batch if each.needs_upload]
+        names = await worth_saving(self._session, uploaded, {*self.plan.sources()})
+        for batch in batches:
+            chosen = [each for each in batch if each.name in names]
+            if _is_streamed(chosen):
+                await versions.save_large(chosen[0])
+            else:
+                await versions.save(chosen)
 
     async def _apply(self, pending: deque[list[Reversal]], versions: EarlierVersions) -> None:
         while pending:
@@ -173,15 +182,6 @@ class Undo:
                 while piece := await download.read():
                     await upload.send(piece)
                 return expect(int, await upload.commit())
-
-
-async def _save(batches: Iterable[Sequence[Reversal]], versions: EarlierVersions) -> None:
-    for batch in batches:
-        uploaded = [each for each in batch if each.needs_upload]
-        if _is_streamed(uploaded):
-            await versions.save_large(uploaded[0])
-        else:
-            await versions.save(uploaded)
 
 
 def _is_streamed(uploaded: Sequence[Reversal]) -> bool:

@@ -1,5 +1,7 @@
 """Undo in the Python clients, under a retention rule and with the history alone."""
 
+import errno
+import io
 import pickle
 import tempfile
 from datetime import UTC, datetime, timedelta
@@ -463,6 +465,7 @@ def test_a_large_undo_does_not_lose_the_content_that_it_pushes_out_of_the_histor
     monkeypatch.setattr(applying, "BATCH_FILES", 2)
     monkeypatch.setattr(applying, "BATCH_BYTES", batch_bytes)
     monkeypatch.setattr(earlier, "_IN_MEMORY_BYTES", 5000)
+    monkeypatch.setattr(earlier, "_SPARE_BYTES", 1000)
     files = {f"{number:02}": bytes([number]) * 1000 for number in range(20)} | {"empty": b""}
     with testing.cluster(history_bytes=16_000) as cluster, Client(cluster.servers) as client:
         for name, content in files.items():
@@ -470,6 +473,51 @@ def test_a_large_undo_does_not_lose_the_content_that_it_pushes_out_of_the_histor
         client.delete_all("small/")
         assert client.undo("small/", last + 1) == len(files)
         assert contents(client, "small/") == files
+
+
+class SmallDisk(io.BytesIO):
+    """A temporary file that fills its disk at a certain size."""
+
+    def __init__(self, free_bytes):
+        super().__init__()
+        self.free_bytes = free_bytes
+        self.has_filled_disk = False
+
+    def write(self, content):
+        if self.tell() + len(content) > self.free_bytes:
+            self.has_filled_disk = True
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return super().write(content)
+
+
+def test_undoing_renames_and_appends_does_not_copy_the_folder_to_the_temporary_directory(monkeypatch):
+    spool = SmallDisk(50_000)
+    monkeypatch.setattr(earlier, "SpooledTemporaryFile", lambda _: spool)
+    monkeypatch.setattr(earlier, "_SPARE_BYTES", 20_000)
+    monkeypatch.setattr(applying, "BATCH_FILES", 2)
+    files = {f"{number}": bytes([number]) * 2**18 for number in range(6)}
+    with testing.cluster() as cluster, Client(cluster.servers) as client:
+        for name, content in files.items():
+            last = client.write(f"large/{name}", content)
+        for name in "012":
+            client.rename(f"large/{name}", f"large/moved/{name}")
+        for name in "345":
+            client.append(f"large/{name}", b"bad")
+        client.undo("large/", last + 1)
+        assert contents(client, "large/") == files
+    assert not spool.has_filled_disk
+
+
+def test_a_large_undo_frees_a_full_temporary_directory_before_its_first_change(anna, monkeypatch):
+    spool = SmallDisk(5)
+    monkeypatch.setattr(earlier, "SpooledTemporaryFile", lambda _: spool)
+    monkeypatch.setattr(applying, "BATCH_FILES", 1)
+    fill(anna, "full/", 4, "good")
+    plan = run(plan_undo(anna.session, Mistake(b"full/", fill(anna, "full/", 4, "bad"))))
+    was_freed = []
+    run(Undo(anna.session, plan, on_progress=lambda _: was_freed.append(spool.closed)).run())
+    assert was_freed == [True] * 4
+    assert [*contents(anna, "full/").values()] == [b"good"] * 4
 
 
 def test_a_large_undo_needs_no_temporary_directory(anna, monkeypatch, tmp_path):
