@@ -36,6 +36,7 @@ from fileserver.model.errors import Reason
 from fileserver.model.keeping.kept import At
 from fileserver.model.names import name_of
 from fileserver.model.queries import GetStatus, Info, ListFiles, MayWrite
+from fileserver.model.sqlite_files import SHARED_MEMORY_SUFFIX
 from fileserver.mount.coherence import Coherence
 from fileserver.mount.contents import NodeContents
 from fileserver.mount.edits import Spools
@@ -45,7 +46,6 @@ from fileserver.mount.listings import Listing
 from fileserver.mount.locks import Locks
 from fileserver.mount.nodes import EntryChange, Node, NodeTable
 from fileserver.mount.options import MountOptions
-from fileserver.mount.postponed import SHARED_MEMORY_SUFFIX
 from fileserver.mount.remote import Remote, RequestError, failure
 from fileserver.mount.space import space_for
 from fileserver.mount.tree import Tree

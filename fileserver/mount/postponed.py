@@ -13,13 +13,11 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.model.files import MTIME_ATTRIBUTE, File
+from fileserver.model.sqlite_files import SHARED_MEMORY_SUFFIX, WAL_SUFFIX
 from fileserver.mount.edits import Edits
 from fileserver.mount.lease import FencedError, LeaseHolder
 from fileserver.mount.nodes import Node, NodeTable
 from fileserver.mount.remote import RequestError
-
-SHARED_MEMORY_SUFFIX: Final = b"-shm"
-_WAL_SUFFIX: Final = b"-wal"
 
 
 class Attempts:
@@ -49,7 +47,7 @@ def may_postpone(node: Node, error: OSError, nodes: NodeTable, lease: LeaseHolde
 
 def is_in_intact_database(node: Node, nodes: NodeTable, lease: LeaseHolder) -> bool:
     """Return whether a node belongs to a database in WAL mode that no other machine has opened or changed."""
-    database = node.name.removesuffix(_WAL_SUFFIX)
+    database = node.name.removesuffix(WAL_SUFFIX)
     memory = nodes.named(database + SHARED_MEMORY_SUFFIX)
     if memory is None or not memory.is_taken:
         return False

@@ -38,10 +38,10 @@ from fileserver.model.commands import Cas, CheckUnlocked, Command, Proposal
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import CHECKSUM_PREFIX, PATH_BYTES_MAX, Attributes, File, Name, attributes_bytes, with_flags
-from fileserver.model.locks.file_locks import JOURNAL_MAGIC_NUMBERS, JOURNAL_SUFFIXES, database_of
 from fileserver.model.locks.lock_marks import is_lock, without_mark
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import Info, Query, ReadRange
+from fileserver.model.sqlite_files import JOURNAL_MAGIC_NUMBERS, JOURNAL_SUFFIXES, database_of
 
 _BATCH_FILES: Final = 500
 _DAMAGED: Final = "in the backup, {}: try another backup"

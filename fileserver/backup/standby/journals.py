@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from fileserver.backup.standby.comparing import Pair
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import File, Name
-from fileserver.model.locks.file_locks import JOURNAL_MAGIC_NUMBERS, JOURNAL_SUFFIXES, database_of
+from fileserver.model.sqlite_files import JOURNAL_MAGIC_NUMBERS, JOURNAL_SUFFIXES, database_of
 
 
 async def stale_journals(pair: Pair, gone: Iterable[Name]) -> dict[Name, File]:

@@ -58,9 +58,9 @@ from fileserver.model.errors import Reason
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import UNRECORDED, At, Unknown
 from fileserver.model.keeping.ttls import Chosen, was_permanent
-from fileserver.model.locks.file_locks import database_of
 from fileserver.model.names import path_of
 from fileserver.model.queries import Info, MayWrite, Read
+from fileserver.model.sqlite_files import database_of
 from fileserver.protocol.details import format_date
 
 TRANSACTION_FILES: Final = TRANSACTION_COMMANDS_MAX // 2

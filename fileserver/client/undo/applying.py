@@ -36,8 +36,8 @@ from fileserver.model.commands import KEEP_EXPTIME, Cas, Check, CheckUnlocked, C
 from fileserver.model.errors import Reason
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.undo import Reversal
-from fileserver.model.locks.file_locks import database_of
 from fileserver.model.queries import MayWrite
+from fileserver.model.sqlite_files import database_of
 
 BATCH_FILES: Final = 500
 BATCH_BYTES: Final = 16 << 20

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
-from typing import Final
 
 from fileserver.client.errors import GoneError, NoSuchFileError
 from fileserver.client.history.past import AnySession
@@ -18,14 +17,14 @@ from fileserver.model.answers import Excerpt
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import Name
 from fileserver.model.keeping.undo import Reversal, UndoVerdict
-from fileserver.model.locks.file_locks import database_of
 from fileserver.model.queries import ReadRange
-
-_HEAD_BYTES: Final = 4
-_HEADS: Final = frozenset(
-    map(bytes.fromhex, ("d9d505f9", "377f0682", "377f0683", "18e22d00", "002de218", "00000000", ""))
+from fileserver.model.sqlite_files import (
+    COMPANION_HEADS,
+    HEAD_BYTES,
+    ROLLBACK_SUFFIX,
+    SHARED_MEMORY_SUFFIX,
+    database_of,
 )
-"""How a journal, a log and a log's index begin, the last two in both byte orders, and how an unused one does."""
 
 
 async def without_routine_deletions(session: AnySession, reversals: Sequence[Reversal]) -> list[Reversal]:
@@ -37,9 +36,9 @@ async def without_routine_deletions(session: AnySession, reversals: Sequence[Rev
     def is_needed(companion: Reversal) -> bool:
         name = database_of(companion.name)
         database = by_name.get(name)
-        if companion.name.endswith(b"-journal"):
+        if companion.name.endswith(ROLLBACK_SUFFIX):
             return database is not None and companion.since >= database.since
-        if companion.name.endswith(b"-shm") or companion.current:
+        if companion.name.endswith(SHARED_MEMORY_SUFFIX) or companion.current:
             return False
         if database is not None:
             return companion.since > database.earlier
@@ -68,6 +67,6 @@ async def _companions_among(session: AnySession, reversals: Iterable[Reversal]) 
 async def _is_sqlite(session: AnySession, reversal: Reversal) -> bool:
     if reversal.earlier:
         with suppress(NoSuchFileError, GoneError):  # The undo itself reports that.
-            head = expect(Excerpt, await session.call(ReadRange(reversal.name, 0, _HEAD_BYTES, reversal.earlier)))
-            return bytes_of(head.content) in _HEADS
+            head = expect(Excerpt, await session.call(ReadRange(reversal.name, 0, HEAD_BYTES, reversal.earlier)))
+            return bytes_of(head.content) in COMPANION_HEADS
     return False

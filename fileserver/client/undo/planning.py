@@ -32,9 +32,9 @@ from fileserver.model.answers import UndoPage
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Unknown
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, UndoVerdict
-from fileserver.model.locks.file_locks import database_of
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import GetStatus, ListFiles, PreviewUndo, ReadRange
+from fileserver.model.sqlite_files import database_of
 from fileserver.model.values import replace
 from fileserver.protocol.fields import NOBODY
 

@@ -55,17 +55,6 @@ class Claim(NamedTuple):
     """Whether these spans have obstructed another lease since they were set."""
 
 
-JOURNAL_SUFFIXES: Final = (b"-journal", b"-wal")
-JOURNAL_MAGIC_NUMBERS: Final = tuple(map(bytes.fromhex, ("d9d505f920a163d7", "377f0682", "377f0683")))
-"""How a rollback journal or a write-ahead log begins if SQLite would apply it."""
-
-
-def database_of(name: Name) -> Name:
-    """Return the database to which one of SQLite's companion files belongs. Return any other name as it is."""
-    stem, _, suffix = name.rpartition(b"-")
-    return stem if stem and suffix in (b"wal", b"shm", b"journal") else name
-
-
 def machine_of(lease: bytes) -> str:
     """Describe the mount that has a lease. Mounts of release 0.5.0 don't tell their names."""
     name = lease.partition(b":")[2].decode()

@@ -16,13 +16,13 @@ from fileserver.model.locks.file_locks import (
     Coverage,
     Mode,
     Span,
-    database_of,
     in_use,
     is_lease,
     machine_of,
     parse_spans,
 )
 from fileserver.model.locks.lock_marks import is_lock
+from fileserver.model.sqlite_files import WAL_SUFFIX, database_of
 from fileserver.model.versions import RESUMABLE_LEASES_SINCE, RESUME_CHECKS_WAL_SINCE
 from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.refused import Refused
@@ -197,7 +197,7 @@ def _can_regain(state: State, identity: int, held: Held, version: int, rights: R
     is_unchanged = held.is_orphan if file is None else file.version <= version
     # An open database would copy its old log over the one that a revert or restore has brought back.
     if name and state.cluster_version >= RESUME_CHECKS_WAL_SINCE:
-        log = state.table.get(name + b"-wal")
+        log = state.table.get(name + WAL_SUFFIX)
         if log is not None and log.version > version:
             return False
     return is_unchanged and _may_lock(name or held.name, held.spans, rights)

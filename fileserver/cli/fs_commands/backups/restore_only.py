@@ -21,9 +21,9 @@ from fileserver.client import Client, ClientError
 from fileserver.client.arguments import encode_prefix
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
-from fileserver.model.locks.file_locks import JOURNAL_SUFFIXES, database_of
 from fileserver.model.names import name_of, path_of
 from fileserver.model.queries import MayWrite
+from fileserver.model.sqlite_files import JOURNAL_SUFFIXES, database_of
 
 
 class _Report(PrintedReport):

@@ -6,7 +6,7 @@ from collections.abc import Generator
 from typing import Final
 
 from fileserver.model.files import Name
-from fileserver.model.locks.file_locks import database_of
+from fileserver.model.sqlite_files import database_of
 from fileserver.store.queries.undo import from_rows
 from fileserver.store.queries.undo.from_history import HistorySteps
 from fileserver.store.queries.undo.period import FileStep, Period
