@@ -46,7 +46,7 @@ from fileserver.model.sqlite_files import JOURNAL_MAGIC_NUMBERS, JOURNAL_SUFFIXE
 _BATCH_FILES: Final = 500
 _DAMAGED: Final = "in the backup, {}: try another backup"
 _NAME_TAKEN: Final = "a different file has this name"
-_WITHOUT_DATABASE: Final = "its database wasn't restored, and SQLite would apply this journal to another one"
+_WITHOUT_DATABASE: Final = "its database wasn't restored, and a SQLite database needs its own journal"
 _FULL: Final = (Reason.OVER_QUOTA, Reason.OVER_QUOTA_KEPT)
 _REFUSALS: Final = (BadRequestError, LockHeldError, NoSuchFileError, VersionError)
 
@@ -72,11 +72,13 @@ class _Step(NamedTuple):
 
     @property
     def is_journal(self) -> bool:
-        """Whether SQLite would apply the file to a database. Large content isn't loaded, so only its name counts."""
+        """Whether the write may add or replace a journal. Only the name counts if the content isn't at hand."""
         file = self.entry.file
         if not self.entry.name.endswith(JOURNAL_SUFFIXES):
             return False
-        return file.size > SMALL_BYTES or bytes_of(file.content).startswith(JOURNAL_MAGIC_NUMBERS)
+        if self.present is not None or file.size > SMALL_BYTES:
+            return True
+        return bytes_of(file.content).startswith(JOURNAL_MAGIC_NUMBERS)
 
     @property
     def attributes(self) -> Attributes:

@@ -167,6 +167,17 @@ def test_a_log_stays_away_if_its_database_is_damaged_in_the_backup(fs: Run, clie
     assert (done.returncode, files_of(client)) == (5, {"app/db": (b"later", {})})
 
 
+def test_an_empty_log_does_not_replace_that_of_a_database_that_fails(fs: Run, client: Client, tmp_path: Path) -> None:
+    client.write("app/db", b"saved")
+    client.write("app/db-wal", b"")
+    assert fs("backup", "--into", tmp_path / "backups").returncode == 0
+    (tmp_path / "backups/latest/files/app/db").write_bytes(b"rusty")
+    client.write("app/db-wal", bytes.fromhex("377f0682"))
+    files = files_of(client)
+    done = fs("restore", tmp_path / "backups/latest", "--only", "app/", "--overwrite")
+    assert (done.returncode, files_of(client)) == (5, files)
+
+
 @pytest.mark.full
 @pytest.mark.parametrize(("mode", "status"), [("040700", 0), ("040755", 3)])
 def test_a_folder_whose_time_has_changed_is_no_conflict(only: Run, client: Client, mode: str, status: int) -> None:
