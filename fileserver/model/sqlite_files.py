@@ -19,6 +19,7 @@ _COMPANION_SUFFIXES: Final = (*JOURNAL_SUFFIXES, SHARED_MEMORY_SUFFIX)
 
 JOURNAL_MAGIC_NUMBERS: Final = tuple(map(bytes.fromhex, ("d9d505f920a163d7", "377f0682", "377f0683")))
 """How a journal begins if SQLite would apply it."""
+MAGIC_BYTES: Final = max(map(len, JOURNAL_MAGIC_NUMBERS))
 HEAD_BYTES: Final = 4
 _INDEX_HEADS: Final = tuple(map(bytes.fromhex, ("18e22d00", "002de218")))
 _UNUSED_HEADS: Final = (bytes(HEAD_BYTES), b"")

@@ -209,7 +209,8 @@ async def _copy_once(pair: Pair, bar: Bar, *, is_dry_run: bool, as_json: bool) -
             print(one_line(text, sys.stdout))
 
     if is_dry_run:
-        changes = [("copy" if it.version else "delete", name) for name, it in once.planned().items()]
+        removal = "delete" if pair.deletes else "empty"
+        changes = [("copy" if it.version else removal, name) for name, it in once.planned().items()]
         for action, name in [("keep", prefix) for prefix in rules] + changes:
             say(f"{action} {path_in_backup(name)}", action=action, path=path_in_backup(name))
     elif pair.deletes:
