@@ -245,6 +245,18 @@ def test_reverting_a_folder_can_be_tried_and_undone(fs, ok, client):
     assert fs("revert", "-r", "retypo", "--at", empty).returncode == 1
 
 
+@pytest.mark.parametrize("option", ["--at", "--version"])
+def test_reverting_a_database_alone_warns_of_its_journal(fs, client, option):
+    database = f"sqlite{option}/db"
+    client.keep(database)
+    then = client.write(database, "old")
+    client.write(database, "new")
+    client.write(f"{database}-wal", bytes.fromhex("377f0682"))
+    client.write(f"{database}-journal", "not SQLite's")
+    done = fs("revert", database, option, then)
+    assert (done.returncode, re.findall(r"SQLite would apply (\S+)", done.stderr.decode())) == (0, [f"{database}-wal"])
+
+
 @pytest.mark.full
 def test_a_large_folder_is_reverted_in_parts(fs, client):
     client.keep("big/")

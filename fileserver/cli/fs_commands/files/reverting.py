@@ -22,6 +22,7 @@ from fileserver.cli.fs_commands.files.revert_notes import (
     report_blocked,
     report_deadlines,
     report_expired,
+    report_journals,
     report_permanent,
     shown_name,
 )
@@ -121,6 +122,7 @@ def revert(
 def _revert_version(client: Client, name: bytes, version: int) -> None:
     with explaining_absence(client, name, version):
         _report_file(name, run(revert_version(client.session, name, version)))
+    report_journals(client, name)
     with suppress(ClientError):  # The revert has succeeded, and the exit status must say so.
         if is_terminal(sys.stderr) and not client.info(name).attributes:
             old = expect(Details, run(client.session.call(Info(name, version=version)))).file
@@ -169,6 +171,7 @@ def _revert_file(client: Client, name: bytes, at: Chosen, *, respects_locks: boo
     version = client.info(name, at=at.version).version
     reverted = run(revert_version(client.session, name, version, conditions=conditions, at=at))
     _report_file(name, reverted)
+    report_journals(client, name)
     warn(advice_to_undo(client, name, [reverted.version], 1))
 
 
