@@ -526,6 +526,7 @@ class _Attempt:
             else:
                 if path not in self._retimed:
                     self.has_changed = True
+                    self._transfer.report_journals(path, self._remote, self._local)
                 remote = self._remote.get(path)
                 self._transfer.report.changed("get", path, remote.size_bytes if remote else 0)
 

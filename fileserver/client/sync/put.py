@@ -232,6 +232,7 @@ class Put:
                 else:
                     await self._write(path, source, local, await Digests(STORED).add_file(file, local.size_bytes))
         self._report.changed("put", path, local.size_bytes)
+        self._transfer.report_journals(path, self._local, self._remote.files)
 
     async def _keep(self, path: bytes, local: LocalFile, remote: RemoteFile) -> bool:
         """Return whether the cluster has the right content. If so, correct the metadata and report the file."""

@@ -58,6 +58,22 @@ def test_a_change_that_keeps_size_and_time_is_transferred(fs: Run, size_bytes: i
         assert described(Path("out")) == described(Path("in"))
 
 
+def test_a_log_that_stays_next_to_a_newer_database_is_named(fs: Run) -> None:
+    def warned_of(*options: str) -> list[str]:
+        errors = fs("put", "in", "t/", *options).stderr + fs("get", "u/", "out", *options).stderr
+        return re.findall(r"only the target has (\S+):", errors.decode())
+
+    make_files(Path("in"), {"db": b"old", "db-wal": b"log", "db-journal": b""})
+    fs("put", "in", "u/")
+    assert warned_of() == []
+    Path("in/db-wal").unlink()
+    Path("in/db-journal").unlink()
+    Path("in/db").write_bytes(b"newer")
+    fs("put", "in", "u/", "--delete")
+    assert warned_of("--delete", "--dry-run") == []
+    assert warned_of() == ["db-wal", "db-wal"]
+
+
 def test_a_new_mode_is_transferred(fs: Run) -> None:
     make_files(Path("in"), {"f": b"x"})
     for mode in (0o644, 0o4755):
