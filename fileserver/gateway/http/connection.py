@@ -103,7 +103,9 @@ class Connection(asyncio.Protocol):
         self._is_spare = is_spare(client.fileno())
         shared.connections.add(self)
         self._task = asyncio.create_task(self._take_turns())
-        if shared.unauthenticated.are_limited() and not self._wire.certified_user:
+        if self._wire.certified_user:
+            shared.unauthenticated.budget.note_sign_in()
+        elif shared.unauthenticated.are_limited():
             self._share = UnauthenticatedShare(shared.unauthenticated, self._wire, self._reservation, self._task.cancel)
             self._share.open()
 

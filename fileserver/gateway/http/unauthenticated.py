@@ -44,6 +44,7 @@ class UnauthenticatedShare:
     """Since the last answer."""
     _received_bytes_max: int = attrs.field(default=0, init=False)
     _request_began_at: float = attrs.field(default=0.0, init=False)
+    _has_signed_in: bool = attrs.field(default=False, init=False)
 
     @property
     def is_identified(self) -> bool:
@@ -74,7 +75,11 @@ class UnauthenticatedShare:
 
     def release(self) -> None:
         """Return everything to the budget. The next charge makes this the newest connection."""
-        self._unauthenticated.budget.release(self._evict)
+        budget = self._unauthenticated.budget
+        budget.release(self._evict)
+        if self.is_identified and not self._has_signed_in:
+            self._has_signed_in = True
+            budget.note_sign_in()
 
     def end_request(self) -> None:
         """Let the connection outlast idle ones. Its next request reuses the TLS buffers."""

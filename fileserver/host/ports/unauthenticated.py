@@ -5,8 +5,11 @@ disconnected instead. A user signs in within milliseconds, long before becoming 
 
 That fails if hundreds of users connect at once, because their handshakes take turns and all finish late. So a port
 accepts only as many *newcomers* as fit into the budget with their first request, and leaves the others in the kernel's
-queue. A connection is a newcomer until it gets its first answer. If no newcomer makes progress for
-`PAUSE_SECONDS`, waiting for them would only delay users, so there is no further pause for as long as the flood lasts.
+queue. A connection is a newcomer until it gets its first answer. Silent ones count too, since a program may open all
+its connections before it uses the first.
+
+At first, a flood looks like such a burst. So a port waits for `PAUSE_SECONDS`, and only sign-ins buy more time: anybody
+can finish a handshake, get an answer or disconnect. Once the time is up, there is no pause until the flood is over.
 """
 
 from __future__ import annotations
@@ -21,8 +24,10 @@ from fileserver.host.process.free_memory import usable_bytes
 
 Evict: TypeAlias = Callable[[], object]
 """Identifies a connection, and closes it."""
-PAUSE_SECONDS: Final = 5.0
-_NEWCOMER_SECONDS: Final = 2 * PAUSE_SECONDS
+PAUSE_SECONDS: Final = 2.0
+_SECONDS_PER_SIGN_IN: Final = 0.1
+"""Enough for a burst on a busy machine, but too little for a few users amid a flood to keep a port waiting."""
+_NEWCOMER_SECONDS: Final = 10.0
 """Unused connections stop counting as newcomers after this long, so that they can't add up to a pause."""
 
 
@@ -50,6 +55,7 @@ class UnauthenticatedBudget:
         self._used_bytes = 0
         self._pause_seconds: Final = pause_seconds
         self._pause_ends_at: float | None = None
+        self._crowded_at = 0.0
 
     def should_pause(self, newcomer_bytes: int, handshakes: int = 0) -> bool:
         """Return whether to delay new connections.
@@ -60,28 +66,30 @@ class UnauthenticatedBudget:
         while self._newcomers and next(iter(self._newcomers.values())) < now - _NEWCOMER_SECONDS:
             self._newcomers.popitem(last=False)
         expected_bytes = (len(self._newcomers) + handshakes) * max(newcomer_bytes, self._least_bytes)
-        if expected_bytes <= self._bytes_max // 2:
-            self._pause_ends_at = None
-        elif expected_bytes >= self._bytes_max and self._pause_ends_at is None:
+        if expected_bytes < self._bytes_max:
+            # A flood that makes room for a moment must not earn a new pause for each batch in the kernel's queue.
+            if now > self._crowded_at + self._pause_seconds:
+                self._pause_ends_at = None
+            return False
+        self._crowded_at = now
+        if self._pause_ends_at is None:
             self._pause_ends_at = now + self._pause_seconds
-        return self._pause_ends_at is not None and now < self._pause_ends_at
+        return now < self._pause_ends_at
 
     def add_newcomer(self, evict: Evict) -> None:
         """Count a connection as a newcomer, if it holds anything."""
         if evict in self._held:
             self._newcomers[evict] = monotonic()
-            self._extend_pause()
 
     def remove_newcomer(self, evict: Evict) -> None:
         """Stop delaying other connections for the sake of this one."""
-        if self._newcomers.pop(evict, None) is not None:
-            self._extend_pause()
+        self._newcomers.pop(evict, None)
 
-    def _extend_pause(self) -> None:
-        """Wait longer after a finished handshake or a first answer, since a busy machine needs longer for a burst."""
+    def note_sign_in(self) -> None:
+        """Extend the current pause, if there is one. Call at most once per connection."""
         now = monotonic()
         if self._pause_ends_at is not None and now < self._pause_ends_at:
-            self._pause_ends_at = now + self._pause_seconds
+            self._pause_ends_at = min(self._pause_ends_at + _SECONDS_PER_SIGN_IN, now + self._pause_seconds)
 
     def hold(self, evict: Evict, size_bytes: int) -> None:
         """Note how much a connection takes now, and evict the oldest ones until everything fits."""

@@ -69,7 +69,7 @@ class Limits:
     unauthenticated_bytes: int = attrs.field(factory=server_bytes_max)
     """How much memory all such clients may take."""
     accept_pause_seconds: float = PAUSE_SECONDS
-    """How long new connections wait for earlier ones that make no progress towards signing in."""
+    """How long new connections wait for earlier ones that don't sign in."""
 
     @property
     def check_seconds(self) -> float:

@@ -49,14 +49,21 @@ class Unauthenticated:
         self.review(connection)
         if connection.is_unauthenticated:
             self._budget.add_newcomer(self._tracked[connection].evict)
+        else:
+            self._budget.note_sign_in()
 
     def note_reply(self, connection: SocketConnection) -> None:
         """Note that a tracked connection has been answered."""
-        self._budget.remove_newcomer(self._tracked[connection].evict)
+        if self._is_unauthenticated(connection):
+            self._budget.remove_newcomer(self._tracked[connection].evict)
+        else:
+            self.review(connection)
 
     def review(self, connection: SocketConnection) -> None:
         """Decide whether a connection is unauthenticated, and charge it. This may drop any such connection."""
         if not self._is_unauthenticated(connection):
+            if connection.is_unauthenticated:
+                self._budget.note_sign_in()
             self.forget(connection)
             return
         if not connection.is_unauthenticated:
