@@ -3,7 +3,8 @@
 A disk is full when only its reserve (:mod:`raftnode.storage.reserve`) is left. Every message to the other servers then
 says so, and the leader refuses changes that need disk space as long as its own disk or those of a majority are full. A
 leader with a full disk hands over to a server with room. The refusal outlasts the election, since waiting changes would
-use up the reserve. The server keeps trying to top it up, so it recovers by itself.
+use up the reserve. The server keeps trying to top it up, so it recovers by itself. That takes some free space beside
+the reserve too: each snapshot frees a little, and servers that are only just full would keep handing over.
 
 Deletes and renewals go on, because snapshots keep freeing the log's space. If they arrive faster than that, they wait,
 so that the leader and a majority always have room for elections. The leader also says when it, or a majority, has used
@@ -113,7 +114,7 @@ class DiskSpace:
         If it stops because an upload was given up, the disk stays full until some space is free.
         """
         self._are_attachments_waiting = lack_room
-        self._storage.attachments_lack_room |= lack_room
+        self._storage.lacks_free_space |= lack_room
         self._wanted.set()
 
     def set_snapshot_lacks_room(self, lacks_room: bool) -> None:
@@ -292,7 +293,9 @@ class DiskSpace:
                 await self._runtime.run_blocking(self._storage.prepare_next)
             if self.is_full or not self._storage.reserve.is_whole:
                 await self._runtime.run_blocking(self._storage.top_up_reserve)
-            if self._storage.attachments_lack_room and not self._are_attachments_waiting:
+            if self._storage.shortage() >= Shortage.RESERVE:
+                self._storage.lacks_free_space = True
+            elif self._storage.lacks_free_space and not self._are_attachments_waiting:
                 await self._look_for_free_space()
             if self.is_full:
                 if not self._was_full:
@@ -311,7 +314,7 @@ class DiskSpace:
 
     async def _look_for_free_space(self) -> None:
         has_free_space = await self._runtime.run_blocking(self._storage.has_free_space)
-        self._storage.attachments_lack_room = self._are_attachments_waiting or not has_free_space
+        self._storage.lacks_free_space = self._are_attachments_waiting or not has_free_space
 
     def _hand_over(self) -> None:
         """If this server leads, let the most up-to-date server with room lead instead."""

@@ -300,7 +300,7 @@ class Reserve:
 
     def has_room_beside(self) -> bool:
         """Return whether `RESERVE_BYTES` are free, by taking them for a moment. Raises OSError."""
-        with self._lock:
+        with self._lock, _lending:
             size_bytes = self._sizes[RESERVE_NAME]
             probed_bytes = size_bytes + RESERVE_BYTES
             has_room = _has_resources_for(partial(self._extend, RESERVE_NAME, probed_bytes, probed_bytes))

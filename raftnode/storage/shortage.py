@@ -10,7 +10,7 @@ class Shortage(enum.IntEnum):
 
     NONE = 0
     FREE_SPACE = 1
-    """The reserve is complete, but an attachment or a snapshot didn't fit beside it."""
+    """The reserve is complete, but next to nothing is free beside it, or an attachment or a snapshot didn't fit."""
     RESERVE = 2
     """The reserve can't be topped up. From here on, it needs all space that becomes free."""
     ALLOWANCE = 3

@@ -69,8 +69,8 @@ class Storage:
     _log_end: LogEndKeeper
     _clock: ClockFile
     _lock_handle: int
-    attachments_lack_room: bool = attrs.field(default=False, init=False)
-    """Whether that application finds the disk full."""
+    lacks_free_space: bool = attrs.field(default=False, init=False)
+    """Whether the disk counts as full even with a complete reserve, until `has_free_space` is true."""
     _closed: bool = attrs.field(default=False, init=False)
 
     @classmethod
@@ -154,7 +154,7 @@ class Storage:
     def shortage(self) -> Shortage:
         """Return what the disk has run out of."""
         shortage = self._log.shortage()
-        if not shortage and self.attachments_lack_room:
+        if not shortage and self.lacks_free_space:
             return Shortage.FREE_SPACE
         return shortage
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from random import Random
 
 import pytest
@@ -9,6 +10,7 @@ import trio
 
 from raftnode.disk_tasks import snapshot_keeper
 from raftnode.storage import reserve
+from statemachine.interface.options import Options
 from tests.stage3_raftnode.node.clusters import NodeCluster, Server, open_cluster
 from tests.stage3_raftnode.storage.storage_tools import small_segments
 
@@ -57,6 +59,75 @@ async def test_renewals_outlast_the_reserve(size: int) -> None:
         assert 2 < count_attempts(leader) == attempts < 15
         assert not any(server.has_said("snapshot installed") for server in cluster.running)
         await cluster.settle(b"kept")
+
+
+@pytest.mark.full
+async def test_disks_that_are_only_just_full_stay_full_and_keep_their_leader() -> None:
+    async with open_cluster(3) as cluster:
+        leader = await cluster.wait_leader()
+        await leader.append(b"kept")
+        for _ in range(100):
+            take_the_rest(cluster)
+            assert await renew(leader)
+        assert all(server.has_said("snapshot made") for server in cluster.running)
+        assert not any(server.has_said("the disk has room again") for server in cluster.running)
+        assert leader.node.raft.current_term <= 2, "only the first server to notice may hand over"
+        for server in cluster.running:
+            server.disk.space_bytes += server.storage.reserve.missing_bytes + 2 * RESERVE_BYTES
+        await cluster.until(lambda: all(server.has_said("the disk has room again") for server in cluster.running))
+        await cluster.settle(b"kept")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", ["own", "received"])
+async def test_a_follower_that_was_away_while_all_disks_filled_catches_up(first: str) -> None:
+    """Its own snapshot and the leader's both need the reserve's file."""
+    async with open_cluster(3, raft=Options(snapshot_chunk_bytes=2 * RESERVE_BYTES)) as cluster:
+        leader = await cluster.wait_leader()
+        follower = cluster.others(leader)[0]
+        item = Random(0).randbytes(8 * RESERVE_BYTES)
+        await leader.append(item)
+        await cluster.settle(item)
+        for server in cluster.running:
+            server.node.request_snapshot()
+        await cluster.until(lambda: all(server.has_said("snapshot made") for server in cluster.running))
+        assert await renew(leader)
+        await follower.kill()
+
+        async def keep_full_until(condition: Callable[[], bool]) -> None:
+            for _ in range(300):
+                if condition():
+                    return
+                take_the_rest(cluster)
+                follower.disk.space_bytes = follower.disk.used_bytes()
+                assert await renew(leader)
+            pytest.fail(f"the follower has only said {follower.said}")
+
+        async def run_slowly(function, *arguments):
+            await trio.sleep(0.2)
+            return function(*arguments)
+
+        def is_reserve_taken() -> bool:
+            return follower.storage.reserve.size_bytes < len(item)
+
+        last_index = leader.node.raft.log.last_index
+        await keep_full_until(lambda: all(each.node.raft.log.first_index > last_index + 1 for each in cluster.running))
+        follower.said.clear()
+        follower.run_blocking = run_slowly
+        cluster.cut_off(follower)
+        await follower.start()
+        if first == "own":
+            follower.node.request_snapshot()
+            await cluster.until(is_reserve_taken)
+        cluster.heal(broken=True)
+        if first == "received":
+            await cluster.until(is_reserve_taken)
+            follower.node.request_snapshot()
+        await keep_full_until(lambda: follower.has_said("snapshot installed"))
+        follower.said.clear()
+        await keep_full_until(lambda: follower.has_said("snapshot made"))
+        await cluster.settle(item)
+        assert not follower.node.is_left_behind
 
 
 @pytest.mark.slow
