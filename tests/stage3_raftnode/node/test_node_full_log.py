@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 import trio
+from trio.testing import MockClock
 
 from raftnode.disk_tasks import snapshot_keeper
 from raftnode.storage import reserve
@@ -15,8 +16,6 @@ from tests.stage3_raftnode.node.clusters import NodeCluster, Server, open_cluste
 from tests.stage3_raftnode.storage.storage_tools import small_segments
 
 RESERVE_BYTES = 8192
-
-pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 
 @pytest.fixture(autouse=True)
@@ -46,7 +45,7 @@ def count_attempts(server: Server) -> int:
 
 
 @pytest.mark.parametrize("size", [pytest.param(1, marks=pytest.mark.full), pytest.param(3, marks=pytest.mark.slow)])
-async def test_renewals_outlast_the_reserve(size: int) -> None:
+async def test_renewals_outlast_the_reserve(autojump_clock: MockClock, size: int) -> None:
     async with open_cluster(size) as cluster:
         leader = await cluster.wait_leader()
         await leader.append(b"kept")
@@ -62,7 +61,7 @@ async def test_renewals_outlast_the_reserve(size: int) -> None:
 
 
 @pytest.mark.full
-async def test_disks_that_are_only_just_full_stay_full_and_keep_their_leader() -> None:
+async def test_disks_that_are_only_just_full_stay_full_and_keep_their_leader(autojump_clock: MockClock) -> None:
     async with open_cluster(3) as cluster:
         leader = await cluster.wait_leader()
         await leader.append(b"kept")
@@ -80,7 +79,9 @@ async def test_disks_that_are_only_just_full_stay_full_and_keep_their_leader() -
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", ["own", "received"])
-async def test_a_follower_that_was_away_while_all_disks_filled_catches_up(first: str) -> None:
+async def test_a_follower_that_was_away_while_all_disks_filled_catches_up(
+    autojump_clock: MockClock, first: str
+) -> None:
     """Its own snapshot and the leader's both need the reserve's file."""
     async with open_cluster(3, raft=Options(snapshot_chunk_bytes=2 * RESERVE_BYTES)) as cluster:
         leader = await cluster.wait_leader()
@@ -132,7 +133,7 @@ async def test_a_follower_that_was_away_while_all_disks_filled_catches_up(first:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("steps", range(10))
-async def test_a_power_cut_while_the_log_is_replaced_loses_nothing(steps: int) -> None:
+async def test_a_power_cut_while_the_log_is_replaced_loses_nothing(autojump_clock: MockClock, steps: int) -> None:
     async with open_cluster(1, seed=steps) as cluster:
         server = await cluster.wait_leader()
         await server.append(b"early")
@@ -159,7 +160,7 @@ async def test_a_power_cut_while_the_log_is_replaced_loses_nothing(steps: int) -
 
 
 @pytest.mark.slow
-async def test_the_reserve_grows_with_the_state() -> None:
+async def test_the_reserve_grows_with_the_state(autojump_clock: MockClock) -> None:
     async with open_cluster(1) as cluster:
         server = await cluster.wait_leader()
         item = Random(0).randbytes(4 * RESERVE_BYTES)
@@ -174,7 +175,9 @@ async def test_the_reserve_grows_with_the_state() -> None:
 
 
 @pytest.mark.slow
-async def test_a_server_that_was_full_before_it_had_a_reserve_leaves_room_for_elections() -> None:
+async def test_a_server_that_was_full_before_it_had_a_reserve_leaves_room_for_elections(
+    autojump_clock: MockClock,
+) -> None:
     async with open_cluster(1) as cluster:
         server = await cluster.wait_leader()
         item = Random(0).randbytes(4 * RESERVE_BYTES)
@@ -200,7 +203,7 @@ async def test_a_server_that_was_full_before_it_had_a_reserve_leaves_room_for_el
 
 
 @pytest.mark.slow
-async def test_a_snapshot_that_does_not_fit_is_retried_when_there_is_more_space() -> None:
+async def test_a_snapshot_that_does_not_fit_is_retried_when_there_is_more_space(autojump_clock: MockClock) -> None:
     async with open_cluster(1) as cluster:
         server = await cluster.wait_leader()
         item = Random(0).randbytes(4 * RESERVE_BYTES)
@@ -220,7 +223,7 @@ async def test_a_snapshot_that_does_not_fit_is_retried_when_there_is_more_space(
         await cluster.settle(item)
 
 
-async def test_an_idle_server_frees_the_open_segment_that_its_snapshot_covers() -> None:
+async def test_an_idle_server_frees_the_open_segment_that_its_snapshot_covers(autojump_clock: MockClock) -> None:
     async with open_cluster(1) as cluster:
         server = await cluster.wait_leader()
         item = Random(0).randbytes(4 * RESERVE_BYTES)
@@ -238,7 +241,7 @@ async def test_an_idle_server_frees_the_open_segment_that_its_snapshot_covers() 
         await cluster.settle(item)
 
 
-async def test_a_start_frees_the_surplus_of_an_earlier_run() -> None:
+async def test_a_start_frees_the_surplus_of_an_earlier_run(autojump_clock: MockClock) -> None:
     async with open_cluster(1) as cluster:
         server = await cluster.wait_leader()
         await server.append(b"kept")
