@@ -12,6 +12,7 @@ from typing import NamedTuple
 from fileserver.backup.standby.divergence import COPY_BACK_OR_DISCARD
 from fileserver.backup.standby.unrecorded import IF_MISSING, IF_UNEXPLAINED
 from fileserver.client import NoSuchFileError, VersionError
+from fileserver.model.sqlite_files import JOURNAL_MAGIC_NUMBERS
 from tests.product.clusters import PATIENCE_SECONDS, await_servers, eventually
 from tests.product.model import FOLDERS, File, Intent, check_outcome, require
 from tests.product.steps import step
@@ -67,12 +68,21 @@ def copy_once(world, folder):
     reads_all = world.model.may(world.user, "read", folder)
     result = world.fs(*_copy(world, folder))
     changes = {name: file for name, file in files.items() if name not in locks}
+    changes |= dict.fromkeys(_stale_journals(files, world.there.model.tree.files), File(b"", expires=None, tags=None))
     may_fail = not reads_all or bool(locks & files.keys())
     optional = [name for name, file in files.items() if file.is_lock]
     blocked = {name for name in locks & files.keys() if not files[name].is_lock}
     obstacle = f"the locks {blocked} are in the way" if blocked else ""
     with world.using(world.there):
         world.expect(result, Intent(changes, obstacle, may_fail=may_fail, optional=optional, goes_on=True))
+
+
+def _stale_journals(originals, copies):
+    """Return the journals that only the target has, and that SQLite would apply to a replaced database."""
+    replaced = [name for name, file in originals.items() if name not in copies or copies[name].content != file.content]
+    journals = {name + suffix for name in replaced for suffix in ("-wal", "-journal")}
+    extra = (journals & copies.keys()) - originals.keys()
+    return [name for name in extra if copies[name].content.startswith(JOURNAL_MAGIC_NUMBERS)]
 
 
 def _is_swapped(world, folder):
