@@ -12,11 +12,12 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from fileserver.config import ClusterConfig
-from fileserver.gateway.http.unauthenticated import NEWCOMER_BYTES, TLS_BYTES, Unauthenticated
+from fileserver.gateway.http.unauthenticated import NEWCOMER_BYTES, PLAIN_BYTES, TLS_BYTES, Unauthenticated
 from fileserver.host.http.limits import LINGER_SECONDS, REQUEST_SECONDS, ConnectionLimits
 from fileserver.host.ports.listeners import POLL_SECONDS, other_machine
 from fileserver.host.ports.tls import CHECK_SECONDS, Encryption, InUse
 from fileserver.host.ports.tls_acceptor import REFUSALS_MAX, TlsPort
+from fileserver.host.ports.unauthenticated import Evict
 from raftnode.containment import contained
 from raftnode.network.tls.tls_socket import FIRST_RECORD
 
@@ -67,6 +68,7 @@ class HttpsAcceptor:
         self._limits: Final = limits
         self._make: Final = make
         self._over_limit: Final[set[socket.socket]] = set()  # A brief handshake lets these learn the reason.
+        self._next_in_line: Final = asyncio.Lock()
         self._tasks: Final[set[asyncio.Task[None]]] = set()
 
     def start(self, listeners: Iterable[socket.socket]) -> None:
@@ -118,13 +120,13 @@ class HttpsAcceptor:
             assert task is not None, "`_begin` has started it"
             handshake.callback(self._unauthenticated.budget.release, task.cancel)
             try:
-                # Thousands of silent clients can all begin their handshake before an eviction frees anything, so each
-                # is charged for its TLS buffers in advance.
-                if self._unauthenticated.are_limited():
-                    self._unauthenticated.budget.hold(task.cancel, TLS_BYTES)
-                    self._unauthenticated.budget.add_newcomer(task.cancel)
+                is_limited = self._unauthenticated.are_limited()
+                if is_limited:
+                    self._unauthenticated.budget.hold(task.cancel, PLAIN_BYTES)
                 async with asyncio.timeout(min(seconds, limits.idle_seconds)):
                     beginning = await _first_byte(client)
+                if is_limited:
+                    await self._wait_for_room(task.cancel)
                 uses_tls = beginning == bytes([FIRST_RECORD])
                 await loop.connect_accepted_socket(
                     partial(self._make, Handshake(handshake.close, lacks_tls=not (uses_tls or self._port.allow_plain))),
@@ -136,6 +138,17 @@ class HttpsAcceptor:
             except BaseException:
                 client.close()
                 raise
+
+    async def _wait_for_room(self, evict: Evict) -> None:
+        """Make a client a newcomer once it may begin its handshake. Until then, it costs little and delays nobody."""
+        budget = self._unauthenticated.budget
+        async with self._next_in_line:
+            # Thousands of first bytes can arrive in one turn of the loop, and an eviction frees nothing until the next.
+            await asyncio.sleep(0)
+            while budget.should_pause(NEWCOMER_BYTES):  # noqa: ASYNC110 - the pause also ends with time
+                await asyncio.sleep(POLL_SECONDS)
+            budget.hold(evict, TLS_BYTES)
+            budget.add_newcomer(evict)
 
 
 async def _first_byte(client: socket.socket) -> bytes:

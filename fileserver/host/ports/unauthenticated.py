@@ -4,9 +4,9 @@ Every connection begins as one. Refusing new connections would therefore lock us
 disconnected instead. A user signs in within milliseconds, long before becoming the oldest.
 
 That fails if hundreds of users connect at once, because their handshakes take turns and all finish late. So a port
-accepts only as many *newcomers* as fit into the budget with their first request, and leaves the others in the kernel's
-queue. A connection is a newcomer until it gets its first answer. Silent ones count too, since a program may open all
-its connections before it uses the first.
+admits only as many *newcomers* as fit into the budget with their first request, and lets the others wait. A connection
+is a newcomer until it gets its first answer. On the HTTPS ports it becomes one with its first byte. The server's own
+ports can only delay accepting, so they count silent connections too: a program may open all before it uses the first.
 
 At first, a flood looks like such a burst. So a port waits for `PAUSE_SECONDS`, and only sign-ins buy more time: anybody
 can finish a handshake, get an answer or disconnect. Once the time is up, there is no pause until the flood is over.

@@ -101,9 +101,13 @@ def test_only_a_user_may_take_long_over_a_body(header: bytes, status: bytes) -> 
 
 @pytest.mark.usefixtures("running_clock")
 @pytest.mark.parametrize("body", [b"", bytes(100_000)], ids=["empty", "upload"])
-@pytest.mark.parametrize(("silent_count", "pause_seconds", "user_count"), [(0, 60, 30), (50, 0.1, 1)])
+@pytest.mark.parametrize(
+    ("strangers", "pause_seconds", "user_count"),
+    [([], 60, 30), ([b""] * 50, 60, 30), ([b"\x16"] * 50, 0.1, 1)],
+    ids=["alone", "silent", "stalled"],
+)
 def test_a_burst_of_users_waits_its_turn_but_not_for_strangers(
-    tmp_path: Path, silent_count: int, pause_seconds: float, user_count: int, body: bytes
+    tmp_path: Path, strangers: list[bytes], pause_seconds: float, user_count: int, body: bytes
 ) -> None:
     ca = PublicCa(tmp_path)
     tls = TlsPort(server_context(TlsFiles(*ca.files("server"))))
@@ -125,8 +129,8 @@ def test_a_burst_of_users_waits_its_turn_but_not_for_strangers(
         serving(Greeter(), ConnectionLimits(), 1, tls=tls, unauthenticated=unauthenticated) as (port, _),
         ExitStack() as stack,
     ):
-        for _ in range(silent_count):
-            stack.enter_context(socket.create_connection(("127.0.0.1", port), 30))
+        for beginning in strangers:
+            stack.enter_context(socket.create_connection(("127.0.0.1", port), 30)).sendall(beginning)
         assert asyncio.run(visit_together(port)) == [b"HTTP/1.1 204"] * user_count
 
 
