@@ -21,6 +21,7 @@ _TLS_GROWTH_FACTOR: Final = 2
 _TLS_GROWTH_BYTES_MAX: Final = 512 * 1024
 NEWCOMER_BYTES: Final = 1 << 20
 """About what a TLS connection takes if it begins with an upload."""
+_SLOW_SIGN_IN_SECONDS: Final = 1.0
 
 
 @attrs.frozen
@@ -99,10 +100,18 @@ class UnauthenticatedShare:
             return
         if wire.phase is Phase.STREAMING:
             self._unauthenticated.budget.remove_newcomer(self._evict)
+        if self._awaits_sign_in() and now > self._request_began_at + _SLOW_SIGN_IN_SECONDS:
+            self._unauthenticated.budget.renew(self._evict)  # The delay is the server's, perhaps because of a flood.
         awaits_body = wire.phase is Phase.ANSWERING and wire.deadline != NO_DEADLINE
         if awaits_body and now > self._request_began_at + seconds_max:
             why = f"the body didn't arrive within {seconds_max:g} s; sign in if you need longer"
             wire.refuse_input(Problem(HTTPStatus.REQUEST_TIMEOUT, why))
+
+    def _awaits_sign_in(self) -> bool:
+        """Return whether the client has sent credentials, and the next step is the server's."""
+        wire = self._wire
+        has_credentials = wire.request is not None and "authorization" in wire.request.headers
+        return has_credentials and wire.phase is Phase.ANSWERING and wire.deadline == NO_DEADLINE
 
     def _evict(self) -> None:
         wire = self._wire

@@ -101,6 +101,11 @@ class UnauthenticatedBudget:
             self.release(oldest)
             oldest()
 
+    def renew(self, evict: Evict) -> None:
+        """Make a connection the last to be evicted, if it is counted."""
+        if evict in self._held:
+            self._held.move_to_end(evict)
+
     def release(self, evict: Evict) -> None:
         """Stop counting a connection, if it is counted."""
         self._used_bytes -= self._held.pop(evict, 0)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -80,6 +81,29 @@ def test_the_oldest_strangers_make_room_and_users_stay(*, are_limited: bool) -> 
         assert is_served(crowd[-1], b"\r\n\r\n")
         assert is_served(crowd[0], b"\r\n\r\n") is not are_limited
         assert is_served(idle) is not are_limited
+
+
+@pytest.mark.usefixtures("running_clock")
+def test_strangers_do_not_evict_a_user_whose_sign_in_is_slow() -> None:
+    is_checked = Event()
+
+    class SlowGreeter(Greeter):
+        async def handle(self, request: Request) -> Response:
+            if "authorization" in request.headers:
+                await asyncio.to_thread(is_checked.wait, 60)
+            return await super().handle(request)
+
+    unauthenticated = Unauthenticated(lambda: True, UnauthenticatedBudget(BUDGET_BYTES))
+    gateway = serving(SlowGreeter(), ConnectionLimits(), 1, unauthenticated=unauthenticated)
+    with gateway as (port, _), ExitStack() as stack:
+        stack.callback(is_checked.set)
+        user = stack.enter_context(socket.create_connection(("127.0.0.1", port), 30))
+        user.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer anna\r\n\r\n")
+        for _ in range(BUDGET_BYTES // len(LONG_HEAD)):
+            time.sleep(0.25)  # The budget lasts for ten of these, and so for well over a second.
+            stack.enter_context(socket.create_connection(("127.0.0.1", port), 30)).sendall(LONG_HEAD)
+        is_checked.set()
+        assert user.recv(12) == b"HTTP/1.1 204"
 
 
 @pytest.mark.usefixtures("running_clock")
