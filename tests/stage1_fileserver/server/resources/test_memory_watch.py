@@ -377,9 +377,8 @@ async def test_clients_can_still_read_touch_and_delete(nursery: trio.Nursery, mo
     await close_clients()
 
 
-@pytest.mark.usefixtures("autojump_clock")
 async def test_changes_are_accepted_again_after_scattered_deletes_of_packed_files(
-    nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+    autojump_clock: MockClock, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = Store(packing=PackingLimits(unpacked_min=0, unpacked_max=0))
     store.upgrade(SUPPORTED_VERSION)
