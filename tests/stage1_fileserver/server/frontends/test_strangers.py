@@ -15,7 +15,7 @@ from fileserver.server.frontends.limits import Limits
 from raftnode.network.tls.certificates import client_context, server_context
 from raftnode.network.tls.files import TlsFiles
 from tests.stage1_fileserver.server.frontends.loop_server import Server
-from tests.stage1_fileserver.server.frontends.test_tls import connect_with_tls, files
+from tests.stage1_fileserver.server.frontends.tls_tools import connect_with_tls, files
 from tests.support.protocol.sessions import OK, user
 from tests.support.protocol_client import ProtocolClient, close_clients
 

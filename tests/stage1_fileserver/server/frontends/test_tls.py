@@ -21,7 +21,8 @@ from fileserver.server.frontends.limits import Limits
 from raftnode.network.tls.certificates import client_context, server_context
 from raftnode.network.tls.files import TlsFiles
 from tests.stage1_fileserver.server.frontends.loop_server import STOPPING, Server
-from tests.support.protocol_client import ProtocolClient, close_clients, connect
+from tests.stage1_fileserver.server.frontends.tls_tools import connect_with_tls, files
+from tests.support.protocol_client import close_clients, connect
 
 pytestmark = pytest.mark.full
 
@@ -46,19 +47,6 @@ async def start(
     if buffer_bytes is not None:
         server.limit_buffers(buffer_bytes, socket.SO_SNDBUF)
     return await server.start(nursery)
-
-
-def files(directory: Path, name: str) -> TlsFiles:
-    return TlsFiles(directory / f"{name}.pem", directory / f"{name}.key", directory / "ca.pem")
-
-
-async def connect_with_tls(
-    port: int, context: ssl.SSLContext, receive_buffer_bytes: int | None = None
-) -> ProtocolClient:
-    plain = await connect(port, receive_buffer_bytes)
-    stream = trio.SSLStream(plain.stream, context, server_hostname="127.0.0.1", https_compatible=True)  # type: ignore[arg-type]
-    await stream.do_handshake()
-    return ProtocolClient(stream)
 
 
 @pytest.fixture
