@@ -36,6 +36,10 @@ USERS = b"root", b"anna", b"anyone", "\N{CYRILLIC SMALL LETTER A}nna".encode()
 SETTINGS = b"admin ", b"write d/\nread ", b"admin d/", b"backup", b"nonsense", b"no-permissions"
 TOKENS = tuple(b"salt %064d" % number for number in range(40))
 DOMAIN = b'{"name":"a.test","hosts":["*.test"],"expires_us":5,"fingerprint":"f","chain":"c","key":"k"}'
+HOSTS = tuple(b"%d.test" % number for number in range(20))
+"""More public names than a cluster holds."""
+DOMAINS = tuple(DOMAIN.replace(b"a.test", host) for host in HOSTS)
+RESTORED_DOMAINS = b'records 0\ndomain %b\ndomain %b\nadmissions {"members_restricted":true}\n' % DOMAINS[:2]
 RESTORED_SECRETS = (
     b"records 0\n"
     b'user {"name":"root","credential":1,"token":"%b","permissions":[["admin",""]],"awaits_key":true}\n'
@@ -200,6 +204,7 @@ _REVOKING = Theme(
     ("set user", "remove user", "set key", "add key", *["replace secret"] * 3, "revoke secrets", "set domain"),
     has_users=True,
 )
+_NAMING = Theme((*["set domain"] * 8, "remove domain"), fields={"name": HOSTS, "content": DOMAINS})
 THEMES = (
     Theme(("write", "delete", "revert-all"), has_rule=True, fields={"attributes": ((), LOCKED), "exptime": (0, 900)}),
     Theme(("write",), fields={"attributes": ((), OWNED)}),
@@ -246,6 +251,10 @@ THEMES = (
     Theme(("replace secret",), has_users=True, fields={"content": TOKENS, "is_key": (False,)}),
     Theme(("write", "delete"), has_many_files=True, overflows_copy_record=True),
     attrs.evolve(_COPYING, has_many_files=True, overflows_copy_record=True),
+    _NAMING,
+    attrs.evolve(_NAMING, is_upgraded=True),
+    attrs.evolve(_NAMING, is_restored=True, restored_settings=(RESTORED_DOMAINS,)),
+    Theme(("restrict members", "restrict members", "revoke invitations", "set user"), has_users=True),
 )
 
 
