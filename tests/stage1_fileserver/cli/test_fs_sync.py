@@ -60,16 +60,16 @@ def test_a_change_that_keeps_size_and_time_is_transferred(fs: Run, size_bytes: i
 
 def test_a_log_that_stays_next_to_a_newer_database_is_named(fs: Run) -> None:
     def warned_of(*options: str) -> list[str]:
-        errors = fs("put", "in", "t/", *options).stderr + fs("get", "u/", "out", *options).stderr
+        errors = fs("put", "in", "t/copy/", *options).stderr + fs("get", "t/mirror/", "out", *options).stderr
         return re.findall(r"only the target has (\S+):", errors.decode())
 
     make_files(Path("in"), {"db": b"old", "db-wal": b"log", "db-journal": b""})
-    fs("put", "in", "u/")
+    fs("put", "in", "t/mirror/")
     assert warned_of() == []
     Path("in/db-wal").unlink()
     Path("in/db-journal").unlink()
     Path("in/db").write_bytes(b"newer")
-    fs("put", "in", "u/", "--delete")
+    fs("put", "in", "t/mirror/", "--delete")
     assert warned_of("--delete", "--dry-run") == []
     assert warned_of() == ["db-wal", "db-wal"]
 
