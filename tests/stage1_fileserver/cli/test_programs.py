@@ -201,7 +201,7 @@ def test_torture_without_faults_must_be_requested_explicitly() -> None:
         (1, "fileserver.cli.fileserver", ["--help"]),
         (1, "fileserver.lab.cli.torture", ["--help"]),
         (1, "fileserver.lab.cli.simulate", ["--seed", "5", "--trace", "--seconds", "1"]),
-        (1, "tests.stage5_evidence.fuzzing.cli", ["parser", "--inputs", "1"]),
+        (1, "tests.stage5_evidence.fuzzing.cli", ["parser", "--inputs", "1", "--engine", "own"]),
     ],
 )
 @pytest.mark.linux("/dev/full")
