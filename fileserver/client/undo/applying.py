@@ -28,7 +28,7 @@ from fileserver.client.history.mount_locks import patiently, refuse_locked
 from fileserver.client.reverting import Streamer, commands_max_of, revert_as_permanent
 from fileserver.client.selection.clashes import existing
 from fileserver.client.session import expect
-from fileserver.client.undo.earlier import EarlierVersions, new_spool, read_of, worth_saving
+from fileserver.client.undo.earlier import EarlierVersions, needing_space, new_spool, read_of
 from fileserver.client.undo.planning import UndoPlan
 from fileserver.model.answers import Excerpt
 from fileserver.model.attributes.metadata_table import COPY, attributes_after
@@ -65,6 +65,7 @@ class Undo:
         Raises:
             ChangedAgainError: files are in the way, unless they are to be skipped. If that only shows after the first
                 batch, the other files are done first.
+            BadRequestError: the temporary directory has no space for the earlier content.
             OutcomeUnknownError: another error has come after the first batch.
         """
         self._refuse_if_in_the_way()
@@ -74,23 +75,10 @@ class Undo:
             if len(pending) > 1:  # Otherwise a lock or a missing permission might show only after the first batches.
                 await refuse_locked(self._session, [*self.plan.ready])
                 await self._check_permission(sorted(self.plan.ready))
-                try:
-                    await self._save([*pending][1:], versions)
-                except OSError:  # Without temporary space, as in some containers, the history has to suffice.
-                    versions.forget_saved()
+                await _save([*pending][1:], versions)
             await self._apply(pending, versions)
         self._refuse_if_in_the_way()
         return self.count
-
-    async def _save(self, batches: Sequence[Sequence[Reversal]], versions: EarlierVersions) -> None:
-        uploaded = [each for batch in batches for each in batch if each.needs_upload]
-        names = await worth_saving(self._session, uploaded, {*self.plan.sources()})
-        for batch in batches:
-            chosen = [each for each in batch if each.name in names]
-            if _is_streamed(chosen):
-                await versions.save_large(chosen[0])
-            else:
-                await versions.save(chosen)
 
     async def _apply(self, pending: deque[list[Reversal]], versions: EarlierVersions) -> None:
         while pending:
@@ -182,6 +170,16 @@ class Undo:
                 while piece := await download.read():
                     await upload.send(piece)
                 return expect(int, await upload.commit())
+
+
+async def _save(batches: Sequence[Sequence[Reversal]], versions: EarlierVersions) -> None:
+    uploads = [[each for each in batch if each.needs_upload] for batch in batches]
+    with needing_space(sum(each.uploaded_bytes for uploaded in uploads for each in uploaded)):
+        for uploaded in uploads:
+            if _is_streamed(uploaded):
+                await versions.save_large(uploaded[0])
+            else:
+                await versions.save(uploaded)
 
 
 def _is_streamed(uploaded: Sequence[Reversal]) -> bool:

@@ -4,29 +4,32 @@ An undo's own changes push older ones out of the history, together with the cont
 undo with several batches saves that content before its first change.
 
 The history's limit doesn't bound that content, because the past of a renamed or appended file shares its bytes with a
-current file. So `worth_saving` sets a budget. A gateway's temporary files may be on its server's own disk.
+current file. If it can't all be saved, the undo is refused, since it might destroy versions that it still needs.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Sequence
+import errno
+import math
+import shutil
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from io import SEEK_END
-from tempfile import SpooledTemporaryFile
+from tempfile import SpooledTemporaryFile, gettempdir
 from typing import IO, Final, NamedTuple
 
-from fileserver.client.errors import ClientError
+from fileserver.client.errors import BadRequestError, ClientError
 from fileserver.client.reverting import Streamer
-from fileserver.client.session import Reply, Session, expect, status_in
+from fileserver.client.session import Reply, Session, expect
 from fileserver.model.answers import Excerpt
 from fileserver.model.content.contents import PIECE_BYTES, bytes_of, content_of
 from fileserver.model.files import VERSION_MAX, File, Name
 from fileserver.model.keeping.undo import Reversal
-from fileserver.model.queries import GetStatus, ReadRange
+from fileserver.model.queries import ReadRange
 
 _IN_MEMORY_BYTES: Final = 16 << 20
-_SPARE_BYTES: Final = 256 << 20
-"""How much more than the history's own size an undo saves."""
+_FREE_BYTES_PER_SAVED_BYTE: Final = 2
+"""An undo leaves half of the free space alone, since a gateway's temporary files may be on its server's own disk."""
 
 
 @contextmanager
@@ -36,30 +39,28 @@ def new_spool() -> Iterator[IO[bytes]]:
     try:
         yield spool
     finally:
-        _close(spool)
+        with suppress(OSError):  # On a full disk, closing tries again to write the buffer.
+            spool.close()
 
 
-def _close(spool: IO[bytes]) -> None:
-    with suppress(OSError):  # On a full disk, closing tries again to write the buffer.
-        spool.close()
+@contextmanager
+def needing_space(size_bytes: int) -> Iterator[None]:
+    """Raise BadRequestError if the temporary directory can't spare the bytes, or if the block fails to save them."""
+    needed_bytes = size_bytes * _FREE_BYTES_PER_SAVED_BYTE
+    try:
+        if size_bytes > _IN_MEMORY_BYTES and shutil.disk_usage(gettempdir()).free < needed_bytes:
+            raise OSError(errno.ENOSPC, "too little space is free")
+        yield
+    except OSError as error:
+        raise BadRequestError(
+            f"this undo can't save the earlier content in a temporary file ({error.strerror}): "
+            f"run it with a TMPDIR that has {math.ceil(needed_bytes / 2**20):,} MiB free"
+        ) from None
 
 
 def read_of(reversal: Reversal) -> ReadRange:
     """Return the query for the version that a file returns to."""
     return ReadRange(reversal.name, 0, VERSION_MAX, reversal.earlier, with_details=True, with_flags=True)
-
-
-async def worth_saving(session: Streamer, uploaded: Sequence[Reversal], moved: Container[Name]) -> set[Name]:
-    """Return the files whose earlier versions fit into the budget. Those that may have no other copy come first."""
-    left_bytes = _SPARE_BYTES
-    if sum(each.uploaded_bytes for each in uploaded) > left_bytes:
-        left_bytes += status_in(await session.call(GetStatus())).space.history_bytes
-    chosen = set()
-    for each in sorted(uploaded, key=lambda each: (each.name in moved, bool(each.current), each.uploaded_bytes)):
-        if each.uploaded_bytes <= left_bytes:
-            chosen.add(each.name)
-            left_bytes -= each.uploaded_bytes
-    return chosen
 
 
 class _Saved(NamedTuple):
@@ -95,11 +96,6 @@ class EarlierVersions:
     def _add(self, name: Name, file: File, offset: int) -> None:
         self._spool.flush()
         self._saved[name] = _Saved(file._replace(content=b""), offset)
-
-    def forget_saved(self) -> None:
-        """Free the spool's space, and read all versions from the server. A failed write may have damaged the spool."""
-        self._saved.clear()
-        _close(self._spool)
 
     def saved_file(self, name: Name) -> File | None:
         """Return a saved version without its content; None if it hasn't been saved."""

@@ -3,9 +3,11 @@
 import errno
 import io
 import pickle
+import shutil
 import tempfile
 from datetime import UTC, datetime, timedelta
 from pathlib import PurePosixPath
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,6 +17,7 @@ from fileserver.client import (
     ChangedAgainError,
     Client,
     DeniedError,
+    GoneError,
     LockLostError,
     OutcomeUnknownError,
     UnknownPastError,
@@ -465,7 +468,6 @@ def test_a_large_undo_does_not_lose_the_content_that_it_pushes_out_of_the_histor
     monkeypatch.setattr(applying, "BATCH_FILES", 2)
     monkeypatch.setattr(applying, "BATCH_BYTES", batch_bytes)
     monkeypatch.setattr(earlier, "_IN_MEMORY_BYTES", 5000)
-    monkeypatch.setattr(earlier, "_SPARE_BYTES", 1000)
     files = {f"{number:02}": bytes([number]) * 1000 for number in range(20)} | {"empty": b""}
     with testing.cluster(history_bytes=16_000) as cluster, Client(cluster.servers) as client:
         for name, content in files.items():
@@ -475,54 +477,51 @@ def test_a_large_undo_does_not_lose_the_content_that_it_pushes_out_of_the_histor
         assert contents(client, "small/") == files
 
 
-class SmallDisk(io.BytesIO):
-    """A temporary file that fills its disk at a certain size."""
+def test_a_large_undo_saves_the_past_of_files_that_share_it_with_the_present(monkeypatch):
+    """The history doesn't count that content, but forgets it once the small files have been uploaded."""
+    monkeypatch.setattr(applying, "BATCH_FILES", 2)
+    files = {f"{number:02}": bytes([number]) * 1000 for number in range(12)} | {"large": bytes(LARGE)}
+    with testing.cluster(history_bytes=20_000) as cluster, Client(cluster.servers) as client:
+        for name, content in files.items():
+            last = client.write(f"mixed/{name}", content)
+        for name in files:
+            client.append(f"mixed/{name}", b"bad")
+        assert client.undo("mixed/", last + 1) == len(files)
+        assert contents(client, "mixed/") == files
+        with pytest.raises(GoneError):
+            client.read("mixed/large", version=last)
 
-    def __init__(self, free_bytes):
-        super().__init__()
-        self.free_bytes = free_bytes
-        self.has_filled_disk = False
+
+class FullDisk(io.BytesIO):
+    """A temporary file on a disk that another program has just filled."""
 
     def write(self, content):
-        if self.tell() + len(content) > self.free_bytes:
-            self.has_filled_disk = True
-            raise OSError(errno.ENOSPC, "No space left on device")
-        return super().write(content)
+        raise OSError(errno.ENOSPC, "No space left on device")
 
 
-def test_undoing_renames_and_appends_does_not_copy_the_folder_to_the_temporary_directory(monkeypatch):
-    spool = SmallDisk(50_000)
-    monkeypatch.setattr(earlier, "SpooledTemporaryFile", lambda _: spool)
-    monkeypatch.setattr(earlier, "_SPARE_BYTES", 20_000)
-    monkeypatch.setattr(applying, "BATCH_FILES", 2)
-    files = {f"{number}": bytes([number]) * 2**18 for number in range(6)}
-    with testing.cluster() as cluster, Client(cluster.servers) as client:
-        for name, content in files.items():
-            last = client.write(f"large/{name}", content)
-        for name in "012":
-            client.rename(f"large/{name}", f"large/moved/{name}")
-        for name in "345":
-            client.append(f"large/{name}", b"bad")
-        client.undo("large/", last + 1)
-        assert contents(client, "large/") == files
-    assert not spool.has_filled_disk
-
-
-def test_a_large_undo_frees_a_full_temporary_directory_before_its_first_change(anna, monkeypatch):
-    spool = SmallDisk(5)
-    monkeypatch.setattr(earlier, "SpooledTemporaryFile", lambda _: spool)
-    monkeypatch.setattr(applying, "BATCH_FILES", 1)
-    fill(anna, "full/", 4, "good")
-    plan = run(plan_undo(anna.session, Mistake(b"full/", fill(anna, "full/", 4, "bad"))))
-    was_freed = []
-    run(Undo(anna.session, plan, on_progress=lambda _: was_freed.append(spool.closed)).run())
-    assert was_freed == [True] * 4
-    assert [*contents(anna, "full/").values()] == [b"good"] * 4
-
-
-def test_a_large_undo_needs_no_temporary_directory(anna, monkeypatch, tmp_path):
+@pytest.mark.parametrize("trouble", ["missing", "too-small", "filled-meanwhile"])
+def test_a_large_undo_changes_nothing_unless_it_can_save_the_earlier_content(anna, monkeypatch, tmp_path, trouble):
+    folder = f"{trouble}/"
+    fill(anna, folder, 4, "good")
+    since = fill(anna, folder, 4, "bad")
     monkeypatch.setattr(applying, "BATCH_FILES", 1)
     monkeypatch.setattr(earlier, "_IN_MEMORY_BYTES", 5)
+    with monkeypatch.context() as patch:
+        if trouble == "missing":
+            patch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
+        elif trouble == "too-small":
+            patch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=20))
+        else:
+            patch.setattr(earlier, "SpooledTemporaryFile", lambda _: FullDisk())
+        with pytest.raises(BadRequestError, match="a TMPDIR that has 1 MiB free"):
+            anna.undo(folder, since)
+    assert [*contents(anna, folder).values()] == [b"bad"] * 4
+    assert anna.undo(folder, since) == 4
+    assert [*contents(anna, folder).values()] == [b"good"] * 4
+
+
+def test_an_undo_of_little_content_needs_no_temporary_directory(anna, monkeypatch, tmp_path):
+    monkeypatch.setattr(applying, "BATCH_FILES", 1)
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
     fill(anna, "no-space/", 4, "good")
     assert anna.undo("no-space/", fill(anna, "no-space/", 4, "bad")) == 4
