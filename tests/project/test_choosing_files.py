@@ -15,7 +15,7 @@ METHODS = {"list", "scan", "dir", "dump", "mirror", "delete_all", "rename_all"}
 NOT_CLIENTS = {"directory", "json", "users", "quotas"}
 
 SHOW_EVERY_FILE = {
-    "cli/fs_commands/backups/restore_only.py:_stale_journals",
+    "cli/fs_commands/backups/restore_only.py:_journals_of_chosen_databases",
     "cli/fs_commands/completion.py:_entries",
     "cli/fs_commands/files/listing.py:_earlier_entries",
     "cli/fs_commands/files/listing.py:_entries",

@@ -123,7 +123,8 @@ class Writer:
         self._report: Final = report
         self._overwrites: Final = overwrites
         self._is_dry_run: Final = is_dry_run
-        self._not_restored: Final[set[Name]] = set()
+        self.not_restored: Final[set[Name]] = set()
+        """The files that were skipped or have failed."""
 
     def restore(self, selection: ChosenFiles) -> None:
         """Write the files, and report those that fail. Raises ClientError if the others would fail too."""
@@ -277,7 +278,7 @@ class Writer:
         report = self._fail if self._overwrites else self._skip
         others = []
         for step in steps:
-            if step.is_journal and database_of(step.entry.name) in self._not_restored:
+            if step.is_journal and database_of(step.entry.name) in self.not_restored:
                 report(step.entry.name, _WITHOUT_DATABASE)
             else:
                 others.append(step)
@@ -339,9 +340,9 @@ class Writer:
             self._skip(name, _NAME_TAKEN)
 
     def _skip(self, name: Name, why: str) -> None:
-        self._not_restored.add(name)
+        self.not_restored.add(name)
         self._report.skipped(path_of(name), why)
 
     def _fail(self, name: Name, why: str) -> None:
-        self._not_restored.add(name)
+        self.not_restored.add(name)
         self._report.failed(path_of(name), why)

@@ -167,6 +167,17 @@ def test_a_log_stays_away_if_its_database_is_damaged_in_the_backup(fs: Run, clie
     assert (done.returncode, files_of(client)) == (5, {"app/db": (b"later", {})})
 
 
+def test_a_newer_log_is_named_if_its_replacement_is_damaged(fs: Run, client: Client, tmp_path: Path) -> None:
+    client.write("app/db", b"saved")
+    client.write("app/db-wal", bytes.fromhex("377f0682") + b"saved")
+    assert fs("backup", "--into", tmp_path / "backups").returncode == 0
+    (tmp_path / "backups/latest/files/app/db-wal").write_bytes(bytes.fromhex("377f0682") + b"rusty")
+    client.write("app/db", b"later")
+    client.write("app/db-wal", bytes.fromhex("377f0682") + b"later")
+    done = fs("restore", tmp_path / "backups/latest", "--only", "app/", "--overwrite")
+    assert (done.returncode, re.findall(r"SQLite would apply (\S+):", done.stderr.decode())) == (5, ["app/db-wal"])
+
+
 def test_an_empty_log_does_not_replace_that_of_a_database_that_fails(fs: Run, client: Client, tmp_path: Path) -> None:
     client.write("app/db", b"saved")
     client.write("app/db-wal", b"")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Container, Mapping
 
 import click
 
@@ -83,9 +84,10 @@ def restore_only(
             selection = ChosenFiles(source, choice)
             if not selection.files and not selection.lost:
                 fail(one_line(_why_nothing(choice, selection), sys.stderr), Exit.NO_SUCH_FILE)
-            journals = _stale_journals(client, name_of(choice.into), selection)
+            is_chosen = _journals_of_chosen_databases(client, name_of(choice.into), selection)
+            writer = Writer(client, report, overwrites=overwrites, is_dry_run=is_dry_run)
             try:
-                Writer(client, report, overwrites=overwrites, is_dry_run=is_dry_run).restore(selection)
+                writer.restore(selection)
             except ClientError as error:
                 done = report.counts["transferred"]
                 if is_dry_run or not done:
@@ -96,6 +98,7 @@ def restore_only(
             finally:
                 report.hide_bar()
     report.summarize(is_dry_run=is_dry_run)
+    journals = _stale_journals(is_chosen, writer.not_restored)
     for path in map(path_in_backup, journals):
         report.warn(
             f"SQLite would apply {path}: stop the program, delete that journal, and restore again; "
@@ -110,13 +113,22 @@ def restore_only(
         sys.exit(Exit.UNWRITABLE)
 
 
-def _stale_journals(client: Client, prefix: bytes, selection: ChosenFiles) -> list[bytes]:
-    """Return the journals that would stay next to a chosen database, and so undo its restore or damage it."""
+def _journals_of_chosen_databases(client: Client, prefix: bytes, selection: ChosenFiles) -> dict[bytes, bool]:
+    """Return the cluster's journals that belong to a chosen database, and whether each of them is chosen too."""
     journals = [it.name for it in client.scan(prefix) if it.size_bytes and it.name.endswith(JOURNAL_SUFFIXES)]
     if not journals:
-        return []
+        return {}
     chosen = {*journals, *map(database_of, journals)}.intersection(entry.name for entry in selection)
-    return [it for it in journals if it not in chosen and database_of(it) in chosen]
+    return {it: it in chosen for it in journals if database_of(it) in chosen}
+
+
+def _stale_journals(is_chosen: Mapping[bytes, bool], not_restored: Container[bytes]) -> list[bytes]:
+    """Return the journals that have stayed next to a chosen database, and so would undo its restore or damage it."""
+
+    def has_failed_alone(journal: bytes) -> bool:
+        return journal in not_restored and database_of(journal) not in not_restored
+
+    return [journal for journal in is_chosen if not is_chosen[journal] or has_failed_alone(journal)]
 
 
 def _why_nothing(choice: Choice, selection: ChosenFiles) -> str:
