@@ -34,6 +34,8 @@ _SILENCE_SECONDS: Final = 2.5
 """Then a client hangs up. The reply to a failed sign-in takes up to two seconds."""
 _RECEIVED_BYTES_MAX: Final = 4 << 20
 """Then a client stops reading."""
+_REFUSED_REPETITION: Final = b"its repetition was refused"
+"""If a busy machine delays a reply, the gateway repeats the change. S3's only status for an unknown outcome is 500."""
 _PINGS: Final = {"client": b"client ping\r\n", "http": b"OPTIONS /files HTTP/1.1\r\nHost: localhost\r\n\r\n"}
 """Requests that each process answers by itself, with a reply of a few bytes."""
 _find_replies: Final = re.compile(rb"^(?:HTTP/1\.1 \d{3}|[A-Z_]{2,20}\b)", re.MULTILINE).findall
@@ -205,7 +207,8 @@ class Round:
         ended.set()
         self.replies.update(reply.decode() for reply in _find_replies(bytes(received[:4096])))
         self.replies.update(f"S3 {code.decode()}" for code in _find_codes(bytes(received[:4096])))
-        if received.removeprefix(b"HTTP/1.1 100 Continue\r\n\r\n").startswith(b"HTTP/1.1 500"):
+        is_500 = received.removeprefix(b"HTTP/1.1 100 Continue\r\n\r\n").startswith(b"HTTP/1.1 500")
+        if is_500 and _REFUSED_REPETITION not in received:
             place = f"status 500 for {conversation.data[:100]!r}"
             self._note(FindingKind.EXCEPTION, place, received.decode("latin-1"), [conversation])
 
