@@ -72,12 +72,16 @@ def until(what: str, condition: Callable[[], object], seconds: float = 180) -> N
         time.sleep(0.2)
 
 
+def download(folder: Path, python_version: str, *requirements: object) -> None:
+    """Download wheels for a machine."""
+    command = (sys.executable, "-m", "pip", "download", "--quiet", "--dest", folder)
+    sh(*command, "--only-binary", ":all:", "--python-version", python_version, *requirements)
+
+
 def download_wheels(tree: Path, python_version: str) -> None:
     """Let pip install this project in a tree without a network."""
-    download = (sys.executable, "-m", "pip", "download", "--quiet", "--dest", tree / "srv/wheels")
-    download += ("--only-binary", ":all:", "--python-version", python_version)
-    sh(*download, "--no-deps", "--requirement", ROOT / "requirements.lock")
-    sh(*download, "hatchling")
+    download(tree / "srv/wheels", python_version, "--no-deps", "--requirement", ROOT / "requirements.lock")
+    download(tree / "srv/wheels", python_version, "hatchling")
     (tree / "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /srv/wheels\n")
 
 

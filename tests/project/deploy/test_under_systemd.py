@@ -31,10 +31,10 @@ from tests.support.deployment.machines import make_machines as make_machines  # 
 from tests.support.deployment.manifests import header_lines
 from tests.support.deployment.manual import BACKUP, MOUNT, OPERATOR, blocks, manual
 from tests.support.processes import Process
-from tests.support.systemd_machines import ENVIRONMENT, ROOT, Machine, sh, until
+from tests.support.systemd_machines import ENVIRONMENT, PYTHON_VERSION, ROOT, Machine, download, sh, until
 
 pytestmark = [pytest.mark.evidence, needs_machines, pytest.mark.timeout(0)]
-RESTORE: Final = "sudo quintet-fs restore /backups/quintet/latest --only shop/"
+RESTORE: Final = "quintet-fs restore /backups/quintet/latest --only shop/"
 HEALTHY: Final = "quintet.service is running and healthy"
 LOAD: Final = """
 import sys, threading
@@ -320,8 +320,8 @@ def test_ten_commands_make_a_cluster_whose_jobs_outlive_all_its_servers(make_mac
     until("the timer has made a backup", lambda: first.succeeds("grep green /backups/quintet/latest/files/shop/paint"))
 
     third.run("rm /mnt/shop/paint")
-    assert "run this with sudo" in refusal(first, as_anna(RESTORE.removeprefix("sudo ")))
-    first.run(as_anna(manual(RESTORE)))
+    assert "run this with sudo" in refusal(first, as_anna(manual(RESTORE)))
+    first.run(as_anna(f"sudo {RESTORE}"))
     assert third.run("cat /mnt/shop/paint") == "green"
 
     for machine, lines in zip((first, third), blocks("reference/jobs.md", "Removing a job")[:2], strict=True):
@@ -576,11 +576,21 @@ def replicates(main: Machine, standby: Machine, event: str) -> None:
     until(f"a change arrives after {event}", lambda: standby.attempt(f"{OPERATOR} read shop/event").stdout == event)
 
 
-def test_a_standby_survives_reboots_and_upgrades_and_is_missed(make_machines: MakeMachines) -> None:
+def copy_previous_release(machine: Machine, scratch: Path) -> None:
+    """Put the previous release into ``old``, and offer pip the packages that it has pinned."""
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", "--prefix=old/", MAIN_AFTER_0_10])
+    subprocess.run(machine.command("tar -x"), env=ENVIRONMENT, input=archive, check=True)
+    lock = scratch / "requirements.lock"
+    lock.write_text(machine.run("cat old/requirements.lock"))
+    download(scratch / "wheels", PYTHON_VERSION, "--no-deps", "--requirement", lock)
+    wheels = subprocess.check_output(["tar", "-cC", scratch, "wheels"])
+    subprocess.run(machine.command("tar -xC /srv"), env=ENVIRONMENT, input=wheels, check=True)
+
+
+def test_a_standby_survives_reboots_and_upgrades_and_is_missed(make_machines: MakeMachines, tmp_path: Path) -> None:
     machines = make_machines(6, installed=False)
     main, second, third, standby, *others = machines
-    archive = subprocess.check_output(["git", "-C", ROOT, "archive", "--prefix=old/", MAIN_AFTER_0_10])
-    subprocess.run(main.command("tar -x"), env=ENVIRONMENT, input=archive, check=True)
+    copy_previous_release(main, tmp_path)
     main.run("sed -i 's/^RestartSec=/&1/' old/deploy/systemd/quintet-backup.service")  # Not every release changes it.
     install_on(*machines, checkout="old")
     found(main, second, third)
