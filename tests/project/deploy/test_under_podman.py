@@ -236,7 +236,7 @@ class TestWithUsers:
 
         # Its machine dies, and it starts with another mount.
         machine.run("podman kill shop-mount-1")
-        machine.attempt("podman kill shop-app-1")  # It may already have exited, because its mount has failed.
+        machine.attempt("podman kill shop-app-1")  # The failed mount may already have stopped the application.
         machine.run("podman stop shop-mount-1 shop-app-1")
         last = orders(log_of(machine, "shop-app-1"))[-1]
         machine.run(f"{shop} down; sed -i s/quintet-shop/quintet-other/ ~/shop/compose.yml; {shop} up --detach")
