@@ -118,13 +118,24 @@ class _Step(NamedTuple):
 class Writer:
     """One run of ``restore --only``."""
 
-    def __init__(self, client: Client, report: RestoreReport, *, overwrites: bool, is_dry_run: bool) -> None:
+    def __init__(
+        self,
+        client: Client,
+        report: RestoreReport,
+        *,
+        overwrites: bool,
+        is_dry_run: bool,
+        watched: Collection[Name] = (),
+    ) -> None:
         self._client: Final = client
         self._report: Final = report
         self._overwrites: Final = overwrites
         self._is_dry_run: Final = is_dry_run
         self.not_restored: Final[set[Name]] = set()
         """The files that were skipped or have failed."""
+        self._watched: Final = watched
+        self.written: Final[set[Name]] = set()
+        """Those of the ``watched`` files that were written. A set of all files could be too large."""
 
     def restore(self, selection: ChosenFiles) -> None:
         """Write the files, and report those that fail. Raises ClientError if the others would fail too."""
@@ -255,7 +266,7 @@ class Writer:
             with suppress(*_REFUSALS):
                 self._commit(steps)
                 for entry, _ in steps:
-                    self._report.changed("put", path_of(entry.name), entry.file.size)
+                    self._report_written(entry)
                 return
             unchanged = self._without_outdated(steps)
             if len(unchanged) < len(steps):
@@ -271,7 +282,7 @@ class Writer:
             except (*_REFUSALS, DamagedContent) as error:
                 self._refused(entry.name, error)
             else:
-                self._report.changed("put", path_of(entry.name), entry.file.size)
+                self._report_written(entry)
 
     def _without_stray_journals(self, steps: Sequence[_Step]) -> list[_Step]:
         """Report the journals whose databases were skipped or have failed, and return the other steps."""
@@ -332,6 +343,11 @@ class Writer:
                 raise error
         else:
             self._fail(name, str(error))
+
+    def _report_written(self, entry: Entry) -> None:
+        if entry.name in self._watched:
+            self.written.add(entry.name)
+        self._report.changed("put", path_of(entry.name), entry.file.size)
 
     def _report_outdated(self, name: Name) -> None:
         if self._overwrites:

@@ -178,6 +178,18 @@ def test_a_newer_log_is_named_if_its_replacement_is_damaged(fs: Run, client: Cli
     assert (done.returncode, re.findall(r"SQLite would apply (\S+):", done.stderr.decode())) == (5, ["app/db-wal"])
 
 
+def test_the_grown_log_of_an_unchanged_database_is_not_called_stale(fs: Run, client: Client, tmp_path: Path) -> None:
+    client.write("app/db", b"saved")
+    client.write("app/db-wal", bytes.fromhex("377f0682"))
+    assert fs("backup", tmp_path / "backup").returncode == 0
+    client.append("app/db-wal", b"committed")
+    done = fs("restore", tmp_path / "backup", "--only", "app/")
+    assert (done.returncode, b"SQLite would apply" in done.stderr) == (3, False)
+    client.delete("app/db")
+    done = fs("restore", tmp_path / "backup", "--only", "app/")
+    assert (done.returncode, b"SQLite would apply" in done.stderr) == (3, True)
+
+
 def test_an_empty_log_does_not_replace_that_of_a_database_that_fails(fs: Run, client: Client, tmp_path: Path) -> None:
     client.write("app/db", b"saved")
     client.write("app/db-wal", b"")

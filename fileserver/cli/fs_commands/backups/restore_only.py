@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Container, Mapping
+from collections.abc import Mapping
 
 import click
 
@@ -85,7 +85,8 @@ def restore_only(
             if not selection.files and not selection.lost:
                 fail(one_line(_why_nothing(choice, selection), sys.stderr), Exit.NO_SUCH_FILE)
             is_chosen = _journals_of_chosen_databases(client, name_of(choice.into), selection)
-            writer = Writer(client, report, overwrites=overwrites, is_dry_run=is_dry_run)
+            databases = {*map(database_of, is_chosen)}
+            writer = Writer(client, report, overwrites=overwrites, is_dry_run=is_dry_run, watched=databases)
             try:
                 writer.restore(selection)
             except ClientError as error:
@@ -98,7 +99,7 @@ def restore_only(
             finally:
                 report.hide_bar()
     report.summarize(is_dry_run=is_dry_run)
-    journals = _stale_journals(is_chosen, writer.not_restored)
+    journals = _stale_journals(is_chosen, writer)
     for path in map(path_in_backup, journals):
         report.warn(
             f"SQLite would apply {path}: stop the program, delete that journal, and restore again; "
@@ -122,11 +123,11 @@ def _journals_of_chosen_databases(client: Client, prefix: bytes, selection: Chos
     return {it: it in chosen for it in journals if database_of(it) in chosen}
 
 
-def _stale_journals(is_chosen: Mapping[bytes, bool], not_restored: Container[bytes]) -> list[bytes]:
+def _stale_journals(is_chosen: Mapping[bytes, bool], writer: Writer) -> list[bytes]:
     """Return the journals that have stayed next to a chosen database, and so would undo its restore or damage it."""
 
     def has_failed_alone(journal: bytes) -> bool:
-        return journal in not_restored and database_of(journal) not in not_restored
+        return journal in writer.not_restored and database_of(journal) in writer.written
 
     return [journal for journal in is_chosen if not is_chosen[journal] or has_failed_alone(journal)]
 
