@@ -54,7 +54,7 @@ def needing_space(size_bytes: int) -> Iterator[None]:
     except OSError as error:
         raise BadRequestError(
             f"this undo can't save the earlier content in a temporary file ({error.strerror}): "
-            f"run it with a TMPDIR that has {math.ceil(needed_bytes / 2**20):,} MiB free"
+            f"run it on the command line, with a TMPDIR that has {math.ceil(needed_bytes / 2**20):,} MiB free"
         ) from None
 
 
