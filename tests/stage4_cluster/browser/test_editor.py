@@ -397,6 +397,23 @@ def test_the_original_text_can_be_saved_over_a_newer_version(page: Page, client:
     assert client.read("overtaken").text == "good"
 
 
+def test_selected_text_is_not_replaced_by_a_newer_version(page: Page, client: Client) -> None:
+    """Otherwise the user's paste would replace an arbitrary part of the new text, and be saved without a conflict."""
+    client.write("selected", "old\n")
+    field = edit(page, "selected")
+    page.keyboard.press("Control+a")
+    client.write("selected", "a longer text\n")
+    expect(page.get_by_role("button", name="Compare")).to_be_visible()
+    page.keyboard.insert_text("pasted\n")
+    expect(field).to_have_value("pasted\n")
+    page.keyboard.press("Control+s")
+    expect(page.get_by_text("Two people have changed this file")).to_be_visible()
+    assert client.read("selected").text == "a longer text\n"
+    page.get_by_role("button", name="Keep mine").click()
+    expect_saved(page)
+    assert client.read("selected").text == "pasted\n"
+
+
 def test_a_draft_follows_a_rename_without_a_conflict(page: Page, client: Client) -> None:
     client.write("before", "old")
     edit(page, "before").fill("new")

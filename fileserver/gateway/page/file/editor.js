@@ -83,7 +83,9 @@ export class Editor {
     if (this.#version === undefined) {
       await this.#begin(file);
     } else if (version !== this.#version && !this.#isSaving) {
-      if (this.#isChanged() || file === null) this.#warn(version);
+      // The user is about to replace what is selected, and the same positions would cover other text in a new version.
+      const isEditing = this.#isChanged() || this.#field.hasSelection;
+      if (isEditing || file === null) this.#warn(version);
       else this.#edit(file);
     }
   }

@@ -61,6 +61,10 @@ export class NumberedField {
     return this.#field.selectionStart;
   }
 
+  get hasSelection() {
+    return this.#field.selectionStart !== this.#field.selectionEnd;
+  }
+
   focus() {
     this.#field.focus({ preventScroll: true });
   }
