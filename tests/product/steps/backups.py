@@ -93,6 +93,9 @@ def restore_some(world, folder, into, overwrites):
         may_fail = True
         if now.files[log].content and not now.has_lock(log):
             obstacle = f"SQLite would apply {log}"
+            is_in_use = not overwrites and log.rpartition("-")[0] in present
+            is_called_stale = f"SQLite would apply {world.top}{log}:" in result.errors
+            require(not (is_in_use and is_called_stale), f"restore calls {log} stale, but has left its database alone")
     world.expect(result, Intent(changes, obstacle, may_fail, goes_on=True))
 
 

@@ -174,8 +174,26 @@ def test_a_newer_log_is_named_if_its_replacement_is_damaged(fs: Run, client: Cli
     (tmp_path / "backups/latest/files/app/db-wal").write_bytes(bytes.fromhex("377f0682") + b"rusty")
     client.write("app/db", b"later")
     client.write("app/db-wal", bytes.fromhex("377f0682") + b"later")
-    done = fs("restore", tmp_path / "backups/latest", "--only", "app/", "--overwrite")
-    assert (done.returncode, re.findall(r"SQLite would apply (\S+):", done.stderr.decode())) == (5, ["app/db-wal"])
+    for _ in range(2):  # The second run finds the database unchanged.
+        done = fs("restore", tmp_path / "backups/latest", "--only", "app/", "--overwrite")
+        assert (done.returncode, re.findall(r"SQLite would apply (\S+):", done.stderr.decode())) == (5, ["app/db-wal"])
+        assert b"delete that journal" not in done.stderr, "the database needs the backup's log instead"
+
+
+@pytest.mark.parametrize("database", [b"saved", b"later"])
+def test_nobody_is_told_to_delete_the_log_of_a_running_program(
+    fs: Run, client: Client, tmp_path: Path, database: bytes
+) -> None:
+    client.write("app/db", b"saved")
+    client.write("app/photo", b"saved")
+    assert fs("backup", tmp_path / "backup").returncode == 0
+    client.write("app/db", database)
+    client.write("app/db-wal", bytes.fromhex("377f0682") + b"committed")
+    client.delete("app/photo")
+    done = fs("restore", tmp_path / "backup", "--only", "app/")
+    assert (done.returncode, client.read("app/photo").content) == (3, b"saved")
+    assert b"delete that journal" not in done.stderr
+    assert (b"app/db-wal isn't from the backup" in done.stderr) == (database == b"saved")
 
 
 def test_the_grown_log_of_an_unchanged_database_is_not_called_stale(fs: Run, client: Client, tmp_path: Path) -> None:

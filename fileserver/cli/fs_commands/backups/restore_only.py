@@ -99,12 +99,9 @@ def restore_only(
             finally:
                 report.hide_bar()
     report.summarize(is_dry_run=is_dry_run)
-    journals = _stale_journals(is_chosen, writer)
-    for path in map(path_in_backup, journals):
-        report.warn(
-            f"SQLite would apply {path}: stop the program, delete that journal, and restore again; "
-            "it may hold the latest transactions, so first save it with its database if you need those"
-        )
+    journals = _remaining_journals(is_chosen, writer)
+    for journal in journals:
+        report.warn(_advice_on_journal(journal, writer, overwrites=overwrites))
     warn_of_unverified(selection.unverified)
     if report.counts["failed"] or selection.unverified:
         sys.exit(Exit.PARTLY_DONE)
@@ -123,13 +120,29 @@ def _journals_of_chosen_databases(client: Client, prefix: bytes, selection: Chos
     return {it: it in chosen for it in journals if database_of(it) in chosen}
 
 
-def _stale_journals(is_chosen: Mapping[bytes, bool], writer: Writer) -> list[bytes]:
-    """Return the journals that have stayed next to a chosen database, and so would undo its restore or damage it."""
+def _remaining_journals(is_chosen: Mapping[bytes, bool], writer: Writer) -> list[bytes]:
+    """Return the journals that aren't the backup's, although the databases next to them are."""
+    remaining = [journal for journal in is_chosen if not is_chosen[journal] or journal in writer.not_restored]
+    return [journal for journal in remaining if database_of(journal) not in writer.not_restored]
 
-    def has_failed_alone(journal: bytes) -> bool:
-        return journal in writer.not_restored and database_of(journal) in writer.written
 
-    return [journal for journal in is_chosen if not is_chosen[journal] or has_failed_alone(journal)]
+def _advice_on_journal(journal: bytes, writer: Writer, *, overwrites: bool) -> str:
+    """Return what to do about a journal that would undo the restore of its database, or damage it."""
+    path = path_in_backup(journal)
+    if not overwrites and database_of(journal) not in writer.written:
+        # The database may have been idle since the backup, or an interrupted run may have restored it.
+        return (
+            f"{path} isn't from the backup, and may hold the latest transactions, so keep it; "
+            "if you are restoring its database, stop the program and run this again with --overwrite"
+        )
+    if journal in writer.not_restored:
+        remedy = "and replace that journal with --overwrite, from another backup if this one is damaged"
+    else:
+        remedy = "delete that journal, and restore again"
+    return (
+        f"SQLite would apply {path}: stop the program, {remedy}; "
+        "it may hold the latest transactions, so first save it with its database if you need those"
+    )
 
 
 def _why_nothing(choice: Choice, selection: ChosenFiles) -> str:
