@@ -184,6 +184,12 @@ def test_saving_keeps_the_expiry_and_it_can_be_changed_in_place(cluster: Process
 
 
 @pytest.mark.slow
+def test_a_ttl_is_rounded_to_the_nearest_day(cluster: ProcessCluster, visit: Visit) -> None:
+    http(cluster, "PUT", "/files/days", b"", Expires_In=str(3 * 86400 - 60))
+    expect(visit("#/file/days").get_by_role("button", name="Expires in 3 days")).to_be_visible()
+
+
+@pytest.mark.slow
 def test_uploads_20_megabytes(cluster: ProcessCluster, visit: Visit, tmp_path: Path) -> None:
     content = noise(1, 20 << 20)
     film = tmp_path / "holiday film.mov"

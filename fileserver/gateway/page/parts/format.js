@@ -42,7 +42,7 @@ export function roughly(seconds) {
 
 /** The time that is left, exact to the second below a day: "2:03:07", "0:09", "3 days". */
 export function remaining(seconds) {
-  if (seconds >= 2 * 86400) return roughly(seconds);
+  if (seconds >= 2 * 86400) return `${count(Math.round(seconds / 86400))} days`;
   const [hours, minutes, rest] = [Math.floor(seconds / 3600), Math.floor(seconds / 60) % 60, Math.floor(seconds) % 60];
   const two = (number) => String(number).padStart(2, "0");
   return hours > 0 ? `${hours}:${two(minutes)}:${two(rest)}` : `${minutes}:${two(rest)}`;
