@@ -152,6 +152,21 @@ def test_a_replaced_key_can_stay_valid_for_a_while(page, server, operator):
     expect(row(page, "app")).to_contain_text("Old key valid until")
 
 
+def test_buckets_that_arrive_late_are_offered_and_compared(page, operator):
+    operator.write("photos/a", "")
+    held = []
+    page.route("**/buckets", lambda route: held.append(route))
+    button(page, "Add a user").click()
+    page.get_by_label("Bucket or folder").fill("shop")
+    button(page, "Add a permission").click()
+    page.get_by_label("Bucket or folder").last.click()
+    while not held:
+        page.wait_for_timeout(10)
+    held.pop().continue_()
+    expect(page.get_by_role("option", name="photos/", exact=True)).to_be_visible()
+    expect(page.get_by_role("dialog")).to_contain_text("the files in shop/. There is no such bucket yet")
+
+
 def test_only_taking_access_away_asks(page, operator):
     operator.users.add("anna", read=["a%20b/", "tab%09/", "100%2520/", "team-"])
     (before,) = (user.read for user in operator.users.list() if user.name == "anna")

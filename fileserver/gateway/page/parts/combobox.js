@@ -5,8 +5,7 @@ import { element, fill } from "./elements.js";
 let lists = 0;
 
 export class Combobox {
-  /** The texts to choose from. */
-  choices = [];
+  #choices = [];
   #list;
   #activeAt = -1;
 
@@ -38,13 +37,20 @@ export class Combobox {
     this.element = element("div", { class: "combobox" }, this.input, this.#list);
   }
 
+  /** Set the texts to choose from, also in a list that is open already. */
+  offer(choices) {
+    this.#choices = choices;
+    // A choice that the user has moved to must not be lost just before they press Enter.
+    if (!this.#list.hidden && this.#activeAt < 0) this.#show(this.#offered());
+  }
+
   #isChosen() {
-    return this.choices.includes(this.input.value);
+    return this.#choices.includes(this.input.value);
   }
 
   #offered() {
     const wanted = this.#isChosen() ? "" : this.input.value.toLowerCase();
-    return this.choices.filter((choice) => choice.toLowerCase().includes(wanted));
+    return this.#choices.filter((choice) => choice.toLowerCase().includes(wanted));
   }
 
   #show(choices) {

@@ -76,7 +76,7 @@ export class PermissionEditor {
       value: permission.prefix === "" ? ALL_FILES : permission.prefix,
       "data-prefix": permission.prefix,
     });
-    place.choices = this.#choices();
+    place.offer(this.#choices());
     const meaning = element("small", {});
     const explain = () => setText(meaning, this.#describe(level.value, prefixIn(place.input)));
     const remove = () => {
@@ -87,7 +87,7 @@ export class PermissionEditor {
     const button = iconButton("close", "Remove this permission", remove, { type: "button", class: "square plain" });
     const row = element("li", { oninput: explain }, level, place.element, button, meaning);
     explain();
-    this.#rows.set(row, { level, place });
+    this.#rows.set(row, { level, place, explain });
     this.#list.append(row);
     return level;
   }
@@ -101,7 +101,10 @@ export class PermissionEditor {
 
   async #offerBuckets(buckets) {
     this.#buckets = (await buckets.list()).buckets;
-    for (const { place } of this.#rows.values()) place.choices = this.#choices();
+    for (const { place, explain } of this.#rows.values()) {
+      place.offer(this.#choices());
+      explain();
+    }
   }
 
   #describe(level, prefix) {
