@@ -73,6 +73,7 @@ export class Editor {
     addEventListener("pagehide", () => this.#keep(), { signal });
     addEventListener("beforeunload", (event) => this.#beforeUnload(event), { signal });
     addEventListener("keydown", (event) => this.#saveKey(event), { signal });
+    page.history.addEventListener("change", (event) => this.#noteExpiry(event.detail), { signal });
     const onkeydown = (event) => this.#escapeKey(event);
     this.element = element("div", { class: "editor", tabindex: "-1", onkeydown }, this.#writing);
   }
@@ -220,9 +221,20 @@ export class Editor {
     if (this.#page.settings.hasUnstoredDraft || this.#isSuperseded()) event.preventDefault();
   }
 
+  /** A read may find the file gone before the history says that it has expired. */
+  #noteExpiry(changes) {
+    const isExplained = changes === null || changes.some(({ path }) => path === this.#path);
+    const isStillGone = this.#isGone && !this.#isOutdated && !this.#isSaving;
+    if (isExplained && isStillGone && this.#lastChange()?.what === "expire") this.#warn(null);
+  }
+
+  #lastChange() {
+    return this.#page.history.changes.find((each) => each.path === this.#path);
+  }
+
   #warn(version) {
     this.#isOutdated = version !== null;
-    const change = this.#page.history.changes.find((each) => each.path === this.#path);
+    const change = this.#lastChange();
     const who = change?.client ?? "Somebody";
     let text = `${who} has changed this file since you began. `;
     if (version === null) {
