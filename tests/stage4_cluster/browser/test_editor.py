@@ -214,6 +214,31 @@ def test_the_focus_survives_saving_and_renaming(page: Page, client: Client) -> N
     expect(page.get_by_role("grid")).to_be_focused()
 
 
+def test_a_click_survives_the_read_that_follows_a_save(page: Page, client: Client) -> None:
+    client.write("clicked", "old")
+    edit(page, "clicked").fill("new")
+    held: list[Route] = []
+    is_holding = True
+
+    def hold_reads(route: Route) -> None:
+        if is_holding and route.request.method == "GET":
+            held.append(route)
+        else:
+            route.fallback()
+
+    page.route("**/files/clicked*", hold_reads)
+    page.get_by_role("button", name="Save").click()
+    page.get_by_role("link", name="Edit").hover()
+    page.mouse.down()
+    with page.expect_request(lambda request: "prefix=clicked" in request.url):  # The page has handled the read by then.
+        is_holding = False
+        for route in held:
+            route.continue_()
+    page.unroute("**/files/clicked*")
+    page.mouse.up()
+    expect(page.get_by_role("textbox", name="Text")).to_be_focused()
+
+
 def test_searching_with_wildcards(page: Page, client: Client) -> None:
     for name in ("etc/a.json", "etc/b.js", "etc/c.json.bak", "etc/sub/D.JSON"):
         client.write(name, "")

@@ -44,6 +44,8 @@ export class FilePanel {
   #details;
   #tabs = element("nav", { class: "tabs", "aria-label": "Parts of the file" });
   #actions = element("div", { class: "actions" });
+  /** What the tabs and the actions were last built for. */
+  #actionsKey = null;
   #body = element("div", { class: "body" });
 
   /** @param {() => void} onclose called when the user closes the file */
@@ -218,6 +220,12 @@ export class FilePanel {
 
   #showActions() {
     const file = this.#file;
+    const isText = file && textOf(file.bytes, file.bytes.length === file.size) !== null;
+    const mayChange = this.#page.rights.mayChange(this.path);
+    // Replacing a button while the mouse is down on it would swallow the click.
+    const key = JSON.stringify([this.#tab, file?.version, isText, mayChange]);
+    if (key === this.#actionsKey) return;
+    this.#actionsKey = key;
     const tabs = [
       ["", "Content"],
       ["history", "History"],
@@ -229,8 +237,6 @@ export class FilePanel {
         element("a", { href: fileAddress(this.path, tab), "aria-current": isCurrent(tab) }, text),
       ),
     );
-    const isText = file && textOf(file.bytes, file.bytes.length === file.size) !== null;
-    const mayChange = this.#page.rights.mayChange(this.path);
     const canEdit = this.#tab !== "edit" && (file === null || (isText && file.size <= EDITABLE_BYTES_MAX));
     const [page, entry] = [this.#page, { path: this.path, isFolder: false, version: file?.version, size: file?.size }];
     fill(
