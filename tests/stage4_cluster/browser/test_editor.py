@@ -309,6 +309,7 @@ def test_tabs_share_a_draft(browser: Browser, server: testing.Cluster, client: C
         edit(second, "shared")
         edit(first, "shared").fill("draft")
         first.keyboard.press("Escape")
+        second.wait_for_function("() => JSON.stringify(localStorage).includes('shared')")
         second.get_by_role("button", name="Done").click()  # This tab has no changes, and must not drop the draft.
         expect(second.get_by_role("link", name="Continue")).to_be_visible()
         field = edit(second, "shared")
@@ -372,6 +373,7 @@ def test_saving_an_expired_file_says_that_it_is_now_permanent(page: Page, client
 
 def test_shortcuts_work_with_a_russian_layout(page: Page, client: Client) -> None:
     client.write("layout/a", "old")
+    page.goto("/#/files/layout/")  # Opening a folder clears any earlier search.
     field = edit(page, "layout/a")
     field.fill("new")
     field.dispatch_event("keydown", {"key": "\N{CYRILLIC SMALL LETTER YERU}", "code": "KeyS", "ctrlKey": True})
@@ -382,6 +384,7 @@ def test_shortcuts_work_with_a_russian_layout(page: Page, client: Client) -> Non
     page.get_by_role("article").dispatch_event("keydown", {"key": "\N{CYRILLIC SMALL LETTER U}", "code": "KeyE"})
     expect(field).to_be_focused()
     grid = page.get_by_role("grid")
+    expect(grid.get_by_role("link")).to_have_text(["a"])
     grid.dispatch_event("keydown", {"key": "\N{CYRILLIC SMALL LETTER EF}", "code": "KeyA", "ctrlKey": True})
     expect(grid.get_by_role("checkbox").last).to_be_checked()
 

@@ -19,7 +19,7 @@ from playwright.sync_api import expect
 
 from fileserver.setup.standalone.environment import read_environment
 from fileserver.setup.standalone.volume import open_volume
-from tests.support.browser import PHONE
+from tests.support.browser import PHONE, expect_copied
 from tests.support.clusters import program_command, program_environment
 from tests.support.ports import free_cluster
 from tests.support.prepared_servers import Site
@@ -74,9 +74,10 @@ def enter(page, label, text):
 
 
 def copy(page, name):
-    tab_to(page.get_by_role("dialog").get_by_role("button", name=name))
-    page.keyboard.press("Enter")
-    expect(page.locator(":focus")).to_have_text("Copied")
+    control = page.get_by_role("dialog").get_by_role("button", name=name)
+    tab_to(control)
+    with expect_copied(control):
+        page.keyboard.press("Enter")
     return page.evaluate("navigator.clipboard.readText()")
 
 
@@ -159,6 +160,7 @@ def configure_bucket(page):
     enter(page, "Days after a version is replaced or deleted", "30\n")
     press(page, "Set quota")
     enter(page, "Maximum size", "2\n")
+    expect(page.get_by_role("dialog")).to_have_count(0)
     press(page, "Set expiry")
     enter(page, "Days after a file is written", "90\n")
     expect(page.get_by_role("dialog", name="Delete files after 90 days?")).to_contain_text("No file is that old")

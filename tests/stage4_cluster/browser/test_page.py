@@ -58,8 +58,9 @@ def test_unsaved_text_survives_the_death_of_the_leader(cluster: ProcessCluster, 
     page = visit("#/file/survivor?edit", leader, expected=("Failed to load resource", "ERR_"))
     text = page.get_by_label("Text")
     text.fill("written before the leader died\n")
-    cluster.kill(leader)
     connection = page.locator("#connection")
+    expect(connection).to_have_text(f"Connected to server {leader}")  # Only then does the page know the others.
+    cluster.kill(leader)
     expect(connection).to_have_text(re.compile(f"Connected to server [^{leader}]"))
     expect(text).to_have_value("written before the leader died\n")
     page.keyboard.press("Control+s")
@@ -259,7 +260,7 @@ def test_a_flood_of_changes_is_shown_in_part_and_no_file_is_missed(cluster: Proc
     expect(page.get_by_role("row", name=f"flood/{count - 1}")).to_be_visible()
     expect(page.get_by_text(re.compile("others came too fast to be shown"))).to_be_visible()
     page.get_by_role("link", name="Buckets", exact=True).click()
-    page.get_by_role("searchbox").fill("flood/0")
+    page.get_by_role("searchbox", name="Search all files").fill("flood/0")
     expect(page.get_by_text("1,000 files found")).to_be_visible()
 
 
@@ -277,6 +278,7 @@ def test_restores_an_earlier_version_and_a_deleted_file(cluster: ProcessCluster,
     assert http(cluster, "GET", "/files/old-times") == b"first\n"
     page.get_by_role("button", name="Delete", exact=True).click()
     page.get_by_role("button", name="Undo", exact=True).click()
+    expect(page.get_by_text("Undid the deletion of old-times")).to_be_visible()
     expect(page.get_by_role("row", name="old-times")).to_be_visible()
     assert http(cluster, "GET", "/files/old-times") == b"first\n"
 
@@ -378,10 +380,20 @@ def test_every_view_fits_its_window(cluster: ProcessCluster, visit: Visit, optio
     name = f"views/{'long-' * 30}end.txt"
     write(cluster, name, "a line that is too long for a phone " * 20)
     page = visit(**options)
-    views = ("#/overview", "#/files/", "#/files/views/", f"#/file/{name}", f"#/file/{name}?history", "#/changes")
-    for address in (*views, "#/admin", "#/bucket/views/"):
+    main = page.get_by_role("main")
+    signs_of_content = {
+        "#/overview": main.get_by_role("row", name="Server 5"),
+        "#/files/": main.get_by_role("row", name="views"),
+        "#/files/views/": main.get_by_role("row", name="end.txt"),
+        f"#/file/{name}": main.get_by_label("Content", exact=True),
+        f"#/file/{name}?history": main.get_by_role("list", name="Versions").get_by_role("button"),
+        "#/admin": main.get_by_role("button", name="Add a user"),
+        "#/changes": main.get_by_role("link", name="end.txt"),
+        "#/bucket/views/": main.get_by_role("button", name="Set retention"),
+    }
+    for address, sign in signs_of_content.items():
         page.goto(page.url.partition("#")[0] + address)
-        expect(page.get_by_role("main")).not_to_be_empty()
+        expect(sign.first).to_be_visible()
         width = page.evaluate("document.documentElement.scrollWidth - innerWidth")
         assert width <= 0, f"{address} is {width} pixels too wide"
 

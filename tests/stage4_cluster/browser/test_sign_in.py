@@ -53,7 +53,7 @@ def test_signing_out_removes_the_drafts_of_every_tab(cluster: ProcessCluster, vi
     editor = visit("#/file/conf/app?edit", expected=("401",))
     editor.get_by_label("User").fill("anna")
     editor.get_by_label("Token").fill(token)
-    with editor.expect_response("**/files/conf*") as read:
+    with editor.expect_response(lambda response: "/files/conf" in response.url and response.ok) as read:
         editor.keyboard.press("Enter")
     assert read.value.headers["cache-control"] == "no-store"
     editor.get_by_label("Text").fill("private")
@@ -63,7 +63,8 @@ def test_signing_out_removes_the_drafts_of_every_tab(cluster: ProcessCluster, vi
     other.goto(editor.url.partition("#")[0])
     other.get_by_role("button", name="anna").click()
     expect(other.get_by_role("dialog")).to_contain_text("discards your unsaved text for conf/app")
-    other.get_by_role("button", name="Sign out").click()
+    with editor.expect_event("load"), other.expect_event("load"):
+        other.get_by_role("button", name="Sign out").click()
     for page in (editor, other):
         expect(page.get_by_label("Token")).to_be_visible()
         assert "conf" not in page.url + page.evaluate("JSON.stringify([localStorage, sessionStorage])")

@@ -178,7 +178,6 @@ def test_a_change_that_only_a_rule_has_kept_is_undone(page: Page, client: Client
 def test_a_deletion_that_the_history_is_too_small_for_is_confirmed(page: Page, client: Client) -> None:
     client.write("large", bytes(2 << 20))
     page.goto("/#/file/large")
-    for _ in range(2):  # The page has handled one answer by the time it asks again.
-        page.wait_for_event("response", lambda response: response.url.endswith("/cluster"))
+    expect(page.locator("#connection")).to_have_text("Connected to server 1")  # The page then knows the limits.
     button(page, "Delete").click()
     expect(page.get_by_role("dialog")).to_contain_text("it may be impossible to undo this")

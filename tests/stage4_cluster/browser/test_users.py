@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 from fileserver import testing
 from fileserver.client import Client
 from fileserver.client.errors import DeniedError
-from tests.support.browser import button, lose_next_response
+from tests.support.browser import button, expect_copied, lose_next_response
 from tests.support.s3_clients import s3_client
 
 
@@ -23,6 +23,8 @@ def server():
 def operator(server):
     with Client(server.servers, auth=server.operator(server.address())) as client:
         yield client
+        for bucket in ("photos/", "photos-private/"):
+            client.delete_all(bucket)
         client.users.remove_all()
 
 
@@ -135,8 +137,6 @@ def test_buckets_and_all_files_are_chosen_from_a_list(page, operator):
     assert [(user.read, user.write) for user in operator.users.list() if user.name == "anna"] == [
         ((b"",), (b"photos/",))
     ]
-    operator.delete_all("photos/")
-    operator.delete_all("photos-private/")
 
 
 def test_a_replaced_key_can_stay_valid_for_a_while(page, server, operator):
@@ -155,7 +155,7 @@ def test_a_replaced_key_can_stay_valid_for_a_while(page, server, operator):
 def test_buckets_that_arrive_late_are_offered_and_compared(page, operator):
     operator.write("photos/a", "")
     held = []
-    page.route("**/buckets", lambda route: held.append(route))
+    page.route("**/buckets", lambda route: held.append(route))  # noqa: PLW0108 - Playwright can't wrap a built-in method
     button(page, "Add a user").click()
     page.get_by_label("Bucket or folder").fill("shop")
     button(page, "Add a permission").click()
@@ -255,8 +255,8 @@ def test_a_replaced_key_is_copied_without_https(browser, server, operator):
         assert page.evaluate("navigator.clipboard") is None
         button(page, "New S3 key: o'neil").click()
         button(page, "Replace the key").click()
-        button(page, "Copy as environment variables").click()
-        expect(button(page, "Copied")).to_be_focused()
+        with expect_copied(button(page, "Copy as environment variables")):
+            button(page, "Copy as environment variables").click()
         page.goto(f"{server.url()}/livez")
         words = shlex.split(page.evaluate("navigator.clipboard.readText()"))
     variables = dict(word.split("=", 1) for word in words if word != "export")
