@@ -72,13 +72,18 @@ class Undo:
         pending = deque(batches_of(self.plan.ready.values(), commands_max_of(self._session)))
         with new_spool() as spool:
             versions = EarlierVersions(self._session, spool)
-            if len(pending) > 1:  # Otherwise a lock or a missing permission might show only after the first batches.
-                await refuse_locked(self._session, [*self.plan.ready])
-                await self._check_permission(sorted(self.plan.ready))
-                await _save([*pending][1:], versions)
+            if len(pending) > 1:
+                await self._prepare([*pending], versions)
             await self._apply(pending, versions)
         self._refuse_if_in_the_way()
         return self.count
+
+    async def _prepare(self, batches: Sequence[Sequence[Reversal]], versions: EarlierVersions) -> None:
+        """Find the locks and missing permissions that would stop the later batches, and save their content."""
+        names = sorted(each.name for batch in batches for each in batch)
+        await refuse_locked(self._session, names)
+        await self._check_permission(names)
+        await _save(batches[1:], versions)
 
     async def _apply(self, pending: deque[list[Reversal]], versions: EarlierVersions) -> None:
         while pending:
@@ -127,7 +132,9 @@ class Undo:
         except BadRequestError as error:
             if len(batch) == 1 or error.reason not in _TOO_LARGE:
                 raise
-            return [batch[: len(batch) // 2], batch[len(batch) // 2 :]]
+            halves = [batch[: len(batch) // 2], batch[len(batch) // 2 :]]
+            await self._prepare(halves, versions)
+            return halves
         self.transactions.append(version)
         self.count += len(batch)
         self._on_progress(self.count)
@@ -173,7 +180,10 @@ class Undo:
 
 
 async def _save(batches: Sequence[Sequence[Reversal]], versions: EarlierVersions) -> None:
-    uploads = [[each for each in batch if each.needs_upload] for batch in batches]
+    def is_unsaved(reversal: Reversal) -> bool:
+        return reversal.needs_upload and versions.saved_file(reversal.name) is None
+
+    uploads = [[*filter(is_unsaved, batch)] for batch in batches]
     with needing_space(sum(each.uploaded_bytes for uploaded in uploads for each in uploaded)):
         for uploaded in uploads:
             if _is_streamed(uploaded):

@@ -477,6 +477,16 @@ def test_a_large_undo_does_not_lose_the_content_that_it_pushes_out_of_the_histor
         assert contents(client, "small/") == files
 
 
+def test_an_undo_that_the_server_finds_too_large_for_one_transaction_saves_its_content_too():
+    files = {f"{number:02}": bytes([number]) * 1000 for number in range(20)}
+    with testing.cluster(history_bytes=16_000, max_file_bytes=3000) as cluster, Client(cluster.servers) as client:
+        for name, content in files.items():
+            last = client.write(f"small/{name}", content)
+        client.delete_all("small/")
+        assert client.undo("small/", last + 1) == len(files)
+        assert contents(client, "small/") == files
+
+
 def test_a_large_undo_saves_the_past_of_files_that_share_it_with_the_present(monkeypatch):
     """The history doesn't count that content, but forgets it once the small files have been uploaded."""
     monkeypatch.setattr(applying, "BATCH_FILES", 2)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import tempfile
 from collections.abc import Iterator
 from functools import partial
 from urllib.parse import quote, urlencode
@@ -11,7 +12,7 @@ from uuid import uuid4
 import pytest
 
 from fileserver.client import Client
-from fileserver.client.undo import applying
+from fileserver.client.undo import applying, earlier
 from fileserver.client.undo.applying import Undo
 from fileserver.client.undo.planning import UndoPlan
 from fileserver.gateway.rest import undo_session
@@ -145,6 +146,18 @@ def test_a_key_is_refused_for_several_transactions(web: Web, folder: str, monkey
     answer = web("POST", f"/undo?prefix={folder}&since={since}", Idempotency_Key=folder)
     assert (answer.status, web.paths(folder)) == (400, ["a", "b", "c"])
     assert "several transactions" in answer.json["detail"]
+
+
+def test_an_undo_that_cannot_save_its_content_is_refused(web: Web, monkeypatch: pytest.MonkeyPatch, tmp_path) -> None:
+    monkeypatch.setattr(applying, "BATCH_FILES", 1)
+    monkeypatch.setattr(earlier, "_IN_MEMORY_BYTES", 1)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
+    for name in "ab":
+        put(web, f"unsaved/{name}", b"good")
+    since, _ = [put(web, f"unsaved/{name}", b"bad") for name in "ab"]
+    answer = undo(web, "unsaved/", since)
+    assert (answer.status, contents(web, "unsaved/")) == (400, {"a": b"bad", "b": b"bad"})
+    assert "TMPDIR" in answer.json["detail"]
 
 
 def test_a_key_is_refused_if_the_paths_in_the_way_are_too_many_to_remember(web: Web, folder: str) -> None:
