@@ -8,7 +8,7 @@ owner or mode, the file keeps its present ones.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, Protocol
 
@@ -156,9 +156,9 @@ def revert_as_permanent(name: Name, version: int) -> tuple[Command, ...]:
     return Check(name, 0), Revert(name, version), Touch(name, 0)
 
 
-def describe_files(names: Sequence[Name]) -> str:
+def describe_files(names: Sequence[Name], show: Callable[[str], str] = str) -> str:
     """Return the first name, and how many others there are."""
-    first = names[0].decode(errors="replace")
+    first = show(names[0].decode(errors="replace"))
     if len(names) == 1:
         return first
     return f"{first} and {len(names) - 1:,} more"
@@ -167,14 +167,16 @@ def describe_files(names: Sequence[Name]) -> str:
 def log_permanent(names: Sequence[Name]) -> None:
     """Tell the user of a Python client which deleted files are back without an expiry."""
     if names:
-        logging.getLogger("fileserver.client").warning("brought back without an expiry: %r", describe_files(names))
+        logging.getLogger("fileserver.client").warning(
+            "brought back without an expiry: %s", describe_files(names, repr)
+        )
 
 
 def log_expiring(names: Sequence[Name]) -> None:
     """Tell the user of a Python client which files have a deadline that the chosen version may not have had."""
     if names:
-        text = "will expire, although the chosen version may have been permanent: %r"
-        logging.getLogger("fileserver.client").warning(text, describe_files(names))
+        text = "will expire, although the chosen version may have been permanent: %s"
+        logging.getLogger("fileserver.client").warning(text, describe_files(names, repr))
 
 
 async def _current(session: AnySession, name: Name) -> File:

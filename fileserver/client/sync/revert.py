@@ -110,12 +110,12 @@ class Plan(NamedTuple):
         log_expiring(self.expiring)
         if self.expired:
             logging.getLogger("fileserver.client").warning(
-                "expired, so not brought back: %r", describe_files(self.expired)
+                "expired, so not brought back: %s", describe_files(self.expired, repr)
             )
         if self.blocked:
             advice = "wait for its release, or delete the lock if its holder has stopped"
-            text = f"not brought back, because a lock is in the way: %r; {advice}"
-            logging.getLogger("fileserver.client").warning(text, describe_files(self.blocked))
+            text = f"not brought back, because a lock is in the way: %s; {advice}"
+            logging.getLogger("fileserver.client").warning(text, describe_files(self.blocked, repr))
 
 
 async def revert_for_user(

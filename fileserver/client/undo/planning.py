@@ -160,11 +160,11 @@ class UndoPlan:
         log_permanent(self.permanent)
         log_expiring(self.expiring)
         if self.in_the_way:
-            logger.warning("skipped, because they are in the way: %r", describe_files([*self.in_the_way]))
+            logger.warning("skipped, because they are in the way: %s", describe_files([*self.in_the_way], repr))
         if self.expired:
-            logger.warning("expired, so not brought back: %r", describe_files(self.expired))
+            logger.warning("expired, so not brought back: %s", describe_files(self.expired, repr))
         if self.blocked:
-            logger.warning("not brought back, because a lock is in the way: %r", describe_files(self.blocked))
+            logger.warning("not brought back, because a lock is in the way: %s", describe_files(self.blocked, repr))
 
 
 def encode_author(by: str | bytes | None) -> bytes | None:

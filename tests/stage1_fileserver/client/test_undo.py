@@ -3,6 +3,7 @@
 import errno
 import io
 import pickle
+import re
 import shutil
 import tempfile
 from datetime import UTC, datetime, timedelta
@@ -372,6 +373,14 @@ def test_a_deadline_from_the_period_is_reported(anna, script, top, caplog):
     anna.write(top + "a", "good")
     assert anna.undo(top, script.write(top + "a", "good", expires_in_seconds=500)) == 0
     assert "will expire" in caplog.text
+
+
+def test_a_notice_quotes_only_the_path(anna, caplog):
+    since = fill(anna, "quoted/", 3, "good") + 1
+    for name in contents(anna, "quoted/"):
+        anna.write(f"quoted/{name}", "bad", expires_in_seconds=500)
+    anna.undo("quoted/", since)
+    assert re.search(r"'quoted/\d+' and 2 more", caplog.text)
 
 
 def test_locks_are_neither_deleted_nor_brought_back(anna, top, caplog):
