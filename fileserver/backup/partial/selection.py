@@ -22,6 +22,7 @@ from fileserver.model.content.contents import bytes_of, loaded_pieces
 from fileserver.model.files import File, Name
 from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.names import name_of, path_of
+from fileserver.model.sqlite_files import JOURNAL_SUFFIXES, database_of
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 
 SMALL_BYTES: Final = 1024 * 1024
@@ -66,6 +67,8 @@ class ChosenFiles:
         self.has_kept_versions = False
         self.namesakes: Final[set[Name]] = set()
         """The names that are both a file and a folder in the backup, and so may be both again."""
+        self.omitted_journals: Final[dict[Name, Name]] = {}
+        """The SQLite journals whose databases are chosen without them: their targets by their names in the backup."""
         self._source: Final = source
         self._choice: Final = choice
         self._checksums: Final[dict[Name, bytes]] = {}
@@ -121,6 +124,14 @@ class ChosenFiles:
                 self.size_bytes += entry.file.size
                 if entry.file.size > SMALL_BYTES and not entry.checksum:
                     self._checksums[target] = checksum_of(entry.pieces())
+            elif name.endswith(JOURNAL_SUFFIXES):
+                self._note_omitted_journal(name, file, dump)
+
+    def _note_omitted_journal(self, name: Name, file: File, dump: DumpedFiles) -> None:
+        database = database_of(name)
+        database_target = self._choice.target_of(database)
+        if database_target and self._entry(name, file, dump).file.size:
+            self.omitted_journals[name] = database_target + name.removeprefix(database)
 
     def _entry(self, target: Name, file: File, dump: DumpedFiles) -> Entry:
         if isinstance(self._source, DirectorySource) and file.size:

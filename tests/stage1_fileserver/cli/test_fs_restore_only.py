@@ -111,9 +111,7 @@ def test_a_folder_comes_back_with_its_attributes_and_nothing_else_changes(only: 
     assert client.list() == before
 
 
-@pytest.mark.parametrize(
-    ("words", "named"), [("app/", ["app/new.db-wal"]), ("app/old.db --exact", ["app/old.db-journal"])]
-)
+@pytest.mark.parametrize(("words", "named"), [("app/", ["app/new.db-wal"]), ("app/new.db --exact", ["app/new.db-wal"])])
 def test_a_journal_that_would_undo_the_restore_is_named(
     fs: Run, client: Client, tmp_path: Path, words: str, named: list[str]
 ) -> None:
@@ -125,6 +123,28 @@ def test_a_journal_that_would_undo_the_restore_is_named(
     client.write("app/new.db-journal", b"")
     done = fs("restore", tmp_path / "backup", "--overwrite", "--only", *words.split())
     assert (done.returncode, re.findall(r"SQLite would apply (\S+):", done.stderr.decode())) == (3, named)
+
+
+@pytest.mark.parametrize("is_directory", [False, True])
+@pytest.mark.parametrize("has_own_log", [False, True])
+def test_a_database_is_not_restored_without_its_log_silently(
+    fs: Run, client: Client, tmp_path: Path, is_directory: bool, has_own_log: bool
+) -> None:
+    saved = {"db": b"saved", "db-journal": b"", "db-wal": bytes.fromhex("377f0682") + b"saved", "other-wal": b"saved"}
+    for name, content in saved.items():
+        client.write(f"app/{name}", content)
+    assert fs("backup", *["--into"] * is_directory, tmp_path / "backup").returncode == 0
+    restore = partial(
+        fs, "restore", tmp_path / "backup" / ("latest" * is_directory), "--exact", "--overwrite", "--only"
+    )
+    client.delete_all("app/")
+    if has_own_log:
+        client.write("app/db-wal", bytes.fromhex("377f0682") + b"later")
+    done = restore("app/db")
+    assert (done.returncode, re.findall(r"the backup also has (\S+),", done.stderr.decode())) == (3, ["app/db-wal"])
+    assert b"delete that journal" not in done.stderr
+    assert restore("app/db-wal").returncode == 0
+    assert files_of(client) == {f"app/{name}": (saved[name], {}) for name in ("db", "db-wal")}
 
 
 @pytest.mark.parametrize("row_bytes", [10, SMALL_BYTES])

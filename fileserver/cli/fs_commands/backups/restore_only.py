@@ -99,13 +99,13 @@ def restore_only(
             finally:
                 report.hide_bar()
     report.summarize(is_dry_run=is_dry_run)
-    journals = _remaining_journals(is_chosen, writer)
-    for journal in journals:
-        report.warn(_advice_on_journal(journal, writer, overwrites=overwrites))
+    warnings = _warnings_of_journals(is_chosen, selection, writer, overwrites=overwrites)
+    for warning in warnings:
+        report.warn(warning)
     warn_of_unverified(selection.unverified)
     if report.counts["failed"] or selection.unverified:
         sys.exit(Exit.PARTLY_DONE)
-    if report.counts["skipped"] or journals:
+    if report.counts["skipped"] or warnings:
         sys.exit(Exit.CONFLICT)
     if report.has_lost_output:
         sys.exit(Exit.UNWRITABLE)
@@ -120,10 +120,21 @@ def _journals_of_chosen_databases(client: Client, prefix: bytes, selection: Chos
     return {it: it in chosen for it in journals if database_of(it) in chosen}
 
 
-def _remaining_journals(is_chosen: Mapping[bytes, bool], writer: Writer) -> list[bytes]:
-    """Return the journals that aren't the backup's, although the databases next to them are."""
-    remaining = [journal for journal in is_chosen if not is_chosen[journal] or journal in writer.not_restored]
-    return [journal for journal in remaining if database_of(journal) not in writer.not_restored]
+def _warnings_of_journals(
+    is_chosen: Mapping[bytes, bool], selection: ChosenFiles, writer: Writer, *, overwrites: bool
+) -> list[str]:
+    """Return a warning for each journal that wasn't restored, although its database is now the backup's."""
+    warnings = {
+        journal: _advice_on_journal(journal, writer, overwrites=overwrites)
+        for journal in is_chosen
+        if not is_chosen[journal] or journal in writer.not_restored
+    }
+    for name, journal in selection.omitted_journals.items():
+        warnings[journal] = (
+            f"the backup also has {path_in_backup(name)}, without which SQLite may find the database outdated or "
+            "damaged: before you start the program, restore that journal in the same way"
+        )
+    return [warning for journal, warning in warnings.items() if database_of(journal) not in writer.not_restored]
 
 
 def _advice_on_journal(journal: bytes, writer: Writer, *, overwrites: bool) -> str:
