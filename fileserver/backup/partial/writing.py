@@ -135,7 +135,7 @@ class Writer:
         """The files that were skipped or have failed."""
         self._watched: Final = watched
         self.written: Final[set[Name]] = set()
-        """Those of the ``watched`` files that were written. A set of all files could be too large."""
+        """The ``watched`` files that were written. A set of all files could be too large."""
 
     def restore(self, selection: ChosenFiles) -> None:
         """Write the files, and report those that fail. Raises ClientError if the others would fail too."""
