@@ -3,6 +3,7 @@
 import errno
 import io
 import pickle
+import random
 import re
 import shutil
 import tempfile
@@ -494,6 +495,24 @@ def test_an_undo_that_the_server_finds_too_large_for_one_transaction_saves_its_c
         client.delete_all("small/")
         assert client.undo("small/", last + 1) == len(files)
         assert contents(client, "small/") == files
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("seed", range(8))
+def test_an_undo_of_a_random_mistake_completes_although_it_overflows_the_history(seed, monkeypatch):
+    chance = random.Random(seed)
+    monkeypatch.setattr(applying, "BATCH_FILES", chance.choice([2, 7, BATCH_FILES]))
+    files = {f"{number:02}": chance.randbytes(chance.randint(500, 1500)) for number in range(20)}
+    history_bytes = sum(map(len, files.values())) * 3 // 4
+    limits = {"history_bytes": history_bytes, "max_file_bytes": chance.choice([2000, 5000, 1 << 20])}
+    with testing.cluster(**limits) as cluster, Client(cluster.servers) as client:
+        for name, content in files.items():
+            last = client.write(f"random/{name}", content)
+        if chance.random() < 0.5:
+            client.append("random/00", b"bad")
+        client.delete_all("random/")
+        assert client.undo("random/", last + 1) == len(files)
+        assert contents(client, "random/") == files
 
 
 def test_a_large_undo_saves_the_past_of_files_that_share_it_with_the_present(monkeypatch):
