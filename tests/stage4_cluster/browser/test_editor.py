@@ -371,6 +371,24 @@ def test_saving_an_expired_file_says_that_it_is_now_permanent(page: Page, client
     assert client.read("session").text == "new"
 
 
+def test_an_expiry_is_named_even_if_the_history_reports_it_late(
+    browser: Browser, server: testing.Cluster, client: Client
+) -> None:
+    client.write("late", "old", expires_in_seconds=1000)
+    with browser.new_page(base_url=server.url()) as page:
+        held: list[Route] = []
+        page.route("**/watch?*", lambda route: held.append(route))  # noqa: PLW0108 - Playwright can't wrap a built-in
+        with page.expect_request("**/watch?*"):
+            edit(page, "late").fill("new")
+        client.touch("late", 1)
+        while client.list("late"):
+            page.wait_for_timeout(50)
+        page.keyboard.press("Control+s")
+        expect(page.get_by_role("article")).to_contain_text("since you began. Saving creates it again")
+        held.pop().continue_()
+        expect(page.get_by_role("article")).to_contain_text("This file has expired since you began.")
+
+
 def test_shortcuts_work_with_a_russian_layout(page: Page, client: Client) -> None:
     client.write("layout/a", "old")
     page.goto("/#/files/layout/")  # Opening a folder clears any earlier search.
