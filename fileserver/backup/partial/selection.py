@@ -16,13 +16,13 @@ from fileserver.backup.archive import BadBackup
 from fileserver.backup.dumps import DumpedFiles
 from fileserver.backup.manifest import Record
 from fileserver.backup.salvaging import UNNAMED
-from fileserver.backup.sources import DirectorySource, OpenBackup, why_absent
+from fileserver.backup.sources import DamagedContent, DirectorySource, OpenBackup, why_absent
 from fileserver.client import ProtocolError
 from fileserver.model.content.contents import bytes_of, loaded_pieces
 from fileserver.model.files import File, Name
 from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.names import name_of, path_of
-from fileserver.model.sqlite_files import JOURNAL_SUFFIXES, database_of
+from fileserver.model.sqlite_files import JOURNAL_MAGIC_NUMBERS, JOURNAL_SUFFIXES, database_of
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 
 SMALL_BYTES: Final = 1024 * 1024
@@ -130,7 +130,7 @@ class ChosenFiles:
     def _note_omitted_journal(self, name: Name, file: File, dump: DumpedFiles) -> None:
         database = database_of(name)
         database_target = self._choice.target_of(database)
-        if database_target and self._entry(name, file, dump).file.size:
+        if database_target and _may_be_journal(self._entry(name, file, dump)):
             self.omitted_journals[name] = database_target + name.removeprefix(database)
 
     def _entry(self, target: Name, file: File, dump: DumpedFiles) -> Entry:
@@ -139,6 +139,14 @@ class ChosenFiles:
             return Entry(target, file._replace(size=record.size), partial(self._source.pieces, record), record.checksum)
         pieces = partial(chain, filter(None, loaded_pieces(file.content)), dump.pieces())
         return Entry(target, file, pieces, self._checksums.get(target, b""))
+
+
+def _may_be_journal(entry: Entry) -> bool:
+    """Return whether SQLite would apply a file, or whether damage hides that."""
+    try:
+        return next(iter(entry.pieces()), b"").startswith(JOURNAL_MAGIC_NUMBERS)
+    except DamagedContent:
+        return True
 
 
 def checksum_of(pieces: Iterable[bytes]) -> bytes:

@@ -126,25 +126,27 @@ def test_a_journal_that_would_undo_the_restore_is_named(
 
 
 @pytest.mark.parametrize("is_directory", [False, True])
-@pytest.mark.parametrize("has_own_log", [False, True])
+@pytest.mark.parametrize(("has_own_log", "log_bytes"), [(False, 10), (True, 3 * SMALL_BYTES)])
 def test_a_database_is_not_restored_without_its_log_silently(
-    fs: Run, client: Client, tmp_path: Path, is_directory: bool, has_own_log: bool
+    fs: Run, client: Client, tmp_path: Path, is_directory: bool, has_own_log: bool, log_bytes: int
 ) -> None:
-    saved = {"db": b"saved", "db-journal": b"", "db-wal": bytes.fromhex("377f0682") + b"saved", "other-wal": b"saved"}
+    magic = bytes.fromhex("377f0682")
+    saved = {"db": b"saved", "db-journal": b"", "db-wal": magic + bytes(log_bytes), "x": b"x", "x-journal": b"a diary"}
     for name, content in saved.items():
         client.write(f"app/{name}", content)
     assert fs("backup", *["--into"] * is_directory, tmp_path / "backup").returncode == 0
-    restore = partial(
-        fs, "restore", tmp_path / "backup" / ("latest" * is_directory), "--exact", "--overwrite", "--only"
-    )
+    restore = partial(fs, "restore", tmp_path / "backup" / ("latest" * is_directory), "--only")
     client.delete_all("app/")
     if has_own_log:
-        client.write("app/db-wal", bytes.fromhex("377f0682") + b"later")
-    done = restore("app/db")
+        client.write("app/db-wal", magic + b"later")
+    done = restore("app/db", "--exact")
     assert (done.returncode, re.findall(r"the backup also has (\S+),", done.stderr.decode())) == (3, ["app/db-wal"])
-    assert b"delete that journal" not in done.stderr
-    assert restore("app/db-wal").returncode == 0
-    assert files_of(client) == {f"app/{name}": (saved[name], {}) for name in ("db", "db-wal")}
+    assert (b"keep the cluster's app/db-wal" in done.stderr) == has_own_log
+    live = files_of(client)
+    assert restore("app/db", "--into", "app/old").returncode == 0, "the advice"
+    both = {f"app/old{suffix}": (saved[f"db{suffix}"], {}) for suffix in ("", "-journal", "-wal")}
+    assert files_of(client) == live | both
+    assert restore("app/x", "--exact").returncode == 0
 
 
 @pytest.mark.parametrize("row_bytes", [10, SMALL_BYTES])

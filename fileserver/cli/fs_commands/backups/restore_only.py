@@ -130,10 +130,16 @@ def _warnings_of_journals(
         if not is_chosen[journal] or journal in writer.not_restored
     }
     for name, journal in selection.omitted_journals.items():
+        # Restoring the journal alone could put it next to a newer database.
         warnings[journal] = (
-            f"the backup also has {path_in_backup(name)}, without which SQLite may find the database outdated or "
-            "damaged: before you start the program, restore that journal in the same way"
+            f"the backup also has {path_in_backup(name)}, without which SQLite may find the backup's database outdated "
+            "or damaged: to get both, leave out --exact and --overwrite, and restore --into an unused name"
         )
+        if journal in is_chosen:
+            warnings[journal] += (
+                f"; keep the cluster's {path_in_backup(journal)}, which may hold the latest transactions, "
+                "but don't let SQLite apply it to a replaced database"
+            )
     return [warning for journal, warning in warnings.items() if database_of(journal) not in writer.not_restored]
 
 
