@@ -17,7 +17,6 @@ from tests.support.deployment.acme import AcmeServer
 from tests.support.deployment.machines import (
     MakeMachines,
     copy_files,
-    enable_open_version,
     needs_machines,
     printed,
     refusal,
@@ -168,7 +167,6 @@ def test_two_names_survive_renewals_a_stopped_server_and_a_lost_machine(
     first, second, third, spare, internet = installed(make_machines, 5)
     acme = AcmeServer(internet, tmp_path)
     for machine in (first, second, third, spare):
-        enable_open_version(machine)
         acme.introduce_to(machine)
     _install, init, *_certificate, backup = guide("Setting it up").splitlines()
     token = printed("admin token", first.run(init))

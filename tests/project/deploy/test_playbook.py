@@ -22,7 +22,6 @@ import pytest
 from tests.support.deployment.machines import (
     DIRECTORY,
     copy_files,
-    enable_open_version,
     needs_machines,
     printed,
     show,
@@ -147,8 +146,6 @@ def test_the_playbook_reports_exactly_what_it_changes(make_machines, tmp_path):
 
 def test_a_restricted_cluster_on_port_443_grows_and_replaces_a_machine(make_machines, tmp_path):
     first, second, third, spare = make_machines(4, installed=False)
-    for machine in (first, second, third, spare):
-        enable_open_version(machine)
     playbook = Playbook(tmp_path)
     assert playbook.run([first], "--check", status=2) == []
     assert "doesn't support --check" in playbook.output

@@ -13,7 +13,6 @@ from typing import Final
 
 import pytest
 
-from fileserver.model.versions import UNRELEASED_VARIABLE
 from tests.support.deployment.manual import manual
 from tests.support.systemd_machines import ENVIRONMENT, Machine, Site
 
@@ -49,14 +48,6 @@ def copy_files(source: Machine, target: Machine, paths: str = "opt/quintet usr/l
     """Copy files between machines, by default the installation, which is faster than installing again."""
     archive = subprocess.run(source.command(f"tar -cC / {paths}"), env=ENVIRONMENT, capture_output=True, check=True)
     subprocess.run(target.command("tar -xC /"), env=ENVIRONMENT, input=archive.stdout, check=True)
-
-
-def enable_open_version(machine: Machine) -> None:
-    """Let the server, and commands that run with sudo, use the unreleased cluster version."""
-    drop_ins = "/etc/systemd/system/quintet.service.d"
-    machine.run(f"echo {UNRELEASED_VARIABLE}=1 >/etc/unreleased; mkdir -p {drop_ins}")
-    machine.run(f"printf '[Service]\\nEnvironmentFile=/etc/unreleased\\n' >{drop_ins}/unreleased.conf")
-    machine.run("umask 337; echo 'Defaults env_file=/etc/unreleased' >/etc/sudoers.d/unreleased")
 
 
 def printed(name: str, output: str) -> str:
