@@ -33,6 +33,7 @@ RELEASES = {
     "0.8.0": "98549ffe",
     "0.9.0": "021513d8",
     "0.10.0": "b85f97e3",
+    "0.11.0": "590a3955",
 }
 """The commit of each."""
 RELEASE_0_8_WITH_FIXES = "1fe8183e"
@@ -180,6 +181,12 @@ def release_0_10(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def main_after_0_10(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with `MAIN_AFTER_0_10`. Its open cluster version differs from ours, so don't opt in."""
     return _checkout_of(MAIN_AFTER_0_10, tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
+def release_0_11(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with release 0.11.0, which has cluster version 10."""
+    return _checkout_of(RELEASES["0.11.0"], tmp_path_factory)
 
 
 @pytest.fixture(scope="session")

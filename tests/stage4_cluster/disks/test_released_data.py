@@ -13,7 +13,7 @@ import attrs
 import pytest
 import trio
 
-from fileserver.client import Client, ClientError, DeniedError
+from fileserver.client import Client, ClientError, DeniedError, UnknownPastError
 from fileserver.client.access.provisioning import state_of_secret
 from fileserver.client.results import ruled
 from fileserver.client.session import rule_set_in, run
@@ -44,7 +44,7 @@ pytestmark = pytest.mark.in_every_sample
 RELEASED_ONLY = {"QUINTET_UNRELEASED": "0"}
 BUILDS_OF_0_8 = ["release_0_8", "release_0_8_with_fixes"]
 BUILDS_OF_0_9 = ["release_0_9", "main_after_0_9"]
-SINCE_0_9 = [*BUILDS_OF_0_9, "release_0_10"]
+SINCE_0_9 = [*BUILDS_OF_0_9, "release_0_10", "release_0_11"]
 SINCE_0_8 = [*BUILDS_OF_0_8, *SINCE_0_9]
 with_and_without_the_open_version = pytest.mark.parametrize(
     "variables", [RELEASED_ONLY, {"QUINTET_UNRELEASED": "1"}], ids=["by default", "with the open version"]
@@ -566,6 +566,60 @@ async def test_the_domain_locks_and_records_of_an_earlier_release_open(
             (domain,) = client.status()["domains"]
             assert domain.items() >= status["domain"].items()
             assert domain["lifetime_seconds"] == 101 * 86_400
+
+
+@pytest.mark.slow
+@with_and_without_the_open_version
+@pytest.mark.parametrize("is_in_snapshot", [False, True], ids=["in the log", "in a snapshot"])
+async def test_the_names_restriction_and_purges_of_an_earlier_release_open(
+    make_cluster: MakeCluster, release_0_11: Path, variables: dict[str, str], tmp_path: Path, is_in_snapshot: bool
+) -> None:
+    cluster = make_cluster(1, snapshot_log_bytes=300_000)
+    cluster.checkout = release_0_11
+    await cluster.start()
+    address = f"127.0.0.1:{cluster.port(1)}"
+    with Client(address) as client:
+        token = client.users.add("root", admin=[""])
+    environment = program_environment(release_0_11) | {"QUINTET_USER": "root", "QUINTET_TOKEN": token}
+
+    async def run_released_fs(*arguments: str | Path) -> None:
+        command = program_command("fs", "--servers", address, *arguments)
+        await trio.run_process(command, env=environment, cwd=tmp_path, capture_stdout=True)
+
+    names = ["a.example.test", "b.example.test"]
+    ca = PublicCa(tmp_path)
+    for name in names:
+        await run_released_fs("domain", name, *ca.files(name, f"DNS:{name}"))
+    with Client(address, auth=("root", token)) as client:
+        purged = client.write("overwritten", b"secret")
+        overwrite = client.write("overwritten", b"harmless")
+        client.purge("overwritten", purged)
+        client.write("created", b"new")
+        await run_released_fs("members", "restrict")
+        snapshots = cluster.log(1).count("snapshot made")
+        while is_in_snapshot and cluster.log(1).count("snapshot made") < snapshots + 2:  # One may have begun already.
+            client.write("filler", noise(2, 50_000))
+    await run_released_fs("backup", "--with-keys", "backup")
+    await cluster.stop(1)
+    cluster.checkout = ROOT
+    cluster.variables = variables
+    await cluster.start(1)
+    with Client(address, auth=("root", token)) as client:
+        with pytest.raises(UnknownPastError):
+            client.undo("overwritten", overwrite)
+        assert client.undo("created", overwrite) == 1
+
+    restored = make_cluster(1)
+    restored.variables = variables
+    await restored.start()
+    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
+    assert done.returncode == 0, done.stderr
+    for each in (cluster, restored):
+        with Client(f"127.0.0.1:{each.port(1)}", auth=("root", token)) as client:
+            status = client.status()
+            assert sorted(domain["name"] for domain in status["domains"]) == names
+            assert status["members_restricted"]
+            assert client.read("overwritten").content == b"harmless"
 
 
 async def test_rules_are_not_restored_into_a_cluster_of_an_older_release(
