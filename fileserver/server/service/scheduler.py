@@ -36,7 +36,7 @@ LIGHT_COST_MAX: Final = BUDGET_MIN // 2
 CYCLE_BUDGET: Final = 12_000
 """Divided by the number of light clients in a cycle, this is the budget of each heavy one."""
 BUDGET_MAX: Final = 5_000
-"""The most that one turn may cost."""
+"""The largest budget of one turn. A group of medium files may cost several times as much: see `Service.cost_of`."""
 PASS_BUDGET: Final = 10_000
 """What all turns may cost before the event loop attends to the other servers again."""
 UNIT_US: Final = 100
