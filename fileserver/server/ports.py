@@ -52,6 +52,7 @@ class Ports:
         node = member.node
         directory = member.directory
         record = open_audit_log(stack, member).record if config.audit_log else None
+        limits = _limits(config)
         service = Service(
             backend,
             member.runtime.now_us,
@@ -59,6 +60,7 @@ class Ports:
             AccessControl(backend.store, operator_token, record),
             may_stop=config.allow_stop,
             config=config,
+            staging_memory_bytes=limits.staging_memory_bytes,
             work_us=processor_us,
             free_bytes=lambda: backend.memory.free_bytes,
             keys_bytes_max=keys_bytes_max(),
@@ -75,7 +77,7 @@ class Ports:
             service,
             listeners["client"],
             member.loop,
-            _limits(config),
+            limits,
             stop_server,
             {memcached: listeners["memcached"]},
             tls,

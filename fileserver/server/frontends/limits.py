@@ -8,6 +8,7 @@ from typing import Final
 import attrs
 
 from fileserver.host.ports.unauthenticated import PAUSE_SECONDS, server_bytes_max
+from fileserver.host.process.free_memory import usable_bytes
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
 from fileserver.platforms.machine import hidden_open_files_max
 from fileserver.server.service.uploads.staging_memory import STAGING_MEMORY_BYTES
@@ -21,6 +22,10 @@ def max_connections_default() -> int:
     """Return how many client connections the limit on open files leaves room for."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return limit - min(FILES_RESERVED, limit * 7 // 8)
+
+
+def _staging_memory_default() -> int:
+    return min(usable_bytes() // 12, STAGING_MEMORY_BYTES)
 
 
 def raise_open_files_limit(wanted: int = 65536) -> int:
@@ -54,7 +59,7 @@ class Limits:
     """How long a client may stop in the middle of a request, or of reading a reply."""
     idle_timeout_seconds: float = 0.0
     """How long a connection may be idle between requests; 0 = forever."""
-    staging_memory_bytes: int = STAGING_MEMORY_BYTES
+    staging_memory_bytes: int = attrs.field(factory=_staging_memory_default)
     """How much memory content may take before it is in a file (``service.uploads.staging_memory``)."""
     max_connections: int = attrs.field(factory=max_connections_default)
     reserved_connections: int = 8
