@@ -214,6 +214,7 @@ async def content_of(download: Download, beginning: bytes = b"") -> AsyncGenerat
     """Yield what has been read already, and then the content of a download."""
     if beginning:
         yield beginning
+        del beginning  # Otherwise it would stay in memory for the whole download.
     while piece := await download.read():
         yield piece
 

@@ -48,6 +48,12 @@ def drop_if_unread(connection: socket.socket, seconds: float) -> None:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
 
 
+def limit_unsent(connection: socket.socket, size_bytes: int) -> None:
+    """Let the kernel take only this much output beyond what is in flight, if it has that option."""
+    with suppress(OSError, AttributeError):
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, size_bytes)
+
+
 def protect_in_transit(passed: socket.socket, loop: AbstractEventLoop) -> None:
     """Let a socket that was just sent to another process survive being closed here.
 

@@ -1,8 +1,9 @@
 """The HTTP server under REST, the page and S3. An API plugs in as described in ``messages``.
 
-* ``port``, ``connection``, ``tls``, ``metrics``: accept connections, enforce limits and timeouts, and count requests
-* ``responder``, ``body_reader``, ``streaming``, ``reservation``, ``wire``: the layers of one connection
-* ``budget``, ``turns``: share the memory, the open files and the time of the process between its clients
+* ``port``, ``connection``, ``metrics``: accept connections, enforce limits and timeouts, and count requests
+* ``opening``, ``responder``, ``wire``, ``tls`` and others: the layers of one connection, which ``connection`` lists
+* ``slots``, ``budget``, ``turns``: share the memory, the open files and the time of the process between its clients
+* ``overload``: reports evictions and waiting transfers
 * ``guard``: refuses what pages of other sites have caused
 * ``conditions``, ``content_types``: what both APIs need to serve a file
 

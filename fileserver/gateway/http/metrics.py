@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
@@ -58,8 +58,9 @@ class RequestCounts:
 class HttpMetrics(Collector):
     """All metrics of the gateway."""
 
-    def __init__(self) -> None:
+    def __init__(self, collect_overload: Callable[[], Iterator[Metric]]) -> None:
         """Start at 0."""
+        self._collect_overload: Final = collect_overload
         self.s3: Final = RequestCounts("S3")
         self.http: Final = RequestCounts("HTTP")
         self._process: Final = ProcessCollector("quintet_web", registry=None)
@@ -68,4 +69,5 @@ class HttpMetrics(Collector):
         """See `Collector`."""
         yield from self.http.collect()
         yield from self.s3.collect()
+        yield from self._collect_overload()
         yield from self._process.collect()

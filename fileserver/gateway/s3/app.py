@@ -82,6 +82,7 @@ class S3Api:
         self._are_disks_encrypted: Final = are_disks_encrypted
         self._rules: Final = RuleCache(rule_generation)
         self._config: Final = config
+        self._head_seconds: Final = ConnectionLimits.of(config).head_seconds
         self._guard: Final = guard
         self._browsers: Final = Browsers(upstreams, config)
         self._authenticator: Final = Authenticator(upstreams, is_audited=config.audit_log)
@@ -120,7 +121,7 @@ class S3Api:
         if request.method == "OPTIONS":
             response = await self._browsers.preflight(request)
         elif request.raw_path == b"/" and sts.is_for_sts(request):
-            response = await sts.answer(request, self._authenticator, ConnectionLimits.of(self._config).head_seconds)
+            response = await sts.answer(request, self._authenticator, self._head_seconds)
         else:
             minio_extensions.check_url(request)
             response = await self._execute_with_current_rights(request)
@@ -168,7 +169,7 @@ class S3Api:
         """Receive the fields first, since the signature is among them."""
         request.is_unauthenticated = True
         form = Form(request)
-        await form.receive_fields(ConnectionLimits.of(self._config).head_seconds)
+        await form.receive_fields(self._head_seconds)
         sender = await self._authenticator.authenticate_form(request, form_signature(form.fields))
         request.cleanups.append(sender.upstream.close)
         request.user = sender.upstream.user

@@ -32,8 +32,6 @@ class Body:
     missing_bytes: int = 0
     """How much has yet to arrive, if that is known."""
     awaits_continue: bool = False
-    is_wanted: bool = False
-    """Whether the API has asked for it. Until then, its sender may be anybody."""
     is_complete: bool = False
     pieces: list[bytes] = attrs.field(factory=list)
     size_bytes: int = 0

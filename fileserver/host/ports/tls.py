@@ -55,7 +55,7 @@ class Encryption:
         makes the same decisions from then on, and leaves logging them to the server.
         """
         self._config: Final = config
-        self._is_quiet: Final = in_use is not None
+        self._is_gateway: Final = in_use is not None
         self._domains: Sequence[Domain] = ()
         self._domain_refusal: str | None = None
         addresses = config.server(server_id).addresses
@@ -146,10 +146,10 @@ class Encryption:
         for each in self._all:
             ports = ",".join(each.hosts)
             try:
-                if each.renew() and not self._is_quiet:
+                if each.renew() and not self._is_gateway:
                     _log.info("using changed certificate files", extra={"port": ports})
             except CertificateError as error:
-                if not self._is_quiet:
+                if not self._is_gateway:
                     details = {"port": ports, "why": error.why}
                     _log.error("changed certificate files can't be used: keeping the old ones", extra=details)
 
@@ -161,7 +161,7 @@ class Encryption:
         except CertificateError as error:
             raise ConfigError(self._config.tls_key(port, error.key), error.why) from error
         failure = loaded.trial.failures.get(Check.DATES)
-        if failure and not self._is_quiet:
+        if failure and not self._is_gateway:
             details = {"port": ",".join(hosts), "why": failure.why}
             _log.warning("the certificate has expired, or isn't valid yet", extra=details)
         return loaded
@@ -174,7 +174,8 @@ class Encryption:
         def make(contents: TlsContents) -> ssl.SSLContext:
             context = server_context(contents, self._verify_mode(port))
             if port in _WEB_PORTS:
-                context.sslobject_class = AlertingObject
+                if not self._is_gateway:  # The gateway sends alerts itself. The server's fallback uses Trio's TLS.
+                    context.sslobject_class = AlertingObject
                 if domains := self._domains:
                     _offer_domains(context, contents, domains)
             return context

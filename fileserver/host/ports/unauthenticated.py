@@ -36,11 +36,6 @@ def server_bytes_max() -> int:
     return max(usable_bytes() // 16, 32 << 20)
 
 
-def gateway_bytes_max() -> int:
-    """Return the budget of a gateway, whose TLS connections are much larger."""
-    return max(usable_bytes() // 8, 128 << 20)
-
-
 class UnauthenticatedBudget:
     """What each unauthenticated connection holds, oldest first."""
 

@@ -203,10 +203,10 @@ class RenewedContext(ReplaceableContext):
 
 
 class AlertingObject(ssl.SSLObject):
-    """A TLS connection that tells the other side why its handshake failed, under asyncio and Trio.
+    """A TLS connection that tells the other side why its handshake failed, under Trio.
 
-    Both close the socket without sending the alert that OpenSSL has prepared. So this first pretends to need more
-    input, which makes them send it, and fails at the next step.
+    Trio closes the socket without sending the alert that OpenSSL has prepared. So this first pretends to need more
+    input, which makes Trio send it, and fails at the next step.
     """
 
     _failure: ssl.SSLError | None = None

@@ -142,7 +142,7 @@ def test_a_refusal_does_not_wait_for_more_content() -> None:
         ignore(connection)
 
     with scripted(converse, NOT_FOUND, request_progress_timeout_us=600_000_000) as web, web.connect() as client:
-        client.sendall(b"PUT /files/x HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n")
+        client.sendall(b"PUT /files/x HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\nthe beginning")
         assert client.recv(1000).startswith(b"HTTP/1.1 503 ")
 
 

@@ -3,7 +3,6 @@
 import hashlib
 import hmac
 import resource
-import select
 import socket
 import zlib
 from base64 import b64encode
@@ -11,6 +10,7 @@ from contextlib import ExitStack, closing
 from email.utils import formatdate
 from http.client import HTTPConnection, HTTPResponse
 from urllib.parse import urlsplit
+from urllib.request import urlopen
 
 import boto3
 import pytest
@@ -20,6 +20,7 @@ from botocore.config import Config
 from botocore.credentials import Credentials
 
 from fileserver.client import Client
+from tests.support.mounts import until
 from tests.support.s3.buckets import error_of, s3_client
 from tests.support.s3.open_server import files as files  # noqa: PLC0414 - a fixture
 from tests.support.s3.open_server import server as server  # noqa: PLC0414 - a fixture
@@ -345,16 +346,18 @@ def test_strangers_cannot_use_up_the_memory_for_uploads():
         files.users.add("anna", admin=[""])
         files.users.change("anyone", write=["b/inbox/"])
         s3 = stack.enter_context(closing(s3_client(server, "anna", files.users.new_key("anna"))))
-        invited = select.poll()
-        statuses = []
         for _ in range(150):
             stranger = begin(server, "PUT /b/inbox/a", f"Content-Length: {2 * MIB}", "Expect: 100-continue")
-            statuses.append(first_status(stack.enter_context(stranger)))
-            if statuses[-1] == 100:
-                invited.register(stranger, select.POLLIN)
+            assert first_status(stack.enter_context(stranger)) == 100
+            stranger.sendall(b"the beginning")
         s3.put_object(Bucket="b", Key="k", Body=bytes(2 * MIB))
-        assert statuses[:128] == [100] * 128
-        assert statuses.count(100) - len(invited.poll(0)) <= 128, "the others are refused or disconnected"
+
+        def metrics():
+            with urlopen(f"http://{server.config.server(1).http}/metrics", timeout=60) as response:
+                return response.read().decode()
+
+        # With 1 GiB, a user runs 42 large uploads.
+        until(lambda: "quintet_web_transfers_delayed_total 108.0" in metrics())
 
 
 def test_without_users_nobody_is_a_stranger(server, files):
