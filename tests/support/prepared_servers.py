@@ -79,14 +79,16 @@ class Site(ExitStack):
             Machine(directory / f"machine-{n + 1}", self._ports.first + n, self) for n in range(ports.WIDTH)
         ]
 
-    def found(self, *options: str | Path) -> Machine:
+    def found(self, *options: str | Path, is_patient: bool = True) -> Machine:
+        """Run ``init``. A patient cluster has longer election timeouts, as the other tests keep the machine busy."""
         first = self.machines[0]
         done = first.prepare("init", *options)
         assert done.returncode == 0, done.stderr
         self.admin_token, self.join_token = re.findall(r"(?m)^(?:admin|join) token: (.*)$", done.stdout.decode())
         self.tls = TlsFiles(ca=first.directory.parent / "ca.pem")
         self.tls.ca.write_bytes((first.directory / "ca.pem").read_bytes())
-        first.configure(election_timeout_ms=[1000, 2000])  # The other tests keep the machine busy.
+        if is_patient:
+            first.configure(election_timeout_ms=[1000, 2000])
         return first
 
     def admin(self, *machines: Machine) -> Client:
