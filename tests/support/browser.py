@@ -1,16 +1,57 @@
 """What the tests in Chromium share with their fixtures."""
 
+import os
+import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from playwright.sync_api import Locator, Page, Route, ViewportSize
+import pytest
+from playwright.sync_api import Browser, Locator, Page, Route, ViewportSize, sync_playwright
 
 PATIENCE_SECONDS: Final = 20
 PHONE: Final[ViewportSize] = {"width": 375, "height": 667}
+PROGRAMS: Final = ("chromium-headless-shell", "chromium", "google-chrome")
+"""The headless shell has the same engine as the browser, and needs a third less CPU time."""
+UNWANTED_FEATURES: Final = (
+    # Parts of Chromium's own window that are web pages. They would be loaded, unseen, for each test.
+    "InitialWebUI,PreloadTopChromeWebUI,SpareRendererForSitePerProcess,WebUIReloadButton",
+    "WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,WebUIOmniboxPopup",
+    # Playwright disables these, but our list replaces its list.
+    "AimEnabled,AvoidCorsURLLoaderRestartOnRedirect,AvoidUnnecessaryBeforeUnloadCheckSync,DestroyProfileOnBrowserClose",
+    "HttpsFirstBalancedModeAutoEnable,HttpsUpgrades,LensOverlay,MediaRouter,NetworkTimeServiceQuerying",
+    "OptimizationHints,PaintHolding,PreconnectToSearch,SkipListAccountsWithoutGaiaCookies",
+    "SuppressFullscreenFromUnfocusedView,ThirdPartyStoragePartitioning,Translate",
+)
+ARGUMENTS: Final = (
+    f"--disable-features={','.join(UNWANTED_FEATURES)}",
+    "--disable-gpu",  # Emulating one takes more time than drawing without it.
+    "--disable-software-rasterizer",
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-sync",
+    "--disable-quic",
+    "--accept-lang=en-US,en",  # Unlike any real browser, the headless shell would name no language.
+    "--host-resolver-rules=MAP *.test 127.0.0.1",
+)
+"""Keep Chromium from looking for its maker's servers, and give this machine names that don't look like it."""
 
 Visit = Callable[..., Page]
 """The type of the fixture ``visit``."""
+
+
+@contextmanager
+def chromium(*arguments: str) -> Iterator[Browser]:
+    """Run the machine's Chromium with these additional arguments, or skip the test."""
+    program = next(filter(None, map(shutil.which, PROGRAMS)), None)
+    if program is None:
+        pytest.skip("chromium isn't installed")
+    # Leave out Playwright's own checks for system libraries: the machine's Chromium has what it needs.
+    os.environ.setdefault("PLAYWRIGHT_SKIP_VALIDATE_HOST_REQUIREMENTS", "1")
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=program, args=[*ARGUMENTS, *arguments])
+        yield browser
+        browser.close()
 
 
 def button(within: Page | Locator, name: str) -> Locator:

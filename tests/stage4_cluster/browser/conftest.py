@@ -2,54 +2,21 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 from collections.abc import Iterator
-from typing import Final
 
 import pytest
 import trio
-from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_playwright
+from playwright.sync_api import Browser, ConsoleMessage, Page, expect
 
-from tests.support.browser import PATIENCE_SECONDS, Visit
+from tests.support.browser import PATIENCE_SECONDS, Visit, chromium
 from tests.support.clusters import ProcessCluster
-
-PROGRAMS: Final = ("chromium-headless-shell", "chromium", "google-chrome")
-"""The headless shell has the same engine as the browser, and needs a third less CPU time."""
-UNWANTED_FEATURES: Final = (
-    # Parts of Chromium's own window that are web pages. They would be loaded, unseen, for each test.
-    "InitialWebUI,PreloadTopChromeWebUI,SpareRendererForSitePerProcess,WebUIReloadButton",
-    "WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,WebUIOmniboxPopup",
-    # Playwright disables these, but our list replaces its list.
-    "AimEnabled,AvoidCorsURLLoaderRestartOnRedirect,AvoidUnnecessaryBeforeUnloadCheckSync,DestroyProfileOnBrowserClose",
-    "HttpsFirstBalancedModeAutoEnable,HttpsUpgrades,LensOverlay,MediaRouter,NetworkTimeServiceQuerying",
-    "OptimizationHints,PaintHolding,PreconnectToSearch,SkipListAccountsWithoutGaiaCookies",
-    "SuppressFullscreenFromUnfocusedView,ThirdPartyStoragePartitioning,Translate",
-)
-ARGUMENTS: Final = (
-    f"--disable-features={','.join(UNWANTED_FEATURES)}",
-    "--disable-gpu",  # Emulating one takes more time than drawing without it.
-    "--disable-software-rasterizer",
-    "--disable-background-networking",
-    "--disable-component-update",
-    "--disable-sync",
-    "--disable-quic",
-    "--accept-lang=en-US,en",  # Unlike any real browser, the headless shell would name no language.
-    "--host-resolver-rules=MAP *.test 127.0.0.1",
-)
-"""Keep Chromium from looking for its maker's servers, and give this machine names that don't look like it."""
 
 
 @pytest.fixture(scope="module")  # While Playwright is open, other tests in its thread could not run asyncio.
 def browser() -> Iterator[Browser]:
-    program = next(filter(None, map(shutil.which, PROGRAMS)), None)
-    if program is None:
-        pytest.skip("chromium isn't installed")
     expect.set_options(timeout=PATIENCE_SECONDS * 1000)
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=program, args=ARGUMENTS)
+    with chromium() as browser:
         yield browser
-        browser.close()
 
 
 @pytest.fixture(scope="module")
@@ -103,8 +70,3 @@ def visit(browser: Browser, cluster: ProcessCluster) -> Iterator[Visit]:
     for context in contexts:
         context.close()
     assert not problems, "\n".join(problems)
-
-
-def pytest_configure() -> None:
-    """Leave out Playwright's own checks for system libraries: the machine's Chromium has what it needs."""
-    os.environ.setdefault("PLAYWRIGHT_SKIP_VALIDATE_HOST_REQUIREMENTS", "1")
