@@ -48,6 +48,7 @@ _OTHER_SOURCES = {
     "openapi-generator-cli": "pip install openapi-generator-cli",
     "openapi-python-client": "pip install openapi-python-client",
     "pydantic": "pip install pydantic",
+    "s5cmd": "install it from conda-forge",
     "terragrunt": "install it from conda-forge",
     "tofu": "install OpenTofu",
     "tsc": "npm install -g typescript",
