@@ -57,9 +57,11 @@ class _LocalSession(PipeliningSession):
     """A session with the server on this machine, where uploads don't compete for a network.
 
     Uploads can only share rounds and flushes if the server has them at the same time, each on its own connection.
+    Medium files share them by travelling in one batch, so they gather while the previous one is in flight.
     """
 
     upload_connections = 16
+    medium_connections = 1
 
 
 class Principal(NamedTuple):

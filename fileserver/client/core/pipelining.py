@@ -29,6 +29,7 @@ CONNECTIONS: Final = 3
 """How many batches of one queue are in flight at a time."""
 BATCH_COMMANDS_MAX: Final = 64
 BATCH_BYTES_MAX: Final = 1 << 20
+_SMALL_BYTES_MAX: Final = 16 * 1024
 _FLOW_SECONDS_MIN: Final = 1.0
 """A batch that fails after transferring content for this long still counts as progress for those behind it."""
 _deadline_of: Final = attrgetter("retries.deadline")
@@ -40,6 +41,8 @@ class PipeliningSession(Session):
 
     upload_connections: ClassVar[int] = 0
     """If set, this many uploads run at once. In a batch, the server would replicate one blob after the other."""
+    medium_connections: ClassVar[int] = 0
+    """If set, changes with content of medium size have a queue of their own, with this many batches in flight."""
 
     @cached_property
     def _of_thread(self) -> threading.local:
@@ -58,6 +61,8 @@ class PipeliningSession(Session):
             queue = queues.long
         elif call.content_bytes > PIECE_BYTES and self.upload_connections:
             queue = queues.uploads
+        elif call.content_bytes > _SMALL_BYTES_MAX and self.medium_connections:
+            queue = queues.medium_changes
         else:
             queue = queues.changes if call.is_change else queues.queries
         return queue.submit(call)
@@ -79,6 +84,7 @@ class PipeliningSession(Session):
             local.queues = _Queues(
                 long=_Queue(self, commands_max=1),
                 uploads=_Queue(self, commands_max=1, connections=self.upload_connections),
+                medium_changes=_Queue(self, BATCH_COMMANDS_MAX, connections=self.medium_connections),
                 dumps=_Queue(self, commands_max=1),
                 queries=_Queue(self, BATCH_COMMANDS_MAX),
                 changes=_Queue(self, BATCH_COMMANDS_MAX),
@@ -114,6 +120,7 @@ class EagerSession(PipeliningSession):
 class _Queues(NamedTuple):
     long: _Queue
     uploads: _Queue
+    medium_changes: _Queue
     dumps: _Queue
     queries: _Queue
     changes: _Queue

@@ -353,7 +353,7 @@ def test_strangers_cannot_use_up_the_memory_for_uploads():
         s3.put_object(Bucket="b", Key="k", Body=bytes(2 * MIB))
 
         def metrics():
-            with urlopen(f"http://{server.config.server(1).http}/metrics", timeout=60) as response:
+            with urlopen(f"{server.url()}/metrics", timeout=60) as response:
                 return response.read().decode()
 
         # With 1 GiB, a user runs 42 large uploads.
