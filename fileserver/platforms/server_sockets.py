@@ -17,6 +17,7 @@ _TRANSFERRED: Final = struct.Struct("120xQQ")
 """``tcpi_bytes_acked`` and ``tcpi_bytes_received`` in Linux's ``tcp_info``."""
 _SILENCES: Final = struct.Struct("44xI4xI")
 """``tcpi_last_data_sent`` and ``tcpi_last_data_recv`` in Linux's ``tcp_info``."""
+_TCP_ESTABLISHED: Final = 1
 _TCP_TIMEOUT_MS_MAX: Final = 2**31 - 1
 _TRANSIT_SECONDS: Final = 1.0
 
@@ -39,6 +40,15 @@ def silent_ms(connection: socket.socket) -> int:
             info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _SILENCES.size)
             return int(min(_SILENCES.unpack(info)))
     return 0
+
+
+def has_peer_closed(connection: socket.socket) -> bool:
+    """Return whether the peer's close or reset has arrived, even behind unread input. Only Linux can tell."""
+    if sys.platform == "linux":
+        with suppress(OSError, ValueError):
+            state = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0]
+            return state != _TCP_ESTABLISHED
+    return False
 
 
 def drop_if_unread(connection: socket.socket, seconds: float) -> None:

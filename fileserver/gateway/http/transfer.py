@@ -1,13 +1,17 @@
-"""One connection's slot in the `Lanes`, which its current request holds while it uploads or downloads a file."""
+"""One connection's slot in the `Lanes`, which its current request holds while it uploads or downloads a file.
+
+A client that copies pipes downloads into uploads, so each lane may be blocked by the other's queue. Neither transfer is
+then disconnected for stalling. A download keeps its slot, and an upload moves to the budget, which breaks the cycle.
+"""
 
 from __future__ import annotations
 
 import asyncio
 from typing import Final
 
-from fileserver.gateway.http.budget import refusal
+from fileserver.gateway.http.budget import STREAM_BYTES, refusal
 from fileserver.gateway.http.overload import Eviction, Overload
-from fileserver.gateway.http.reservation import SMALL_BYTES_MAX
+from fileserver.gateway.http.reservation import SMALL_BYTES_MAX, Reservation
 from fileserver.gateway.http.slots import Lane, Lanes
 from fileserver.gateway.http.wire import Wire
 
@@ -15,20 +19,25 @@ QUEUE_SECONDS: Final = 300
 """How long a transfer waits for a slot. Clients that are less patient disconnect and retry, just as after a refusal."""
 STALL_SECONDS: Final = 10
 """While others wait for its slot, a client that moves no data for this long is disconnected."""
+_STARVED_SECONDS: Final = 0.5
+"""An upload that gets no content for this long may be waiting for a download."""
 
 
 class Transfer:
     """Takes a slot for the request that is being answered, or waits for one."""
 
-    def __init__(self, lanes: Lanes, wire: Wire, overload: Overload) -> None:
+    def __init__(self, lanes: Lanes, wire: Wire, reservation: Reservation, overload: Overload) -> None:
         self.is_queued = False
         self.has_slot = False
         self.is_upload = False
         self._lanes: Final = lanes
         self._wire: Final = wire
+        self._reservation: Final = reservation
         self._overload: Final = overload
         self._lane = lanes.large_downloads
         self._user = ""
+        self._has_waited = False
+        self._excused_at = 0.0  # When the download was last seen to be waiting for an upload.
 
     def try_download(self) -> bool:
         """See `Request.try_download`."""
@@ -54,16 +63,27 @@ class Transfer:
 
     def release(self) -> None:
         """Let the next transfer begin."""
+        self._has_waited = False
         if self.has_slot:
-            self.has_slot = False
-            self._lane.give_back(self._user)
+            self._give_back()
+
+    def refuse_if_abandoned(self) -> None:
+        """Raise Problem if an upload has had to wait, and its client has given up.
+
+        The kernels may hold all of the content. Executing it minutes later would overwrite what the client wrote since.
+        """
+        if self._has_waited and self.is_upload and self._wire.has_client_closed():
+            raise refusal()
 
     def tick(self, now: float) -> None:
-        """Disconnect a client that has stalled, if others need its slot."""
-        if self._is_slot_needed() and self._has_stalled(now):
-            self._overload.count_eviction(Eviction.STALLED)
-            self.release()
-            self._wire.transport.abort()
+        """Notice a client that has left the queue, and free the slot of one that has stalled if others need it."""
+        if self.is_queued:
+            if self.is_upload and self._wire.has_client_closed():
+                self._wire.wake()
+        elif self.is_upload:
+            self._review_upload(now)
+        else:
+            self._review_download(now)
 
     def _try_take(self, lane: Lane, *, is_upload: bool) -> bool:
         if not self.has_slot:
@@ -82,11 +102,13 @@ class Transfer:
             raise refusal()
         self._overload.count_delay(self._lane.kind)
         self.is_queued = True
+        self._has_waited = True
         try:
             async with asyncio.timeout(QUEUE_SECONDS):
                 while self.is_queued:
                     if wire.is_lost:
                         raise refusal()
+                    self.refuse_if_abandoned()
                     await wire.next_event()
         except TimeoutError:
             raise refusal() from None
@@ -100,18 +122,37 @@ class Transfer:
         self.has_slot = True
         self._wire.wake()
 
-    def _is_slot_needed(self) -> bool:
-        if self._lane.has_waiters_besides(self._user):
-            return True
-        # A client that copies stops reading a download until the upload that it feeds gets a slot.
-        uploads = (self._lanes.large_uploads, self._lanes.medium_uploads)
-        may_feed_upload = not self.is_upload and any(each.has_waiters_of(self._user) for each in uploads)
-        return self._lane.has_waiters_of(self._user) and not may_feed_upload
+    def _review_upload(self, now: float) -> None:
+        # The kernel's measure of silence would include the time in which the gateway itself didn't read.
+        since = self._wire.awaits_body_since
+        if since is None or now < since + _STARVED_SECONDS or not self._is_slot_needed():
+            return
+        may_need_download = self._waits_in(self._lanes.large_downloads, self._lanes.medium_downloads)
+        if may_need_download and self._reservation.try_admit(STREAM_BYTES):
+            self._give_back()
+        elif now > since + STALL_SECONDS:
+            self._evict()
 
-    def _has_stalled(self, now: float) -> bool:
-        wire = self._wire
-        if not self.is_upload:
-            return wire.has_unsent() and wire.is_silent_for(STALL_SECONDS * 1000)
-        # The kernel would count the time in which the gateway itself has stopped reading.
-        since = wire.awaits_body_since
-        return since is not None and now > since + STALL_SECONDS
+    def _review_download(self, now: float) -> None:
+        may_feed_upload = self._waits_in(self._lanes.large_uploads, self._lanes.medium_uploads)
+        if may_feed_upload and not self._lane.has_waiters_besides(self._user):
+            self._excused_at = now
+        if now > self._excused_at + STALL_SECONDS and self._is_slot_needed():
+            wire = self._wire
+            if wire.has_unsent() and wire.is_silent_for(STALL_SECONDS * 1000):
+                self._evict()
+
+    def _waits_in(self, *lanes: Lane) -> bool:
+        return any(each.has_waiters_of(self._user) for each in lanes)
+
+    def _is_slot_needed(self) -> bool:
+        return self._lane.has_waiters_of(self._user) or self._lane.has_waiters_besides(self._user)
+
+    def _give_back(self) -> None:
+        self.has_slot = False
+        self._lane.give_back(self._user)
+
+    def _evict(self) -> None:
+        self._overload.count_eviction(Eviction.STALLED)
+        self._give_back()
+        self._wire.transport.abort()

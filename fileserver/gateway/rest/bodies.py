@@ -90,7 +90,7 @@ async def receive(request: Request, size_max: int, present_bytes: int = 0) -> Bo
     announced_bytes = stated_size(request.headers)
     check(announced_bytes)
     if announced_bytes > SMALL_BYTES_MAX:
-        await request.wait_to_upload()
+        await request.wait_to_upload(announced_bytes)
         return Body(b"", pieces, announced_bytes)
     beginning = bytearray()
     async for piece in pieces:

@@ -36,6 +36,8 @@ class Body:
     pieces: list[bytes] = attrs.field(factory=list)
     size_bytes: int = 0
     """The total size of `pieces`."""
+    taken_bytes: int = 0
+    """How much the API has received already."""
     trailers: dict[str, str] = attrs.field(factory=dict)
 
 

@@ -357,7 +357,7 @@ def test_strangers_cannot_use_up_the_memory_for_uploads():
                 return response.read().decode()
 
         # With 1 GiB, a user runs 42 large uploads.
-        until(lambda: "quintet_web_transfers_delayed_total 108.0" in metrics())
+        until(lambda: "quintet_web_transfers_delayed_total 108\n" in metrics())
 
 
 def test_without_users_nobody_is_a_stranger(server, files):
