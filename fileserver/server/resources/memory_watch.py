@@ -23,6 +23,7 @@ import attrs
 import trio
 
 from fileserver.host.process import heap
+from fileserver.host.process.bursts import Bursts, Load
 from fileserver.host.process.free_memory import FreeMemory, Memory, usable_bytes
 from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import NotApplied, Reason
@@ -103,7 +104,11 @@ class MemoryWatch:
 
         self._measure = measure
         reserves = 0.0
+        bursts = Bursts()
         while True:
+            if bursts.look() is Load.BURST_ENDED:  # Trimming a large heap would stall requests, so wait for a pause.
+                heap.return_to_system()
+                bursts.skip()
             # Reading fails while too many files are open, for example.
             with suppress(OSError):
                 memory, reserves = measure()
