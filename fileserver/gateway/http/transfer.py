@@ -1,7 +1,9 @@
 """One connection's slot in the `Lanes`, which its current request holds while it uploads or downloads a file.
 
-A client that copies pipes downloads into uploads, so each lane may be blocked by the other's queue. Neither transfer is
-then disconnected for stalling. A download keeps its slot, and an upload moves to the budget, which breaks the cycle.
+Slots are priced for fast clients, but slow ones would hold them longest. And a transfer may be stalled only because
+another of the same client is waiting: the client pipes downloads into uploads, or opens many downloads before it reads
+any. So a transfer that keeps waiting for its client moves from its slot to the `Budget`, which lets the next one begin.
+It is disconnected only if the budget has no room, and it moves no data at all.
 """
 
 from __future__ import annotations
@@ -19,8 +21,9 @@ QUEUE_SECONDS: Final = 300
 """How long a transfer waits for a slot. Clients that are less patient disconnect and retry, just as after a refusal."""
 STALL_SECONDS: Final = 10
 """While others wait for its slot, a client that moves no data for this long is disconnected."""
-_STARVED_SECONDS: Final = 0.5
-"""An upload that gets no content for this long may be waiting for a download."""
+_SLOW_SECONDS: Final = 0.6
+"""A transfer is slow if every tick of this period has found it waiting for its client."""
+_SLOW_DOWNLOAD_BYTES: Final = 2 * STREAM_BYTES
 
 
 class Transfer:
@@ -37,6 +40,7 @@ class Transfer:
         self._lane = lanes.large_downloads
         self._user = ""
         self._has_waited = False
+        self._slow_since: float | None = None
         self._excused_at = 0.0  # When the download was last seen to be waiting for an upload.
 
     def try_download(self) -> bool:
@@ -76,14 +80,22 @@ class Transfer:
             raise refusal()
 
     def tick(self, now: float) -> None:
-        """Notice a client that has left the queue, and free the slot of one that has stalled if others need it."""
+        """Notice a client that has left the queue, and free the slot of a slow one if others need it."""
         if self.is_queued:
             if self.is_upload and self._wire.has_client_closed():
                 self._wire.wake()
-        elif self.is_upload:
-            self._review_upload(now)
-        else:
-            self._review_download(now)
+            return
+        if not self.is_upload and self._may_feed_upload():
+            self._excused_at = now
+
+        wire = self._wire
+        waits_for_client = wire.awaits_body_since is not None if self.is_upload else wire.has_unsent()
+        if not waits_for_client:
+            self._slow_since = None
+        elif self._slow_since is None:
+            self._slow_since = now
+        elif now > self._slow_since + _SLOW_SECONDS and self._is_slot_needed():
+            self._yield_slot(now)
 
     def _try_take(self, lane: Lane, *, is_upload: bool) -> bool:
         if not self.has_slot:
@@ -122,37 +134,32 @@ class Transfer:
         self.has_slot = True
         self._wire.wake()
 
-    def _review_upload(self, now: float) -> None:
-        # The kernel's measure of silence would include the time in which the gateway itself didn't read.
-        since = self._wire.awaits_body_since
-        if since is None or now < since + _STARVED_SECONDS or not self._is_slot_needed():
-            return
-        may_need_download = self._waits_in(self._lanes.large_downloads, self._lanes.medium_downloads)
-        if may_need_download and self._reservation.try_admit(STREAM_BYTES):
+    def _yield_slot(self, now: float) -> None:
+        size_bytes = STREAM_BYTES if self.is_upload else _SLOW_DOWNLOAD_BYTES
+        if self._reservation.try_admit(size_bytes):
             self._give_back()
-        elif now > since + STALL_SECONDS:
-            self._evict()
+        elif self._has_stalled(now):
+            self._overload.count_eviction(Eviction.STALLED)
+            self._give_back()
+            self._wire.transport.abort()
 
-    def _review_download(self, now: float) -> None:
-        may_feed_upload = self._waits_in(self._lanes.large_uploads, self._lanes.medium_uploads)
-        if may_feed_upload and not self._lane.has_waiters_besides(self._user):
-            self._excused_at = now
-        if now > self._excused_at + STALL_SECONDS and self._is_slot_needed():
-            wire = self._wire
-            if wire.has_unsent() and wire.is_silent_for(STALL_SECONDS * 1000):
-                self._evict()
+    def _has_stalled(self, now: float) -> bool:
+        wire = self._wire
+        if wire.awaits_body_since is not None:
+            # The kernel's measure of silence would include the time in which the gateway itself didn't read.
+            return now > wire.awaits_body_since + STALL_SECONDS
+        return now > self._excused_at + STALL_SECONDS and wire.is_silent_for(STALL_SECONDS)
 
-    def _waits_in(self, *lanes: Lane) -> bool:
-        return any(each.has_waiters_of(self._user) for each in lanes)
+    def _may_feed_upload(self) -> bool:
+        """Return whether a download's user has uploads waiting, and no other user needs its slot."""
+        uploads = (self._lanes.large_uploads, self._lanes.medium_uploads)
+        has_waiting_uploads = any(each.has_waiters_of(self._user) for each in uploads)
+        return has_waiting_uploads and not self._lane.has_waiters_besides(self._user)
 
     def _is_slot_needed(self) -> bool:
         return self._lane.has_waiters_of(self._user) or self._lane.has_waiters_besides(self._user)
 
     def _give_back(self) -> None:
         self.has_slot = False
+        self._slow_since = None
         self._lane.give_back(self._user)
-
-    def _evict(self) -> None:
-        self._overload.count_eviction(Eviction.STALLED)
-        self._give_back()
-        self._wire.transport.abort()

@@ -232,3 +232,29 @@ def test_preconnected_sockets_still_work_after_a_while(bucket):
         for connection in sockets:
             connection.sendall(bucket.head("HEAD", "/pub/source"))
         assert Counter(connection.recv(12) for connection in sockets) == {b"HTTP/1.1 200": 600}
+
+
+def test_one_thread_may_open_80_downloads_before_it_reads_any(bucket):
+    with ExitStack() as stack:
+        responses = []
+        for _ in range(80):
+            connection = stack.enter_context(bucket.connect())
+            connection.sendall(bucket.get("source"))
+            responses.append(stack.enter_context(response_on(connection)))
+        assert Counter(each.read() == CONTENT for each in responses) == {True: 80}
+
+
+def test_small_uploads_of_boto3_do_not_wait_behind_large_ones(bucket):
+    # Over TLS, boto3 sends chunks without a Content-Length.
+    with ExitStack() as stack:
+        slow = [stack.enter_context(bucket.connect()) for _ in range(STREAMS)]
+        for number, connection in enumerate(slow):
+            connection.sendall(bucket.put(f"slow/{number}", len(CONTENT)) + CONTENT[:PIECE_BYTES])
+        with ThreadPoolExecutor(1) as thread:
+            stored = [thread.submit(bucket.store, f"thumbnail-{size}", bytes(size)) for size in (10, 10_000, 60_000)]
+            for offset in range(PIECE_BYTES, PIECE_BYTES + 60):
+                if not stored[-1].done():
+                    time.sleep(0.5)
+                    for connection in slow:
+                        connection.sendall(CONTENT[offset : offset + 1])
+            assert all(each.done() and not each.exception() for each in stored)
