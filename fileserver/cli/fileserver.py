@@ -221,7 +221,7 @@ def standalone(context: click.Context) -> None:
     prepare_process(is_open=options["is_open"] or is_loopback(listen))
     try:
         settings = environment.read_environment()
-        config = volume.open_volume(directory, settings)
+        config = volume.open_volume(directory, settings, partial(print, file=sys.stderr))
     except (ConfigError, SetupError, StorageError) as error:
         fail(str(error))
     except PermissionError:

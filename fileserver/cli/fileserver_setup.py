@@ -138,7 +138,7 @@ def init(
     It prints the admin's token, which can't be shown again, and a join token, which is valid for an hour. If the
     directory is already prepared, nothing changes.
     """
-    from fileserver.setup import addresses, founding  # noqa: PLC0415
+    from fileserver.setup import addresses, founding, small_machines  # noqa: PLC0415
 
     with reporting(as_json=as_json) as outcome, _setting_up(directory, listen, outcome, as_service=as_service):
         if config := prepared(directory):
@@ -160,6 +160,8 @@ def init(
                 print(f"join token: {join_token.text()}")
             elif admin_token_file is None:  # Otherwise the caller wants to keep secrets out of its log.
                 outcome.details |= {"admin_token": admin_token, "join_token": join_token.text()}
+            if notice := small_machines.describe_small_history(config.history_bytes):
+                print(notice)
         outcome.details["fingerprint"] = fingerprint(_authority(config))
         login = (
             f"{config.servers[0].client} --user {founding.ADMIN_NAME} --fingerprint {fingerprint(_authority(config))}"

@@ -28,6 +28,7 @@ from fileserver.server.directory import new_cluster
 from fileserver.server.directory.members_file import Members
 from fileserver.setup.directory import AUTHORITY_KEY_NAME, TLS, SetupError, data_directory, preparing, write_settings
 from fileserver.setup.peer_port import dialling_server
+from fileserver.setup.small_machines import new_history_bytes
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 from raftnode.cluster_id import new_nonce
@@ -58,6 +59,7 @@ def found(
     config = ClusterConfig(
         cluster=DEFAULT_CLUSTER_NAME,
         servers=(server,),
+        history_bytes=new_history_bytes(),
         http_hosts=aliases,
         new_cluster=False,
         audit_log=True,
