@@ -169,7 +169,7 @@ tests:
           - exp_labels: {severity: warning, job: quintet, instance: a}
             exp_annotations:
               summary: a has only 1GiB of memory left.
-              description: Delete small files or add memory.
+              description: "`quintet-fs health` says what takes the memory, and what frees it."
       - eval_time: 10m
         alertname: QuintetDiskNearlyFull
         exp_alerts:

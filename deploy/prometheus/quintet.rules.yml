@@ -180,7 +180,7 @@ groups:
       - alert: QuintetServerProblem
         # Every kind that has no alert of its own, so that none goes unnoticed.
         expr: >-
-          max by (job, instance, kind) (quintet_problem{kind!~"no_leader|disk_hung|read_only|memory_full|content_damaged|certificate_expiring|clock_skew|backup_old|standby_behind|versions_growing|upgrade_unfinished"}) > 0
+          max by (job, instance, kind) (quintet_problem{kind!~"no_leader|disk_hung|read_only|memory_full|memory_nearly_full|content_damaged|certificate_expiring|clock_skew|backup_old|standby_behind|versions_growing|upgrade_unfinished"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -201,7 +201,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of memory left."
-          description: Delete small files or add memory.
+          description: "`quintet-fs health` says what takes the memory, and what frees it."
 
       - alert: QuintetRequestsFail
         expr: >-

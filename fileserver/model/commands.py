@@ -6,7 +6,8 @@ new one with the next tag and a new cluster version (:mod:`fileserver.model.vers
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from enum import Enum, auto
 from typing import Final, NamedTuple, TypeAlias, TypeVar, dataclass_transform
 
 import attrs
@@ -1236,3 +1237,25 @@ Receipt: TypeAlias = bytes
 """``<note> <result>``, and for a counter also its number. A store may have millions, so this isn't a class."""
 Result: TypeAlias = int | File | Receipt | Aborted | Error
 """The result of a proposal. A number is a version, or 0 if the command's description names no result."""
+
+
+_RECOVERY: Final = (Revert, RevertAll, BeginImport, ImportFile, ImportVersion, EndImport)
+
+
+class MemoryNeed(Enum):
+    """Until when a proposal is accepted while memory runs out."""
+
+    NONE = auto()
+    """Always."""
+    RECOVERY = auto()
+    """It brings back kept versions or a backup, so it may use a part of the reserve."""
+    GROWTH = auto()
+    """Only while the whole reserve is free."""
+
+
+def memory_need(commands: Iterable[Command]) -> MemoryNeed:
+    """Return the greatest need of some commands."""
+    needy = [each for each in commands if DECLARATIONS[type(each)].needs_memory]
+    if not needy:
+        return MemoryNeed.NONE
+    return MemoryNeed.RECOVERY if all(isinstance(each, _RECOVERY) for each in needy) else MemoryNeed.GROWTH

@@ -112,9 +112,12 @@ class AloneBackend:
             batch.applied(results)
             return
         self.memory.check()
-        if self.memory.refusal is None:
+        refusal = self.memory.refusal
+        if self.has_memory_for_recovery() and batch.postpones_only_recovery(results):
+            refusal = None
+        if refusal is None:
             self._batches.append(confirmation(store.meter))
-        self._batches.extend(batch.partly_applied(results, self.memory.refusal))
+        self._batches.extend(batch.partly_applied(results, refusal))
 
     def pruner(self, scheduler: Scheduler, sleep: Callable[[int], Awaitable[None]]) -> Pruner:
         """Return the task that follows the wall clock and removes what is due."""
@@ -202,6 +205,10 @@ class AloneBackend:
         """Return why changes are refused while memory is short."""
         return self.memory.refusal
 
+    def has_memory_for_recovery(self) -> bool:
+        """See Backend."""
+        return self.memory.has_room_for_recovery
+
     def upgrade_needed(self, proposal: Proposal) -> Error | None:
         """Return an error if a proposal needs the open cluster version, and this server hasn't opted in."""
         version = self.store.cluster_version
@@ -245,6 +252,7 @@ class AloneBackend:
             **self._date.status().json,
             state_hash=store.state_hash(),
             memory_full=self.memory.refusal is not None,
+            memory_use=self.memory.use_if_low(),
             last_restore=format_date(store.last_restore_us),
             users_awaiting_keys=store.users.first_awaiting_keys(),
             last_backup=format_date(store.last_backup_us),

@@ -232,7 +232,10 @@ def _node_options(config: ClusterConfig, server_id: int, members: Configuration)
 
 def _blob_options(config: ClusterConfig) -> BlobOptions:
     wanted_bytes = config.content_memory_bytes
-    return BlobOptions.within(usable_bytes() // 2 if wanted_bytes is None else wanted_bytes)
+    memory_bytes = usable_bytes()
+    options = BlobOptions.within(memory_bytes // 2 if wanted_bytes is None else wanted_bytes)
+    # Twice this much can wait for a slow disk, which must fit into half of the smallest machine's reserve.
+    return attrs.evolve(options, unsaved_bytes_max=min(options.unsaved_bytes_max, memory_bytes // 16))
 
 
 def _transport(

@@ -87,6 +87,7 @@ class Ports:
         self.gateway: Final = GatewayProcess(
             config, node.raft.server_id, web, directory, backend.status, metrics.text, self._clients, member.encryption
         )
+        backend.memory.gateway_pid = self.gateway.pid
         member.protections.on_change = self._note_disks
         self._note_disks()
 

@@ -11,7 +11,8 @@ so that the leader and a majority always have room for elections. The leader als
 up the allowance. Changes that enlarge the state are then refused, even if they add no content.
 
 The same messages say whose memory is nearly full. Every server applies all changes, so a single one is enough to refuse
-those that need more memory. And they say who lacks attachments, so that the last complete server isn't removed.
+those that need more memory, although recovery may go on for a while. And they say who lacks attachments, so that the
+last complete server isn't removed.
 """
 
 from __future__ import annotations
@@ -57,6 +58,10 @@ class _Flags(enum.IntFlag):
     """The sender's disk is full, and its state must not grow any further. Release 0.10.0 never says so."""
     REFUSES_ENLARGING = 256
     """The sender leads, and its allowance or those of a majority are used up."""
+    MEMORY_FOR_RECOVERY = 512
+    """The sender's memory is nearly full, but suffices for bringing data back. Release 0.11.0 never says so."""
+    TAKES_RECOVERY = 1024
+    """The sender leads and refuses growth, but all servers have memory for bringing data back."""
 
 
 _KNOWN_FLAGS = ~_Flags(0)
@@ -94,6 +99,8 @@ class DiskSpace:
     _hand_over_at_us: int = attrs.field(default=0, init=False)
     is_memory_full: bool = attrs.field(default=False, init=False)
     """Whether this server's memory is nearly full. The application sets this."""
+    has_memory_for_recovery: bool = attrs.field(default=True, init=False)
+    """Whether it still suffices for bringing data back. The application sets this too."""
     is_incomplete: bool = attrs.field(default=False, init=False)
     """Whether this server lacks attachments. The application sets this too."""
 
@@ -144,6 +151,8 @@ class DiskSpace:
             return 0
         leads = self._raft.is_leader
         refusal = self._refusal()
+        refuses_growth = leads and self.refuses_growth
+        takes_recovery = refuses_growth and self.has_memory_for_recovery and self.others_take_recovery
         return (
             (is_full and _Flags.DISK_FULL.value)
             | (is_full and self._storage.has_room_for_deletes and _Flags.ROOM_FOR_DELETES.value)
@@ -151,7 +160,9 @@ class DiskSpace:
             | (leads and refusal.value)
             | (self.is_memory_full and _Flags.MEMORY_FULL.value)
             | (self.is_incomplete and _Flags.INCOMPLETE.value)
-            | (leads and self.refuses_growth and _Flags.REFUSES_GROWTH.value)
+            | (self.is_memory_full and self.has_memory_for_recovery and _Flags.MEMORY_FOR_RECOVERY.value)
+            | (refuses_growth and _Flags.REFUSES_GROWTH.value)
+            | (takes_recovery and _Flags.TAKES_RECOVERY.value)
         )
 
     def why_attachments_would_be_lost(self, remaining: Set[int]) -> str | None:
@@ -247,6 +258,15 @@ class DiskSpace:
         if leader == self._raft.server_id:
             return bool(self._saying(_Flags.MEMORY_FULL))
         return leader is not None and _Flags.REFUSES_GROWTH in self._flags_of.get(leader, _Flags(0))
+
+    @property
+    def others_take_recovery(self) -> bool:
+        """Whether the other servers have memory for bringing data back."""
+        leader = self._raft.leader_id
+        if leader is None or leader == self._raft.server_id:
+            return self._saying(_Flags.MEMORY_FULL) <= self._saying(_Flags.MEMORY_FOR_RECOVERY)
+        flags = self._flags_of.get(leader, _Flags(0))
+        return _Flags.REFUSES_GROWTH not in flags or _Flags.TAKES_RECOVERY in flags
 
     def shortage(self) -> Shortage:
         """Return what this server's disk has run out of."""

@@ -48,6 +48,7 @@ class ManualBackend:
         self.administered: list[AdminRequest] = []
         self.refused: Error | None = None
         self.allowance_bytes = 1 << 40
+        self.takes_recovery = False
         self.status_calls = 0
 
     def submit(self, batch: ChangeBatch) -> None:
@@ -99,6 +100,9 @@ class ManualBackend:
 
     def refusal(self) -> Error | None:
         return self.refused
+
+    def has_memory_for_recovery(self) -> bool:
+        return self.takes_recovery
 
     def allowance_left_bytes(self) -> int:
         return self.allowance_bytes

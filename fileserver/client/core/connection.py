@@ -33,7 +33,7 @@ from fileserver.client.errors import (
 from fileserver.client.forks import OriginalProcess
 from fileserver.config import Address
 from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, UndoPage, VersionPage
-from fileserver.model.commands import DECLARATIONS, Proposal
+from fileserver.model.commands import DECLARATIONS, MemoryNeed, Proposal, memory_need
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import GetStatus, ListFiles, Locate
@@ -139,7 +139,7 @@ class Connection:
         if self.status.read_only and any(DECLARATIONS[type(each)].needs_disk for each in call.changes):
             reason = Reason.DISK_FULL
             why = "disks are full; make room, and try again"
-        elif self.status.memory_full and any(DECLARATIONS[type(each)].needs_memory for each in call.changes):
+        elif self.status.memory_full and memory_need(call.changes) is MemoryNeed.GROWTH:
             reason = Reason.MEMORY_FULL
             why = "memory is nearly full: delete files, or add memory"
         else:

@@ -65,7 +65,7 @@ function judge({ servers: all }) {
     return answer(
       "bad",
       "No room for more",
-      `The memory of ${names(short)} is nearly full. Delete files, or add memory.`,
+      `The memory of ${names(short)} is nearly full. The problems below say what takes it.`,
     );
   }
   const further =

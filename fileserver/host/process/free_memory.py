@@ -48,6 +48,8 @@ class Memory:
 
     free_bytes: int
     total_bytes: int
+    is_shared: bool = attrs.field(default=True, eq=False)
+    """Whether other processes count towards the limit too."""
 
 
 class FreeMemory:
@@ -138,7 +140,8 @@ class FreeMemory:
             limit_bytes, _ = resource.getrlimit(kind)
             if limit_bytes != resource.RLIM_INFINITY:
                 pages = (self._root / "proc/self/statm").read_text(encoding="ascii").split()
-                yield _left(limit_bytes, int(pages[position]) * resource.getpagesize() - heap.reusable_bytes())
+                used_bytes = int(pages[position]) * resource.getpagesize() - heap.reusable_bytes()
+                yield attrs.evolve(_left(limit_bytes, used_bytes), is_shared=False)
 
 
 def usable_bytes() -> int:
@@ -147,6 +150,15 @@ def usable_bytes() -> int:
         return min(memory.total_bytes for memory in FreeMemory().limits())
     except OSError:
         return os.sysconf("SC_PHYS_PAGES") * resource.getpagesize()
+
+
+def private_bytes(pid: int) -> int | None:
+    """Return the memory of a process without mapped files, which the kernel can drop; None if that isn't known."""
+    try:
+        _, resident_pages, file_pages, *_ = map(int, _read(f"/proc/{pid}/statm").split())
+    except (OSError, ValueError):
+        return None
+    return (resident_pages - file_pages) * resource.getpagesize()
 
 
 def _left(limit_bytes: int, used_bytes: int) -> Memory:

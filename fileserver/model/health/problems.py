@@ -14,6 +14,7 @@ from datetime import datetime
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model.errors import Reason
+from fileserver.model.health.memory import ADD_MEMORY, PURGE_VERSIONS, describe_use, is_low, memory_advice
 from fileserver.model.health.protection import describe_plain_ports
 from fileserver.model.health.skew import describe_skew
 from fileserver.model.health.status import DomainStatus, ServerStatus
@@ -32,6 +33,7 @@ SEVERITIES: Final = {
     "disk_full": CRITICAL,
     "memory_full": CRITICAL,
     "disk_nearly_full": WARNING,
+    "memory_nearly_full": WARNING,
     "versions_growing": WARNING,
     "content_damaged": WARNING,
     "storage_damaged": WARNING,
@@ -175,6 +177,7 @@ def _find(status: ServerStatus) -> list[ServerProblem]:
     finders = (
         _serving,
         _room,
+        _memory,
         _growth,
         _content,
         _peers,
@@ -208,7 +211,7 @@ def _serving(status: ServerStatus, server: str) -> _Found:
     if status.leader is None:
         advice = "Start the servers that are down, and check that the servers can reach each other."
         yield "no_leader", f"{server} can't serve: {failure or Reason.NO_LEADER.value}", advice
-    elif failure and Reason.IMPORTING.value in failure:
+    elif failure and _is_restoring(status):
         yield "restoring", "a backup is being restored", "Wait. If the restore was interrupted, repeat it."
     elif missing_bytes := status.content.missing_bytes:
         left = f"{math.ceil(missing_bytes / _MIB)} MiB of content left to fetch"
@@ -247,10 +250,35 @@ def _room(status: ServerStatus, server: str) -> _Found:
     elif size_bytes and free_bytes < min(_LITTLE_ROOM_BYTES, _LITTLE_ROOM_SHARE * size_bytes):
         left = f"{free_bytes // _MIB:,} of {size_bytes // _MIB:,} MiB are free"
         yield "disk_nearly_full", f"the disk of {server} is nearly full: {left}", _how_to_free_space(status)
+
+
+def _memory(status: ServerStatus, server: str) -> _Found:
+    memory = status.memory
     if status.memory_full:
+        kind = "memory_full"
         message = f"the memory of {server} is nearly full, so the cluster refuses changes"
-        advice = "Delete small files or purge kept versions, or give the server more memory. A purge is permanent."
-        yield "memory_full", message, _with_unlocking(advice, status)
+    elif is_low(memory.free_bytes, memory.reserve_bytes):
+        kind = "memory_nearly_full"
+        free_mib = (memory.free_bytes or 0) // _MIB
+        reserve_mib = (memory.reserve_bytes or 0) // _MIB
+        message = f"{server} has only {free_mib:,} MiB of free memory, and may refuse changes below {reserve_mib:,} MiB"
+    else:
+        return
+
+    use = status.memory_use
+    advice = ADD_MEMORY
+    if use is not None:
+        message += f" (in use: {describe_use(use)})"
+        advice = memory_advice(use)
+    if _is_restoring(status):  # Nothing can be deleted until the restore has finished.
+        advice = "If the restore stops, run it from another machine, or add memory and repeat it."
+    elif PURGE_VERSIONS in advice:
+        advice = _with_unlocking(advice, status)
+    yield kind, message, advice
+
+
+def _is_restoring(status: ServerStatus) -> bool:
+    return status.failure is not None and Reason.IMPORTING.value in status.failure
 
 
 def _what_works_on_full_disks(status: ServerStatus) -> str:

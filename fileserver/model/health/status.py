@@ -82,6 +82,18 @@ class Room(_JsonObject):
     inodes: int | None = None
 
 
+class MemoryUse(_JsonObject):
+    """What takes a server's memory, apart from caches."""
+
+    files_bytes: int = 0
+    kept_bytes: int = 0
+    history_bytes: int = 0
+    server_bytes: int = 0
+    """The rest of the server process: its code, its requests, and the gaps that deleted files have left."""
+    gateway_bytes: int = 0
+    other_programs_bytes: int = 0
+
+
 class Overhead(_JsonObject):
     """What takes space besides the files. Shared content counts wherever it is used."""
 
@@ -217,6 +229,8 @@ class ServerStatus(_JsonObject):
     changes: Mapping[str, float] | None = None
     disk: Room = _nested(Room, "disk", {})
     memory: Room = _nested(Room, "memory", {})
+    memory_use: MemoryUse | None = _nested(MemoryUse, "memory_use", None)
+    """Only measured while memory is low."""
     space: Overhead = _nested(Overhead, "space", {})
     growing_rules: Sequence[RuleGrowth] = _nested(RuleGrowth, "growing_rules", [])
     content: ContentStatus = _nested(ContentStatus, "content", {})

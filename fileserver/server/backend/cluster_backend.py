@@ -124,7 +124,9 @@ class ClusterBackend:
         if self.store.meter.total_bytes >= self._next_check_bytes:  # The server that confirms relies on our report.
             self._next_check_bytes = self.store.meter.total_bytes + UNCONFIRMED_BYTES_MAX // 2
             self.memory.check()
-        self._node.disk_space.is_memory_full = self.memory.refusal is not None
+        disk_space = self._node.disk_space
+        disk_space.is_memory_full = self.memory.refusal is not None
+        disk_space.has_memory_for_recovery = self.memory.has_room_for_recovery
         if self._clock.was_suspended():
             self._give_up_late_requests()
         if self._changes.has_early_batches and self._node.has_caught_up_once:
@@ -137,9 +139,11 @@ class ClusterBackend:
         if self._clock_waiters.heap:
             self._clock_waiters.tell(self.store.clock_us)
 
-    def _check_memory(self) -> Error | None:
+    def _check_memory(self, is_for_recovery: bool) -> Error | None:
         """Measure the free memory, and return an error if any server has too little."""
         self.memory.check()
+        if is_for_recovery and self.has_memory_for_recovery():
+            return None
         elsewhere = NotApplied(Reason.MEMORY_FULL_ELSEWHERE) if self._node.disk_space.refuses_growth else None
         return self.memory.refusal or elsewhere
 
@@ -284,6 +288,10 @@ class ClusterBackend:
             return Busy(Reason.OVERLOADED)
         memory_full = NotApplied(Reason.MEMORY_FULL_ELSEWHERE) if node.disk_space.refuses_growth else None
         return self._redirect() or self._clock.unavailable or self.memory.refusal or memory_full
+
+    def has_memory_for_recovery(self) -> bool:
+        """See Backend."""
+        return self.memory.has_room_for_recovery and self._node.disk_space.others_take_recovery
 
     def allowance_left_bytes(self) -> int:
         """See Backend."""

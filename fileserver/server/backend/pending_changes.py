@@ -44,7 +44,7 @@ class PendingChanges:
     _clock: RequestClock
     _times: AnswerTimes
     _date_us: Callable[[], int]
-    _check_memory: Callable[[], Error | None]
+    _check_memory: Callable[[bool], Error | None]
     gathering: ChangeBatch | None = attrs.field(default=None, init=False)
     _gathering_since_us: int = attrs.field(default=0, init=False)
     _overhead_bytes: int = attrs.field(default=0, init=False)
@@ -121,7 +121,7 @@ class PendingChanges:
         meter = self._store.meter
         memory_full = None
         if meter.awaits_confirmation:
-            memory_full = self._check_memory()
+            memory_full = self._check_memory(batch.postpones_only_recovery(results))
             if memory_full is None:
                 self.submit(confirmation(meter), Lane.SMALL)
         for place, rest in enumerate(batch.partly_applied(results, memory_full)):

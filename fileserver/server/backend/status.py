@@ -113,6 +113,7 @@ def status_of(
             free_bytes=disk.free_bytes, size_bytes=disk.size_bytes, free_inodes=disk.free_inodes, inodes=disk.inodes
         ),
         memory=Room(free_bytes=memory.free_bytes, reserve_bytes=memory.reserve_bytes),
+        memory_use=memory.use_if_low(),
         space=Overhead(
             history_bytes=store.history.size_bytes,
             kept_versions=store.kept.versions,

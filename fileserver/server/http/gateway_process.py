@@ -186,6 +186,10 @@ class GatewayProcess:
         self._origins.set_domains(domains)
         self._encryption.set_domains(domains)
 
+    def pid(self) -> int | None:
+        """Return the gateway's process id; None unless it is running."""
+        return None if self._process is None else self._process.pid
+
     def stop(self) -> None:
         """Let the gateway finish its requests and end."""
         self._is_stopping = True

@@ -24,7 +24,7 @@ from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.health.status import RuleGrowth
 from fileserver.model.keeping.kept import KeepRule, RuleState
 from fileserver.model.names import path_of
-from fileserver.server.resources.memory_watch import BLOB_BYTES, ROW_BYTES
+from fileserver.server.resources.memory_use import BLOB_BYTES, ROW_BYTES
 from fileserver.store.content.medium import LOOSE_BYTES_MAX
 from fileserver.store.store import Store
 from raftnode.eventloop.ticks import sleep_roughly

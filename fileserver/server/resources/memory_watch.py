@@ -5,7 +5,8 @@ same free memory, so it grows by a part of that at a time.
 
 Names and small files are always in memory, and every server has the same ones. A server that the kernel kills would
 need as much memory to start again, and its clients would go on filling the next server. So while any server has little
-memory left, clients of the cluster can only read, delete and touch files.
+memory left, clients of the cluster can only read, delete and touch files. Deletes under a retention rule take memory,
+and so does bringing those files back. So reverts and restores may use half of the reserve, or a mistake would be final.
 
 Memory of deleted files mostly stays with the process, which uses it again. So changes are accepted, however little the
 machine has left, while the files take clearly less than they once did. That is only an estimate, so it holds only as
@@ -15,6 +16,8 @@ long as the free memory doesn't keep falling.
 from __future__ import annotations
 
 import logging
+import math
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
@@ -25,12 +28,12 @@ import trio
 from fileserver.host.process import heap
 from fileserver.host.process.bursts import Bursts, Load
 from fileserver.host.process.free_memory import FreeMemory, Memory, usable_bytes
-from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import NotApplied, Reason
+from fileserver.model.health.memory import describe_use, is_low, memory_advice
+from fileserver.model.health.status import MemoryUse
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.states import BlobState
-from fileserver.store.commands.changes import LOOSE_PARTS_BYTES_MAX
-from fileserver.store.content.medium import LOOSE_BYTES_MAX
+from fileserver.server.resources.memory_use import memory_use, resident_bytes
 from fileserver.store.store import Store
 from fileserver.store.tables.files.packed.pages import CorruptPage
 from raftnode.eventloop.ticks import sleep_roughly
@@ -38,16 +41,19 @@ from raftnode.eventloop.ticks import sleep_roughly
 RESERVE_FRACTION: Final = 8
 RESERVE_BYTES_MIN: Final = 512 << 20
 RESERVE_BYTES_MAX: Final = 1 << 30
-"""The reserve is an eighth of the memory, within these limits, but never more than half. It covers the requests that
-arrive before the next check, and the log that the next start has to read."""
-FILE_BYTES: Final = 500
-"""The approximate overhead of an unpacked file."""
-ROW_BYTES: Final = 130
-"""The approximate overhead of a kept version or a tombstone."""
+"""The reserve is an eighth of the memory, within these limits, but never more than a quarter. It covers the requests
+that arrive before the next check, and the log that the next start has to read."""
+RECOVERY_FRACTION: Final = 1 / 2
+"""The part of the reserve that a restore or a revert must leave free."""
+RESUME_FACTOR: Final = 9 / 8
+RESUME_SECONDS: Final = 10
+"""A refusal ends once this many reserves are free, or once the reserve itself has been free for this long."""
+_TRIM_PAUSE_FACTOR: Final = 50
+"""While memory is low, trimming the heap takes at most one part in this many of the time."""
+_LOG_SECONDS: Final = 600
+"""How often to repeat that memory is getting low."""
 KEYS_FRACTION: Final = 4
 """Idempotency keys may take a quarter of the memory. Nobody can delete them, so they must not crowd out the files."""
-BLOB_BYTES: Final = 700
-"""The approximate overhead of a blob's object, whether or not its bytes are in memory."""
 REUSABLE_FRACTION: Final = 15 / 16
 """The part of the most memory that files have taken which can surely be used again."""
 TOLERATED_FRACTION: Final = 7 / 8
@@ -72,13 +78,23 @@ _log = logging.getLogger(__name__)
 class MemoryWatch:
     """Knows whether there is memory for more files, as long as `watch` runs."""
 
+    _clock: Callable[[], float] = time.monotonic
+    gateway_pid: Callable[[], int | None] = attrs.field(default=lambda: None, init=False)
+    """Returns the gateway's process id while it runs. The owner sets this."""
     refusal: NotApplied | None = attrs.field(default=None, init=False)
     """The answer to changes while there is too little memory, else None."""
+    has_room_for_recovery: bool = attrs.field(default=True, init=False)
+    """Whether reverts and restores may go on, even if other changes are refused."""
     free_bytes: int | None = attrs.field(default=None, init=False)
     """How much memory was free or cache at the last check; None if that isn't known."""
     reserve_bytes: int | None = attrs.field(default=None, init=False)
     """How much has to stay free."""
     _measure: Callable[[], object] = attrs.field(default=lambda: None, init=False)
+    _measure_use: Callable[[], MemoryUse | None] = attrs.field(default=lambda: None, init=False)
+    _short_at: float = attrs.field(default=-math.inf, init=False)
+    """When less than the reserve was last seen to be free."""
+    _logged_at: float = attrs.field(default=-math.inf, init=False)
+    _trim_at: float = attrs.field(default=-math.inf, init=False)
     _most_bytes: int = attrs.field(default=0, init=False)
     """The most memory that the files have taken."""
     _trusted_free_bytes: int | None = attrs.field(default=None, init=False)
@@ -97,12 +113,21 @@ class MemoryWatch:
             _log.warning("not watching how much memory is left", extra={"why": str(error)})
             return
 
+        def leaving_bytes() -> int:
+            return 0 if blobs is None else _leaving_bytes(blobs)
+
         def measure() -> tuple[Memory, float]:
             memory = free.read()
+            if self._trim_if_low(memory.free_bytes + leaving_bytes(), _reserve_bytes(memory)):
+                memory = free.read()
             files_bytes = resident_bytes(store, has_disk=blobs is not None)
-            return memory, self.update(memory, files_bytes, 0 if blobs is None else _leaving_bytes(blobs))
+            return memory, self.update(memory, files_bytes, leaving_bytes())
+
+        def measure_use() -> MemoryUse:
+            return memory_use(store, free.read(), leaving_bytes(), self.gateway_pid(), has_disk=blobs is not None)
 
         self._measure = measure
+        self._measure_use = measure_use
         reserves = 0.0
         bursts = Bursts()
         while True:
@@ -122,6 +147,22 @@ class MemoryWatch:
         """Bring `refusal` up to date now. Do nothing unless `watch` has begun and the memory can be measured."""
         with suppress(OSError):
             self._measure()
+
+    def use_if_low(self) -> MemoryUse | None:
+        """Return what takes the memory; None while there is plenty, or if that can't be measured."""
+        if self.refusal is not None or is_low(self.free_bytes, self.reserve_bytes):
+            with suppress(OSError):
+                return self._measure_use()
+        return None
+
+    def _trim_if_low(self, free_bytes: int, reserve_bytes: int) -> bool:
+        """Give the heap's free pages back, so that they cause no warning or refusal. Return whether it was tried."""
+        began_at = self._clock()
+        if not is_low(free_bytes, reserve_bytes) or began_at < self._trim_at:
+            return False
+        heap.return_to_system()
+        self._trim_at = began_at + _TRIM_PAUSE_FACTOR * (self._clock() - began_at)
+        return True
 
     async def _resize_cache(self, blobs: BlobStore, memory: Memory) -> None:
         """Adapt the cache to the free memory, and to what small files have left of its budget."""
@@ -147,16 +188,38 @@ class MemoryWatch:
         self.free_bytes = memory.free_bytes + cached_bytes
         self.reserve_bytes = reserve_bytes
         self._most_bytes = max(self._most_bytes, files_bytes)
-        is_short = self.free_bytes < reserve_bytes
+        is_short = self._is_short(self.free_bytes, reserve_bytes)
         if self.free_bytes < TOLERATED_FRACTION * (self._trusted_free_bytes or reserve_bytes):
             self._most_bytes = files_bytes
-        is_full = is_short and files_bytes > REUSABLE_FRACTION * self._most_bytes
+        is_full = is_short and files_bytes >= REUSABLE_FRACTION * self._most_bytes
         if is_full or not is_short:
             self._trusted_free_bytes = max(self.free_bytes, 1) if is_full else None
-        if is_full != (self.refusal is not None):
-            _log.warning("memory is short" if is_full else "there is memory again", extra={"free": memory.free_bytes})
-            self.refusal = NotApplied(Reason.MEMORY_FULL) if is_full else None
+        self.has_room_for_recovery = not is_full or self.free_bytes >= RECOVERY_FRACTION * reserve_bytes
+
+        was_full = self.refusal is not None
+        self.refusal = NotApplied(Reason.MEMORY_FULL) if is_full else None
+        if is_full != was_full:
+            self._report("memory is short" if is_full else "there is memory again")
+        elif not is_full and is_low(self.free_bytes, reserve_bytes) and self._clock() > self._logged_at + _LOG_SECONDS:
+            self._report("memory is getting low")
         return memory.free_bytes / reserve_bytes
+
+    def _is_short(self, free_bytes: int, reserve_bytes: int) -> bool:
+        """Return whether too little is free. A refusal outlasts small fluctuations, so that it doesn't flap."""
+        now = self._clock()
+        if free_bytes < reserve_bytes:
+            self._short_at = now
+            return True
+        is_barely_enough = free_bytes < RESUME_FACTOR * reserve_bytes
+        return self.refusal is not None and is_barely_enough and now < self._short_at + RESUME_SECONDS
+
+    def _report(self, event: str) -> None:
+        self._logged_at = self._clock()
+        details: dict[str, object] = {"free": self.free_bytes, "reserve": self.reserve_bytes}
+        use = self.use_if_low()
+        if use is not None:
+            details |= {"use": describe_use(use), "advice": memory_advice(use)}
+        _log.warning(event, extra=details)
 
 
 async def _shrink(store: Store) -> None:
@@ -178,7 +241,7 @@ def _leaving_bytes(blobs: BlobStore) -> int:
 
 def _reserve_bytes(memory: Memory) -> int:
     reserve_bytes = max(memory.total_bytes // RESERVE_FRACTION, RESERVE_BYTES_MIN)
-    return min(reserve_bytes, RESERVE_BYTES_MAX, memory.total_bytes // 2)
+    return min(reserve_bytes, RESERVE_BYTES_MAX, memory.total_bytes // 4)
 
 
 def cache_bytes_max(memory: Memory, cached_bytes: int) -> int:
@@ -193,19 +256,3 @@ def cache_bytes_max(memory: Memory, cached_bytes: int) -> int:
 def keys_bytes_max() -> int:
     """Return how much of this server's memory idempotency keys may take."""
     return usable_bytes() // KEYS_FRACTION
-
-
-def resident_bytes(store: Store, *, has_disk: bool) -> int:
-    """Estimate the memory that files, kept versions, multipart uploads and clients take, apart from blobs on disk."""
-    multipart = store.multipart
-    files = store.table.files
-    overhead_bytes = (len(files.unpacked.names) + multipart.entries) * FILE_BYTES + files.packed.memory_bytes
-    overhead_bytes += store.kept.rows * ROW_BYTES
-    overhead_bytes += store.clients.estimate_bytes(store.clock_us)
-    if not has_disk:
-        return overhead_bytes + store.bytes + multipart.content_bytes + store.kept.charged_bytes
-    overhead_bytes += store.sealer.table.objects * BLOB_BYTES
-    small_parts_bytes = min(multipart.content_bytes, multipart.entries * PIECE_BYTES)
-    # Further parts of medium size are in blobs.
-    small_parts_bytes = min(small_parts_bytes, LOOSE_PARTS_BYTES_MAX + multipart.entries * LOOSE_BYTES_MAX)
-    return overhead_bytes + store.table.resident_bytes + store.kept.resident_bytes + small_parts_bytes

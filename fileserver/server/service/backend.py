@@ -81,6 +81,9 @@ class Backend(Protocol):
     def refusal(self) -> Error | None:
         """Return why no change can be accepted now, if so: for example overload, or a full disk."""
 
+    def has_memory_for_recovery(self) -> bool:
+        """Return whether all servers can take reverts and restores, even if they refuse other changes for memory."""
+
     def allowance_left_bytes(self) -> int:
         """Return how much the store may grow by changes that add no content, if disks are full or nearly so."""
 

@@ -11,7 +11,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.commands import ConfirmMemory, Proposal, Result
+from fileserver.model.commands import ConfirmMemory, MemoryNeed, Proposal, Result, memory_need
 from fileserver.model.content.blobs import BlobIds
 from fileserver.model.errors import Error
 from fileserver.server.service.caller import Caller, Recipient, guarded
@@ -141,6 +141,11 @@ class ChangeBatch:
                 recipient.applied(proposals, results[start:end])
             except Exception as error:  # noqa: BLE001 - like `guarded`, which would cost a call for each request
                 recipient.crashed(error)
+
+    def postpones_only_recovery(self, results: Sequence[Result]) -> bool:
+        """Return whether the proposals without a result that wait for memory are all reverts, and there are any."""
+        waiting = [*filter(may_copy, self.proposals[len(results) :])]
+        return bool(waiting) and all(memory_need(each.commands) is MemoryNeed.RECOVERY for each in waiting)
 
     def partly_applied(self, results: Sequence[Result], memory_full: Error | None) -> list[ChangeBatch]:
         """Complete the batch with too few results, and return a batch for each client whose proposals are postponed.

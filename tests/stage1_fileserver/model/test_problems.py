@@ -71,6 +71,7 @@ CASES = [
     ({"disk_full": True, **disk(200, 300, free_inodes=0, inodes=2000)}, "disk_full", "with more inodes"),
     (disk(10_000, 1_000_000), "disk_nearly_full", "10,000 of 1,000,000 MiB"),
     ({"memory_full": True}, "memory_full", "refuses changes"),
+    ({"memory": {"free_bytes": 191 << 20, "reserve_bytes": 128 << 20}}, "memory_nearly_full", "only 191 MiB"),
     ({"content": {"damaged_files": 3}}, "content_damaged", "(files: 3)"),
     ({"damaged": ["birth-mark", "clock"]}, "storage_damaged", "rewritten yet: birth-mark, clock"),
     ({"refusals": [{"id": 3, "why": "bad certificate"}]}, "peer_refused", "to server 3: bad certificate"),

@@ -33,7 +33,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.content.blobs import BLOB_BYTES_MAX, BlobId, BlobIds
 from fileserver.model.content.contents import PIECE_BYTES
-from fileserver.model.errors import STAGING_LOST, Busy, Error, NotApplied, OutcomeUnknown, Reason
+from fileserver.model.errors import MEMORY_SHORTAGES, STAGING_LOST, Busy, Error, NotApplied, OutcomeUnknown, Reason
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.batches import ChangeBatch
 from fileserver.server.service.caller import Caller, guarded
@@ -95,6 +95,11 @@ class Stagings:
     def queued_pieces_max(self) -> int:
         """How many pieces each staging may queue now."""
         return min(PIECES_QUEUED_MAX, self.share_bytes // PIECE_BYTES)
+
+    @property
+    def may_go_on_restoring(self) -> bool:
+        """Whether a restore is running, which excludes all other uploads, and there is memory left for it."""
+        return self.backend.store.unfinished_import is not None and self.backend.has_memory_for_recovery()
 
     def end_travel(self, size_bytes: int) -> None:
         """Stop counting a blob, and let as many others go as there is room for."""
@@ -277,6 +282,8 @@ class Staging:
         refusal = stagings.backend.refusal()
         if isinstance(refusal, Busy):  # Stagings are throttled anyway.
             refusal = NotApplied(refusal.reason) if refusal.reason is Reason.DISK_FULL else None
+        elif isinstance(refusal, NotApplied) and refusal.reason in MEMORY_SHORTAGES and stagings.may_go_on_restoring:
+            refusal = None
         if refusal is not None:  # If this server was suspended, the file may be old.
             self.give_up(refusal)
         elif self._proposal is not None and self._can_propose:

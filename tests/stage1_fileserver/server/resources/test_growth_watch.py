@@ -4,7 +4,7 @@ import pytest
 
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.server.resources.growth_watch import CHECK_SECONDS, GrowthWatch
-from fileserver.server.resources.memory_watch import ROW_BYTES
+from fileserver.server.resources.memory_use import ROW_BYTES
 from tests.support.store.commands import SECOND_US, delete, new_store, run, write
 from tests.support.store.retention import SUSPENDED, keep, large, lifecycle, prune
 

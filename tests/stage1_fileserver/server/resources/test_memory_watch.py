@@ -19,8 +19,9 @@ from fileserver.model.content.contents import cut
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.alone import serve_alone
-from fileserver.server.resources import memory_watch
-from fileserver.server.resources.memory_watch import MemoryWatch, cache_bytes_max, resident_bytes
+from fileserver.server.resources import memory_use, memory_watch
+from fileserver.server.resources.memory_use import resident_bytes
+from fileserver.server.resources.memory_watch import MemoryWatch, cache_bytes_max
 from fileserver.store.commands.executor import execute
 from fileserver.store.meter import finish
 from fileserver.store.store import Store
@@ -215,14 +216,39 @@ def test_a_limit_above_the_memory_of_the_machine_is_ignored(system: Path) -> Non
         (Memory(GIB - 1, 64 * GIB), True),
         (Memory(600 * MIB, 2 * GIB), False),
         (Memory(500 * MIB, 2 * GIB), True),
-        (Memory(300 * MIB, 512 * MIB), False),
-        (Memory(200 * MIB, 512 * MIB), True),
+        (Memory(257 * MIB, GIB), False),
+        (Memory(255 * MIB, GIB), True),
+        (Memory(129 * MIB, 512 * MIB), False),
+        (Memory(127 * MIB, 512 * MIB), True),
     ],
 )
 def test_changes_are_refused_when_the_reserve_is_used(memory: Memory, is_short: bool) -> None:
     watch = MemoryWatch()
     watch.update(memory, 100 * MIB)
     assert watch.refusal == (NotApplied(Reason.MEMORY_FULL) if is_short else None)
+
+
+def test_a_refusal_outlasts_small_fluctuations() -> None:
+    now = 0
+    watch = MemoryWatch(lambda: now)
+
+    def is_refused(free_mib: int) -> bool:
+        watch.update(Memory(free_mib * MIB, 512 * MIB), 100 * MIB)
+        return watch.refusal is not None
+
+    for now in range(60):
+        assert is_refused(130 if now % 5 else 127)
+    now += memory_watch.RESUME_SECONDS
+    assert not is_refused(130)
+    assert is_refused(127)
+    assert not is_refused(150)
+
+
+@pytest.mark.parametrize(("free_mib", "has_room"), [(200, True), (100, True), (65, True), (63, False)])
+def test_recovery_may_use_half_of_the_reserve(free_mib: int, *, has_room: bool) -> None:
+    watch = MemoryWatch()
+    watch.update(Memory(free_mib * MIB, 512 * MIB), 100 * MIB)
+    assert watch.has_room_for_recovery is has_room
 
 
 def test_memory_of_deleted_files_can_be_used_again() -> None:
@@ -264,9 +290,9 @@ def test_what_was_last_appended_to_large_files_counts() -> None:
     store.upgrade(2)
     for command in (Write(b"log", cut(bytes(MIB))), Append(b"log", bytes(100_000), GIB)):
         finish(execute(store, 1, Proposal((command,))))
-    assert 100_000 < resident_bytes(store, has_disk=True) - memory_watch.BLOB_BYTES < 101_000
+    assert 100_000 < resident_bytes(store, has_disk=True) - memory_use.BLOB_BYTES < 101_000
     finish(execute(store, 1, Proposal((Write(b"log", b""),))))
-    assert resident_bytes(store, has_disk=True) == memory_watch.FILE_BYTES + memory_watch.BLOB_BYTES
+    assert resident_bytes(store, has_disk=True) == memory_use.FILE_BYTES + memory_use.BLOB_BYTES
 
 
 def test_parts_count_unless_they_are_sealed() -> None:
@@ -319,10 +345,8 @@ def test_large_files_count_only_without_a_disk() -> None:
     store.upgrade(3)
     for command in (Write(b"small", bytes(1000)), Write(b"large", cut(bytes(MIB)))):
         finish(execute(store, 1, Proposal((command,))))
-    assert (
-        0 <= resident_bytes(store, has_disk=True) - (1000 + 2 * memory_watch.FILE_BYTES + memory_watch.BLOB_BYTES) < 100
-    )
-    assert resident_bytes(store, has_disk=False) == 1000 + MIB + 2 * memory_watch.FILE_BYTES
+    assert 0 <= resident_bytes(store, has_disk=True) - (1000 + 2 * memory_use.FILE_BYTES + memory_use.BLOB_BYTES) < 100
+    assert resident_bytes(store, has_disk=False) == 1000 + MIB + 2 * memory_use.FILE_BYTES
 
 
 async def test_checks_are_more_frequent_when_there_is_less(
@@ -334,7 +358,9 @@ async def test_checks_are_more_frequent_when_there_is_less(
 
     class Scripted:
         def read(self) -> Memory:
-            times.append(round(trio.current_time() - started_at, 3))
+            now = round(trio.current_time() - started_at, 3)
+            if now not in times:  # A check that finds little trims the heap, and measures again.
+                times.append(now)
             answer = answers[len(times) - 1]
             if answer is None:
                 raise OSError("too many open files")
@@ -354,15 +380,18 @@ async def test_a_system_without_the_numbers_is_not_watched(system: Path, monkeyp
 
 
 async def test_clients_can_still_read_touch_and_delete(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
+    free_bytes = GIB
+
     class AlmostFull:
         def read(self) -> Memory:
-            return Memory(MIB, 16 * GIB)
+            return Memory(free_bytes, 16 * GIB)
 
     monkeypatch.setattr(memory_watch, "FreeMemory", AlmostFull)
     monkeypatch.setattr(memory_watch, "CHECK_SECONDS_MIN", 0.001)
     port: int = await nursery.start(lambda task_status: serve_alone(port=0, task_status=task_status))
     client = await connect(port)
     assert await client.ask(b"write x 1 100\r\n1\r\n") == b"OK 1\r\n"
+    free_bytes = MIB
     while b'"memory_full": true' not in await client.ask(b"status\r\n"):
         pass
     for refused in (b"write x 1\r\n2\r\n", b"append x 1\r\n2\r\n", b"cas x 1 1\r\n2\r\n"):

@@ -1,0 +1,88 @@
+"""What takes a server's memory.
+
+The kernel measures the processes. Only the division of the server's own share is estimated, from the store's counters.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+from fileserver.host.process.free_memory import Memory, private_bytes
+from fileserver.model.content.contents import PIECE_BYTES
+from fileserver.model.health.status import MemoryUse
+from fileserver.store.commands.changes import LOOSE_PARTS_BYTES_MAX
+from fileserver.store.content.medium import LOOSE_BYTES_MAX
+from fileserver.store.store import Store
+
+FILE_BYTES: Final = 500
+"""The approximate overhead of an unpacked file."""
+ROW_BYTES: Final = 130
+"""The approximate overhead of a kept version or a tombstone."""
+BLOB_BYTES: Final = 700
+"""The approximate overhead of a blob's object, whether or not its bytes are in memory."""
+_CHANGE_BYTES: Final = 170
+_SLOT_BYTES: Final = 330
+"""The approximate overhead of a change in the history, and of a group of changes that were applied together."""
+
+
+def memory_use(
+    store: Store, memory: Memory, cached_bytes: int, gateway_pid: int | None, *, has_disk: bool
+) -> MemoryUse:
+    """Divide what is in use below a limit. ``cached_bytes`` is the content that the server can give up."""
+    kept_bytes = _kept_bytes(store, has_disk=has_disk)
+    files_bytes = resident_bytes(store, has_disk=has_disk) - kept_bytes
+    history_bytes = _history_bytes(store)
+    stored_bytes = files_bytes + kept_bytes + history_bytes
+    own_bytes = private_bytes(os.getpid())
+    if own_bytes is None:
+        return MemoryUse(files_bytes=files_bytes, kept_bytes=kept_bytes, history_bytes=history_bytes)
+
+    # The history and kept versions share content, so the estimates may add up to more than there is.
+    uncached_bytes = max(own_bytes - cached_bytes, 0)
+    scale = min(uncached_bytes / stored_bytes, 1) if stored_bytes else 1
+    gateway_bytes = 0
+    other_bytes = 0
+    if memory.is_shared:
+        if gateway_pid is not None:
+            gateway_bytes = private_bytes(gateway_pid) or 0
+        used_bytes = memory.total_bytes - memory.free_bytes
+        other_bytes = max(used_bytes - own_bytes - gateway_bytes, 0)
+    return MemoryUse(
+        files_bytes=round(scale * files_bytes),
+        kept_bytes=round(scale * kept_bytes),
+        history_bytes=round(scale * history_bytes),
+        server_bytes=max(uncached_bytes - stored_bytes, 0),
+        gateway_bytes=gateway_bytes,
+        other_programs_bytes=other_bytes,
+    )
+
+
+def resident_bytes(store: Store, *, has_disk: bool) -> int:
+    """Estimate the memory that files, kept versions, multipart uploads and clients take, apart from blobs on disk."""
+    multipart = store.multipart
+    files = store.table.files
+    overhead_bytes = (len(files.unpacked.names) + multipart.entries) * FILE_BYTES + files.packed.memory_bytes
+    overhead_bytes += _kept_bytes(store, has_disk=has_disk)
+    overhead_bytes += store.clients.estimate_bytes(store.clock_us)
+    if not has_disk:
+        return overhead_bytes + store.bytes + multipart.content_bytes
+    overhead_bytes += store.sealer.table.objects * BLOB_BYTES
+    small_parts_bytes = min(multipart.content_bytes, multipart.entries * PIECE_BYTES)
+    # Further parts of medium size are in blobs.
+    small_parts_bytes = min(small_parts_bytes, LOOSE_PARTS_BYTES_MAX + multipart.entries * LOOSE_BYTES_MAX)
+    return overhead_bytes + store.table.resident_bytes + small_parts_bytes
+
+
+def _kept_bytes(store: Store, *, has_disk: bool) -> int:
+    kept = store.kept
+    content_bytes = kept.resident_bytes if has_disk else kept.charged_bytes
+    return kept.rows * ROW_BYTES + content_bytes
+
+
+def _history_bytes(store: Store) -> int:
+    """Estimate what only the history takes. The content of its latest writes is that of the files."""
+    history = store.history
+    changes = history.next_version - history.first_version if history.limit_bytes else 0
+    overhead_bytes = changes * _CHANGE_BYTES + len(history.stored_slots) * _SLOT_BYTES
+    return overhead_bytes + history.replaced.size_bytes
