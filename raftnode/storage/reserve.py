@@ -20,7 +20,8 @@ once in the new snapshot, and once more because the snapshot that it replaces is
 application stops the growth when half of the allowance is gone. The other half is for what it can't refuse or foresee.
 
 File systems such as ZFS never overwrite data in place, so each write takes new space there. The reserve then shrinks
-to make room for it.
+to make room for it. It also shrinks on an ext4 whose reserved blocks root has used, because whatever an ordinary user
+frees refills those. Space can't move between files then, and lasts only while each file fits its next use.
 
 The content doesn't matter, and needs no flush: allocating it takes the space, and each start allocates it again.
 """
@@ -145,6 +146,7 @@ class Reserve:
         self._directory = directory
         self._sizes = dict.fromkeys(NAMES, 0)
         self._snapshot_bytes = 0
+        self._has_lost_moved_space = False
         self.disk_bytes: Final = filesystem.capacity_bytes(directory)
         self.inodes: Final = ReservedInodes(filesystem, directory)
         self.allowance_left_bytes = self.unused_allowance_bytes
@@ -253,7 +255,10 @@ class Reserve:
                     _has_resources_for(partial(self._extend, name, size_bytes, size_bytes))
             steps = [partial(self._extend, name, self._wanted[name], self._target_bytes(name)) for name in NAMES]
             successes = [*map(_has_resources_for, steps), _has_resources_for(self.inodes.top_up)]
-            return all(successes) or self.is_whole
+            has_enough = all(successes) or self.is_whole
+            if has_enough:
+                self._has_lost_moved_space = False
+            return has_enough
 
     def _essentials(self) -> dict[str, int]:
         """Return what gets free space first.
@@ -422,13 +427,17 @@ class Reserve:
     def favour_snapshot(self) -> None:
         """Move space from the segments until a snapshot like the newest fits, before the log uses it up."""
         with self._lock:
-            # The size varies a little even if the state doesn't grow.
-            needed_bytes = self.saved_snapshot_bytes + _small_bytes()
+            # The size varies a little even if the state doesn't grow. But if moved space never arrives, a margin would
+            # cost the segments that much with every snapshot.
+            margin_bytes = 0 if self._has_lost_moved_space else _small_bytes()
+            needed_bytes = self.saved_snapshot_bytes + margin_bytes
             for name, kept_bytes in self._kept_for_log().items():
-                missing_bytes = needed_bytes - self._sizes[RESERVE_NAME]
+                held_bytes = self._sizes[RESERVE_NAME]
+                missing_bytes = needed_bytes - held_bytes
                 if missing_bytes > 0 and self._release(name, missing_bytes, kept_bytes=kept_bytes):
                     with contextlib.suppress(OSError):  # Writing the snapshot reports a failing disk.
                         self._extend(RESERVE_NAME, needed_bytes, self._target_bytes(RESERVE_NAME))
+                    self._has_lost_moved_space = self._sizes[RESERVE_NAME] <= _allocated_bytes(held_bytes)
 
     def favour_log(self) -> None:
         """Free enough of the snapshot's space that the next top-up provides half a segment."""
