@@ -34,17 +34,18 @@ _RETURN_SECONDS: Final = 30
 
 
 @cache
-def _ordinary_user() -> pwd.struct_passwd | None:
+def ordinary_user() -> pwd.struct_passwd | None:
     """Return the user to run programs as instead of root, if there is one who can read this Python and checkout."""
     if os.geteuid() != 0 or not shutil.which("setpriv"):
         return None
     user = pwd.getpwnam("nobody")
-    trial = [*_as_user(user), sys.executable, "-c", "import fileserver.client"]
+    trial = [*as_user(user), sys.executable, "-c", "import fileserver.client"]
     done = subprocess.run(trial, cwd=ROOT, capture_output=True, check=False)
     return user if done.returncode == 0 else None
 
 
-def _as_user(user: pwd.struct_passwd | None) -> tuple[str, ...]:
+def as_user(user: pwd.struct_passwd | None) -> tuple[str, ...]:
+    """Return the prefix that runs a command as this user."""
     return ("setpriv", f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups") if user else ()
 
 
@@ -57,12 +58,12 @@ class SmallMachine(Machine):
         self.group = stack.enter_context(memory_group(memory_bytes))
         self.peak_bytes = 0
         """The most anonymous memory that the machine's programs have had together. Tests can reset it."""
-        user = _ordinary_user()
+        user = ordinary_user()
         home.mkdir()
         if user:
             os.chown(home, user.pw_uid, user.pw_gid)
         variables = (f"{name}={home}" for name in ("HOME", "XDG_STATE_HOME", "XDG_CONFIG_HOME"))
-        self._prefix = (*self.group.prefix, *_as_user(user), "env", f"PYTHONPATH={ROOT}", *variables)
+        self._prefix = (*self.group.prefix, *as_user(user), "env", f"PYTHONPATH={ROOT}", *variables)
         has_ended = Event()
         sampler = Thread(target=self._record_peak, args=(has_ended,))
         sampler.start()

@@ -84,8 +84,8 @@ _FREE_INODES: Final = (
     "them."
 )
 _MAKE_ROOM: Final = (
-    "Delete files, purge kept versions or enlarge the disk. `bin/fs status --disk` shows what fills it. "
-    "A purge is permanent, so first undo any mistakes."
+    "Delete files, purge kept versions, remove other programs' files or enlarge the disk. `bin/fs status --disk` shows "
+    "the server's share. A purge is permanent, so first download any versions that you need with `bin/fs get --at`."
 )
 _ENLARGE_DISK: Final = "Enlarge that disk, or remove other programs' files from it."
 _PURGE: Final = "`bin/fs purge -r FOLDER` removes the kept versions of a folder for good."
@@ -205,6 +205,7 @@ _Found: TypeAlias = Iterator[tuple[str, str, str]]
 
 def _serving(status: ServerStatus, server: str) -> _Found:
     failure = status.failure
+    catch_up = _how_to_free_space(status) if status.disk_full else _CATCH_UP
     if hung_disk := describe_hung_disk(status.id, status.disk_wait_seconds):
         yield "disk_hung", hung_disk, "Check the disk and the kernel log on that machine. Keep the other servers up."
         failure = None  # It says the same.
@@ -215,12 +216,11 @@ def _serving(status: ServerStatus, server: str) -> _Found:
         yield "restoring", "a backup is being restored", "Wait. If the restore was interrupted, repeat it."
     elif missing_bytes := status.content.missing_bytes:
         left = f"{math.ceil(missing_bytes / _MIB)} MiB of content left to fetch"
-        yield "behind", f"{server} is catching up: it has {left}", _CATCH_UP
+        yield "behind", f"{server} is catching up: it has {left}", catch_up
     elif failure:
-        advice = _how_to_free_space(status) if status.disk_full else _CATCH_UP
-        yield "behind", f"{server} can't serve: {failure}", advice
+        yield "behind", f"{server} can't serve: {failure}", catch_up
     elif status.behind_entries > BEHIND_ENTRIES_MAX:
-        yield "behind", f"{server} is {status.behind_entries:,} log entries behind", _CATCH_UP
+        yield "behind", f"{server} is {status.behind_entries:,} log entries behind", catch_up
     elif status.awaits_vote:
         yield "behind", f"{server} has joined, but has no vote yet", "Wait. If that lasts, see the leader's server.log."
     elif status.may_have_forgotten:
@@ -331,19 +331,43 @@ def _describe_inodes(status: ServerStatus) -> str:
 
 
 def _how_to_free_space(status: ServerStatus) -> str:
-    space = status.space
-    spare_bytes = min(_SPARE_BYTES, _SPARE_SHARE * (status.disk.size_bytes or math.inf))
-    needed_mib = math.ceil((space.missing_reserve_bytes + spare_bytes) / _MIB)
     if status.refuses_deletes:
-        return f"{_ENLARGE_DISK} Deletes resume once {needed_mib:,} MiB are free."
+        return f"{_ENLARGE_DISK} Deletes resume once {_needed_mib(status):,} MiB are free.{_root_deficit_note(status)}"
     if _lacks_inodes(status):
         return _with_unlocking(_FREE_INODES, status)
     advice = [_CLEAR_DISK if _holds_mostly_other_data(status) else _with_unlocking(_MAKE_ROOM, status)]
-    if status.allowance_used_up or space.missing_reserve_bytes:
-        advice.append(f"The server recovers once {needed_mib:,} MiB are free, if not sooner.")
-        if space.kept_versions:
-            advice.append(_PURGE)
+    if status.disk_full:
+        amount = f"The server recovers once {_needed_mib(status):,} MiB are free, if not sooner."
+        advice.append(amount + _root_deficit_note(status))
+    if _would_purging_help(status):
+        advice.append(_PURGE)
     return " ".join(advice)
+
+
+def _would_purging_help(status: ServerStatus) -> bool:
+    """Return whether a purge can complete the reserve, or at least renew the allowance."""
+    space = status.space
+    if not space.kept_versions or space.kept_bytes < space.root_deficit_bytes:
+        return False
+    return status.allowance_used_up or 0 < space.missing_reserve_bytes <= space.kept_bytes
+
+
+def _needed_mib(status: ServerStatus) -> int:
+    """Return how much free space ends the shortage of a full disk."""
+    spare_bytes = min(_SPARE_BYTES, _SPARE_SHARE * (status.disk.size_bytes or math.inf))
+    content_bytes = status.content.missing_bytes + status.content.unsaved_bytes
+    needed_bytes = status.space.root_deficit_bytes + status.space.missing_reserve_bytes + content_bytes + spare_bytes
+    return math.ceil(needed_bytes / _MIB)
+
+
+def _root_deficit_note(status: ServerStatus) -> str:
+    """Return a sentence to append to the amount, if `df` won't show all of it."""
+    if not (deficit_mib := status.space.root_deficit_bytes // _MIB):
+        return ""
+    return (
+        f" About {deficit_mib:,} MiB of that first refill the blocks that are reserved for root. "
+        "Until then the server can't reuse any space that it frees, so deletes and lock renewals may fail too."
+    )
 
 
 def _holds_mostly_other_data(status: ServerStatus) -> bool:

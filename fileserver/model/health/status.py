@@ -106,6 +106,8 @@ class Overhead(_JsonObject):
     reserve_bytes: int = 0
     missing_reserve_bytes: int = 0
     """How much free space would complete the reserve, while the disk is full."""
+    root_deficit_bytes: int = 0
+    """How much freed space would go to root's reserved blocks, before the server gets any."""
     locked_rules: int = 0
     """How many rules are locked or have Object Lock. It is only sent if there are any."""
     locked_bytes: int = 0

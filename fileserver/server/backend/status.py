@@ -59,6 +59,8 @@ def status_of(
         failure = error.message
     servers = _status_of_members(node, config, protection_of)
     reserve = node.disk_space.reserve
+    if node.disk_space.is_full and failure is None:  # The advice adds up the reserve's figures and the disk's.
+        disk.refresh()
     return ServerStatus(
         id=raft.server_id,
         cluster=config.cluster,
@@ -123,6 +125,7 @@ def status_of(
             snapshot_bytes=reserve.saved_snapshot_bytes,
             reserve_bytes=reserve.size_bytes,
             missing_reserve_bytes=reserve.missing_bytes if node.disk_space.shortage() >= Shortage.RESERVE else 0,
+            root_deficit_bytes=disk.root_deficit_bytes,
             **_protected_space(store, is_disk_full=node.disk_space.is_full).json,
         ),
         content=ContentStatus(

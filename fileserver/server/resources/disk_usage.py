@@ -15,6 +15,11 @@ from raftnode.eventloop.threads import run_in_thread
 from raftnode.eventloop.ticks import sleep_roughly
 
 CHECK_SECONDS: Final = 5
+_DEFAULT_ROOT_SHARE: Final = 0.06
+"""ext4 reserves 5% for root by default, but of a size that includes its metadata."""
+_INTERNAL_SHARE: Final = 0.03
+_INTERNAL_BYTES_MAX: Final = 16 << 20
+"""ext4 also withholds 2% for itself, up to this much."""
 
 
 @attrs.define
@@ -23,6 +28,10 @@ class DiskUsage:
 
     size_bytes: int | None = attrs.field(default=None, init=False)
     free_bytes: int | None = attrs.field(default=None, init=False)
+    root_deficit_bytes: int = attrs.field(default=0, init=False)
+    """How much of root's reserved space is in use. Freed blocks refill that before this server can have any."""
+    _withheld_bytes: int | None = attrs.field(default=None, init=False)
+    """How much free space was unavailable to ordinary users, when they last had any."""
     inodes: int | None = attrs.field(default=None, init=False)
     """Stays None on a file system without a limit, such as btrfs."""
     _free_inodes_at_look: int = attrs.field(default=0, init=False)
@@ -52,12 +61,38 @@ class DiskUsage:
             self._look()
         return self.free_bytes is None or size_bytes <= self.free_bytes
 
+    def refresh(self) -> None:
+        """Look now, if the disk is being watched. This blocks, so use it only when an outdated figure would mislead."""
+        if self._directory is not None:
+            self._look()
+
     def _look(self) -> None:
         assert self._directory is not None, "the disk is being watched"
         with suppress(OSError):
             self.size_bytes, _, self.free_bytes = shutil.disk_usage(self._directory)
             found = os.statvfs(self._directory)
+            self.root_deficit_bytes = self._measure_root_deficit(found)
             self._blobs_at_look = len(self._blobs)
             self._free_inodes_at_look = found.f_favail
             is_limited = found.f_files > 0 and 0 <= found.f_favail <= found.f_files
             self.inodes = found.f_files if is_limited else None
+
+    def _measure_root_deficit(self, found: os.statvfs_result) -> int:
+        """Compare the unavailable free space with its full size.
+
+        `statvfs` only reveals that size while some space is available. A server that starts on a full disk has never
+        seen it, and assumes ext4's defaults.
+        """
+        withheld_bytes = (found.f_bfree - found.f_bavail) * found.f_frsize
+        if found.f_bavail > 0:
+            self._withheld_bytes = withheld_bytes
+            return 0
+        if os.geteuid() == 0:
+            return 0
+        if self._withheld_bytes is not None:
+            return max(self._withheld_bytes - withheld_bytes, 0)
+        if not withheld_bytes:  # Even root can't take the last blocks of an ext4.
+            return 0
+        size_bytes = found.f_blocks * found.f_frsize
+        default_bytes = _DEFAULT_ROOT_SHARE * size_bytes + min(_INTERNAL_SHARE * size_bytes, _INTERNAL_BYTES_MAX)
+        return max(int(default_bytes) - withheld_bytes, 0)

@@ -226,6 +226,30 @@ def test_a_small_disk_is_asked_for_little_space() -> None:
     assert "once 3 MiB are free" in problem.advice
 
 
+@pytest.mark.parametrize("refuses_deletes", [False, True])
+def test_the_advised_amount_includes_what_refills_the_blocks_of_root(refuses_deletes: bool) -> None:
+    space = {"missing_reserve_bytes": 20 << 20, "root_deficit_bytes": 100 << 20, "kept_versions": 5, "kept_bytes": 500}
+    facts = {"disk_full": True, "refuses_deletes": refuses_deletes, "space": space}
+    (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(0, 2000) | facts))
+    assert "once 152 MiB are free" in problem.advice
+    assert "100 MiB of that first refill the blocks that are reserved for root" in problem.advice
+    assert "purge" not in problem.advice, "it would destroy versions, and free nothing for the server"
+
+
+@pytest.mark.parametrize(("kept_mib", "is_advised"), [(4, False), (40, True)])
+def test_a_purge_is_advised_only_if_it_frees_enough(kept_mib: int, is_advised: bool) -> None:
+    space = {"missing_reserve_bytes": 20 << 20, "kept_versions": 2, "kept_bytes": kept_mib << 20}
+    (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(0, 2000) | {"disk_full": True, "space": space}))
+    assert ("bin/fs purge" in problem.advice) == is_advised
+
+
+def test_a_full_server_needs_space_for_the_content_that_it_lacks() -> None:
+    facts = {"disk_full": True, "content": {"missing_bytes": 200 << 20, "unsaved_bytes": 8 << 20}}
+    behind, full = problems_of(ServerStatus.parse(HEALTHY | disk(0, 2000) | facts))
+    assert "once 240 MiB are free" in full.advice
+    assert behind.advice == full.advice, "waiting wouldn't help"
+
+
 def test_a_disk_full_of_protected_versions_names_the_way_out() -> None:
     space = {"kept_bytes": 200 << 20, "locked_rules": 1, "locked_bytes": 150 << 20}
     (problem,) = problems_of(ServerStatus.parse(HEALTHY | disk(8, 300) | {"disk_full": True, "space": space}))

@@ -323,6 +323,7 @@ async def test_the_status_says_what_takes_the_space(make_cluster: MakeCluster) -
         "log_bytes": 1,
         "snapshot_bytes": 0,
         "missing_reserve_bytes": 0,
+        "root_deficit_bytes": 0,
     }
 
 

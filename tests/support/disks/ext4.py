@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -12,10 +12,10 @@ import pytest
 
 
 @contextmanager
-def mounted_ext4(place: Path, size_bytes: int, image: Path) -> Iterator[None]:
+def mounted_ext4(place: Path, size_bytes: int, image: Path, options: Sequence[str] = ("-m0",)) -> Iterator[None]:
     image.touch()
     os.truncate(image, size_bytes)
-    for command in (["mkfs.ext4", "-q", "-m0", image], ["mount", "-o", "loop", image, place]):
+    for command in (["mkfs.ext4", "-q", *options, image], ["mount", "-o", "loop", image, place]):
         try:
             subprocess.run(command, capture_output=True, text=True, check=True)
         except (OSError, subprocess.CalledProcessError) as error:
