@@ -20,8 +20,6 @@ LAST_ACCEPTS: Final = 1024
 """How many waiting clients to accept when the listeners are closed."""
 PAUSE_SECONDS: Final = 0.1
 """How long to accept nobody after the system ran out of files or memory."""
-POLL_SECONDS: Final = 0.01
-"""How often to check whether a port may accept clients again."""
 REFUSED_MAX: Final = 16
 
 _OUT_OF_RESOURCES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.ENOSPC)
@@ -36,21 +34,14 @@ class Listeners:
     clients that connect again and again leave most of the time to others.
     """
 
-    def __init__(
-        self,
-        listeners: Sequence[socket.socket],
-        welcome: Callable[[socket.socket, int], None],
-        should_pause: Callable[[], bool],
-    ) -> None:
+    def __init__(self, listeners: Sequence[socket.socket], welcome: Callable[[socket.socket, int], None]) -> None:
         """Take over listening sockets.
 
         ``welcome`` gets the socket of each new client, and the descriptor of the one that accepted it. It may raise
-        OSError if the system can't serve one more. While ``should_pause`` returns True, new clients stay in the
-        kernel's queue.
+        OSError if the system can't serve one more.
         """
         self._listeners: Final = listeners
         self._welcome: Final = welcome
-        self._should_pause: Final = should_pause
 
     async def run(self) -> None:
         """Accept clients until `close`, or until cancelled."""
@@ -62,9 +53,7 @@ class Listeners:
         with suppress(trio.ClosedResourceError):
             while listener.fileno() >= 0:
                 await trio.lowlevel.wait_readable(listener)
-                if self._should_pause():
-                    await trio.sleep(POLL_SECONDS)
-                elif not self._accept_from(listener, ACCEPTS_PER_TURN):
+                if not self._accept_from(listener, ACCEPTS_PER_TURN):
                     await trio.sleep(PAUSE_SECONDS)
 
     def _accept_from(self, listener: socket.socket, count_max: int) -> bool:

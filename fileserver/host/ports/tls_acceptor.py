@@ -2,6 +2,8 @@
 
 The first byte shows whether a client uses TLS. If the port accepts both kinds, a client without TLS is served like any
 other. If not, it is told what is wrong, since people try such ports with telnet.
+
+A handshake takes memory, so it needs one of the `Places`.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ import attrs
 import trio
 
 from fileserver.host.ports.listeners import address_of
-from fileserver.host.ports.unauthenticated import UnauthenticatedBudget, server_bytes_max
+from fileserver.host.ports.places import Places
 from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.errors import Error, invalid
 from fileserver.model.names import is_forbidden
@@ -35,13 +37,12 @@ HANDSHAKE_SECONDS: Final = 30.0
 NEEDS_TLS: Final = invalid("this port requires TLS: use bin/fs --ca FILE, or openssl s_client -connect")
 REFUSALS_MAX: Final = 16
 """How many clients over a limit get a handshake at a time, so that they can read why they are refused."""
-_SILENT_BYTES: Final = 16 * 1024
-_HANDSHAKE_BYTES: Final = 96 * 1024
-"""What a client takes before its first byte, and during its handshake."""
 _GREETING_SECONDS: Final = 0.2
 """How long such a client may take to begin its handshake."""
 _FAREWELL_SECONDS: Final = 1.0
 """How long such a client may take for the whole handshake, and to read the reason."""
+_ADVANCE_SECONDS: Final = 0.05
+"""How often to look for a place while clients wait for one."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -73,13 +74,14 @@ class TlsAcceptor:
     their handshakes take longer than an election timeout. OpenSSL lets this thread go on meanwhile.
     """
 
-    def __init__(self, ports: Mapping[int, TlsPort], let_in: LetIn) -> None:
+    def __init__(self, ports: Mapping[int, TlsPort], let_in: LetIn, handshakes_max: int) -> None:
         """``ports`` are those with TLS, by the descriptors of their listening sockets."""
         self.ports: Final = ports
         self.waiting: Final[dict[int, str]] = {}
         """The clients that are waiting to be let in: the address of each, by its file descriptor."""
         self._refusals: Final = threading.Semaphore(REFUSALS_MAX)
         self._let_in: Final = let_in
+        self._handshakes_max: Final = handshakes_max
         self._waiting_room: _WaitingRoom | None = None  # Set while clients can come.
         self._left: Final = trio.lowlevel.ParkingLot()
         self._last_failure = ("", "")
@@ -120,7 +122,7 @@ class TlsAcceptor:
 
         async def work() -> None:
             async with trio.open_nursery() as nursery:
-                self._waiting_room = _WaitingRoom(self.ports, nursery, leave)
+                self._waiting_room = _WaitingRoom(self.ports, Places(self._handshakes_max), nursery, leave)
                 ours.run_sync_soon(opened.set)
                 await trio.sleep_forever()
 
@@ -164,17 +166,34 @@ class TlsAcceptor:
             _log.warning("refused a client", extra={"client": host, "why": why})
 
 
+@attrs.frozen(eq=False)
+class _Guest:
+    """A client in the waiting room, as a guest of the `Places`."""
+
+    admitted: trio.Event = attrs.field(factory=trio.Event)
+    eviction: trio.CancelScope = attrs.field(factory=trio.CancelScope)
+
+    def admit(self) -> None:
+        """See `Guest`."""
+        self.admitted.set()
+
+    def evict(self) -> None:
+        """See `Guest`."""
+        self.eviction.cancel()
+
+
 @attrs.define(eq=False)
 class _WaitingRoom:
     """Clients before or during their handshake. Only `call` and `start` may be used by other threads."""
 
     _ports: Mapping[int, TlsPort]
+    _places: Places
     _nursery: trio.Nursery
     _leave: Callable[[socket.socket | TlsSocket, int, Error | None, str], None]
     call: Callable[..., None] = attrs.field(factory=lambda: trio.lowlevel.current_trio_token().run_sync_soon)
     """Call a method in this thread."""
     _silent: set[trio.CancelScope] = attrs.field(factory=set, init=False)  # Waits for the first byte of a client.
-    _budget: UnauthenticatedBudget = attrs.field(factory=lambda: UnauthenticatedBudget(server_bytes_max()), init=False)
+    _is_advancing: bool = attrs.field(default=False, init=False)
     _is_silence_over: bool = attrs.field(default=False, init=False)
 
     def start(self, task: Callable[..., Awaitable[None]], *arguments: object) -> None:
@@ -197,17 +216,19 @@ class _WaitingRoom:
         why_not = ""
         if not port.allow_plain:
             silent_seconds_max = min(silent_seconds_max, HANDSHAKE_SECONDS)
-        eviction = trio.CancelScope()
+        guest = _Guest()
         try:
-            with eviction:
-                if not port.allow_plain:  # Otherwise a silent client may be an idle one without TLS.
-                    self._budget.hold(eviction.cancel, _SILENT_BYTES)
+            with guest.eviction:
+                if not port.allow_plain:
+                    self._places.arrive(guest)
                 if await self._uses_tls(client, silent_seconds_max):
-                    self._budget.hold(eviction.cancel, _HANDSHAKE_BYTES)
+                    if port.allow_plain:  # Until now, it could have been an idle client without TLS.
+                        self._places.arrive(guest)
+                    await self._wait_for_place(guest)
                     encrypted = await shake_hands(client, port.context, patience_seconds=HANDSHAKE_SECONDS)
                     self._leave(encrypted, listener_fd, None, "")
                     return
-            if eviction.cancelled_caught:
+            if guest.eviction.cancelled_caught:
                 why_not = "too many newer clients are in their TLS handshake"
         except trio.TooSlowError:
             why_not = "the TLS handshake took too long"
@@ -219,8 +240,22 @@ class _WaitingRoom:
             client.close()
             raise
         finally:
-            self._budget.release(eviction.cancel)
+            self._places.leave(guest)
         self._leave(client, listener_fd, None if port.allow_plain else NEEDS_TLS, why_not)
+
+    async def _wait_for_place(self, guest: _Guest) -> None:
+        self._places.note_input(guest)
+        if self._places.waiting_count and not self._is_advancing:
+            self._is_advancing = True
+            self._nursery.start_soon(self._advance)
+        await guest.admitted.wait()
+
+    async def _advance(self) -> None:
+        """Pass on the places whose grace period ends, until nobody waits. An idle server needs no timer."""
+        while self._places.waiting_count:
+            await trio.sleep(_ADVANCE_SECONDS)
+            self._places.advance()
+        self._is_advancing = False
 
     async def refuse(self, client: socket.socket, listener_fd: int, reply: bytes, done: Callable[[], None]) -> None:
         """Take over the socket of a client that only gets this reply."""

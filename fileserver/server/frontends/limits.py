@@ -7,7 +7,8 @@ from typing import Final
 
 import attrs
 
-from fileserver.host.ports.unauthenticated import PAUSE_SECONDS, server_bytes_max
+from fileserver.host.ports.places import default_places
+from fileserver.host.ports.unauthenticated import server_bytes_max
 from fileserver.host.process.free_memory import usable_bytes
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
 from fileserver.platforms.machine import hidden_open_files_max
@@ -16,12 +17,23 @@ from fileserver.server.service.uploads.staging_memory import STAGING_MEMORY_BYTE
 FILES_RESERVED: Final = 320
 """Open files that clients can't use up, since a server that can't open its log stops: 64 for the server itself and for
 other servers, 64 each for HTTP and S3, and the rest for connections to the peer port from unknown hosts."""
+_UNAUTHENTICATED_BYTES_MIN: Final = 96 << 20
+"""Enough for 1,000 TLS connections that wait for their sign-in, each with the beginning of a large change."""
 
 
 def max_connections_default() -> int:
     """Return how many client connections the limit on open files leaves room for."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return limit - min(FILES_RESERVED, limit * 7 // 8)
+
+
+def _handshakes_default() -> int:
+    # Twice as many clients can wait, and unauthenticated connections need open files too.
+    return max(min(default_places(), max_connections_default() // 4), 1)
+
+
+def _unauthenticated_bytes_default() -> int:
+    return max(server_bytes_max(), _UNAUTHENTICATED_BYTES_MIN)
 
 
 def _staging_memory_default() -> int:
@@ -71,10 +83,10 @@ class Limits:
 
     A client that may write nothing and hasn't signed in also has to send each request within this time.
     """
-    unauthenticated_bytes: int = attrs.field(factory=server_bytes_max)
+    unauthenticated_bytes: int = attrs.field(factory=_unauthenticated_bytes_default)
     """How much memory all such clients may take."""
-    accept_pause_seconds: float = PAUSE_SECONDS
-    """How long new connections wait for earlier ones that don't sign in."""
+    handshakes: int = attrs.field(factory=_handshakes_default)
+    """How many TLS handshakes may be in progress. Further clients wait (``host.ports.places``)."""
 
     @property
     def check_seconds(self) -> float:

@@ -14,11 +14,14 @@ from fileserver.server.frontends.socket_connection import SocketConnection
 from fileserver.server.service.access import AccessControl
 from raftnode.network.tls.tls_socket import TlsSocket
 
+STRANGER_RECEIVE_BYTES: Final = 4096
+"""How much to receive from such a connection at once, and how far ahead of the request in flight.
+
+A large change may follow a sign-in at once. It stays in the kernel until the sign-in is answered.
+"""
 _PLAIN_BYTES: Final = 8 * 1024
-_TLS_BYTES: Final = 64 * 1024
+_TLS_BYTES: Final = 48 * 1024
 """What an idle connection takes."""
-_NEWCOMER_BYTES: Final = 384 * 1024
-"""About what a connection takes if a large change follows its sign-in at once."""
 _FREE_BYTES: Final = 4096
 """Where everybody may read, connections are welcome to stay. They count only while they hold more input than this."""
 
@@ -36,34 +39,23 @@ class Unauthenticated:
     def __init__(self, access: AccessControl, limits: Limits, drop: Callable[[SocketConnection], None]) -> None:
         """``drop`` closes a connection, and calls `forget`."""
         self._access: Final = access
-        self._budget: Final = UnauthenticatedBudget(limits.unauthenticated_bytes, limits.accept_pause_seconds)
+        self._budget: Final = UnauthenticatedBudget(limits.unauthenticated_bytes)
         self._drop: Final = drop
         self._tracked: Final[dict[SocketConnection, _Tracked]] = {}
 
-    def should_pause(self, handshakes: int) -> bool:
-        """Return whether to delay new connections, given how many are still in their TLS handshake."""
-        return self._budget.should_pause(_NEWCOMER_BYTES, handshakes)
-
-    def welcome(self, connection: SocketConnection) -> None:
-        """`review` a new connection."""
-        self.review(connection)
-        if connection.is_unauthenticated:
-            self._budget.add_newcomer(self._tracked[connection].evict)
-        else:
-            self._budget.note_sign_in()
-
     def note_reply(self, connection: SocketConnection) -> None:
-        """Note that a tracked connection has been answered."""
-        if self._is_unauthenticated(connection):
-            self._budget.remove_newcomer(self._tracked[connection].evict)
-        else:
-            self.review(connection)
+        """Stop tracking a connection if the reply that it has got was to a successful sign-in."""
+        if not self._is_unauthenticated(connection):
+            self.forget(connection)
+
+    def is_full(self, connection: SocketConnection) -> bool:
+        """Return whether to receive nothing more from a tracked connection until its earlier requests are answered."""
+        pending = connection.conversation.input
+        return pending.is_unparsed and pending.parser.unparsed_bytes >= STRANGER_RECEIVE_BYTES
 
     def review(self, connection: SocketConnection) -> None:
         """Decide whether a connection is unauthenticated, and charge it. This may drop any such connection."""
         if not self._is_unauthenticated(connection):
-            if connection.is_unauthenticated:
-                self._budget.note_sign_in()
             self.forget(connection)
             return
         if not connection.is_unauthenticated:

@@ -17,7 +17,7 @@ class BrokenContext(ssl.SSLContext):
 
 
 async def test_a_bug_in_a_handshake_costs_only_its_connection(nursery: trio.Nursery) -> None:
-    acceptor = TlsAcceptor({LISTENER: TlsPort(BrokenContext(ssl.PROTOCOL_TLS_SERVER))}, lambda *_: None)
+    acceptor = TlsAcceptor({LISTENER: TlsPort(BrokenContext(ssl.PROTOCOL_TLS_SERVER))}, lambda *_: None, 1)
     await nursery.start(acceptor.run)
     for _ in range(2):
         ours, theirs = socket.socketpair()

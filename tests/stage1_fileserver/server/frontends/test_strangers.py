@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
 import trio
 import trio.testing
 
-from fileserver.host.ports.tls_acceptor import TlsPort
-from fileserver.server.frontends.limits import Limits
+from fileserver.host.ports.tls_acceptor import HANDSHAKE_SECONDS, TlsPort
+from fileserver.server.frontends.limits import Limits, raise_open_files_limit
 from raftnode.network.tls.certificates import client_context, server_context
 from raftnode.network.tls.files import TlsFiles
 from tests.stage1_fileserver.server.frontends.loop_server import Server
@@ -32,10 +32,10 @@ async def _clients() -> AsyncIterator[None]:
 
 
 async def start(
-    nursery: trio.Nursery, for_anyone: bytes, tls: TlsPort | None = None, pause_seconds: float = 0
+    nursery: trio.Nursery, for_anyone: bytes, tls: TlsPort | None = None, limits: Limits | None = None
 ) -> tuple[Server, ProtocolClient]:
     """Return a server with users, and its admin."""
-    limits = Limits(unauthenticated_bytes=BUDGET_BYTES, accept_pause_seconds=pause_seconds)
+    limits = limits or Limits(unauthenticated_bytes=BUDGET_BYTES)
     server = await Server(limits, tls=tls).start(nursery)
     root = await server.connect()
     change = b"change-user anyone %d\r\n%b\r\n" % (len(for_anyone), for_anyone)
@@ -68,27 +68,57 @@ async def test_unfinished_requests_share_a_budget(
     assert (await newest.reply()).startswith(b"ERR_DENIED" if is_limited else b"OK")
 
 
-async def test_a_burst_of_users_waits_its_turn(nursery: trio.Nursery, certificates: Path) -> None:
-    tls = TlsPort(server_context(files(certificates, "server-1")), allow_plain=True)
-    server, _ = await start(nursery, b"", tls, pause_seconds=60)
-    trust = client_context(TlsFiles(ca=certificates / "ca.pem"))
+@pytest.fixture
+def small_machine(monkeypatch: pytest.MonkeyPatch) -> Limits:
+    """Return the limits of a server with 512 MiB."""
+    if raise_open_files_limit() < 8192:
+        pytest.skip("the limit on open files is too low")
+    for module in ("host.ports.places", "host.ports.unauthenticated", "server.frontends.limits"):
+        monkeypatch.setattr(f"fileserver.{module}.usable_bytes", lambda: 512 << 20)
+    return Limits()
 
-    async def sign_in() -> None:
-        client = await connect_with_tls(server.port, trust)
-        await trio.sleep(0.2)  # A busy program needs a moment, in which the other handshakes could finish.
-        assert await client.ask(b"auth root token-of-root\r\n") == OK
+
+async def test_a_thousand_users_sign_in_at_once(
+    nursery: trio.Nursery, certificates: Path, small_machine: Limits
+) -> None:
+    tls = TlsPort(server_context(files(certificates, "server-1")), allow_plain=True)
+    server, _ = await start(nursery, b"", tls, small_machine)
+    trust = client_context(TlsFiles(ca=certificates / "ca.pem"))
+    clients = []
+
+    async def connect() -> None:
+        clients.append(await connect_with_tls(server.port, trust))
+
+    async def write(client: ProtocolClient) -> None:
+        await client.send(b"auth root token-of-root\r\n" + UNFINISHED + bytes(10_000) + b"\r\n")
+        assert await client.reply() == OK
+        assert (await client.reply()).startswith(b"OK ")
 
     async with trio.open_nursery() as burst:
-        for _ in range(20):
-            burst.start_soon(sign_in)
+        for _ in range(1000):
+            burst.start_soon(connect)
+    async with trio.open_nursery() as burst:
+        for client in clients:
+            burst.start_soon(write, client)
 
 
-async def test_silent_connections_delay_a_user_only_briefly(nursery: trio.Nursery) -> None:
-    server, _ = await start(nursery, b"", pause_seconds=0.1)
-    for _ in range(200):
-        newest = await server.connect()
-    with trio.fail_after(8):  # Silent connections would stop counting after 10 seconds.
-        assert await newest.ask(b"auth root token-of-root\r\n") == OK
+@pytest.mark.parametrize("first_bytes", [b"", b"\x16"], ids=["silent", "stalled handshakes"])
+async def test_a_user_gets_through_a_flood(
+    nursery: trio.Nursery, certificates: Path, small_machine: Limits, first_bytes: bytes
+) -> None:
+    tls = TlsPort(server_context(files(certificates, "server-1")))
+    server = await Server(small_machine, tls=tls).start(nursery)
+    trust = client_context(TlsFiles(ca=certificates / "ca.pem"))
+    with ExitStack() as sockets:
+        flood = [sockets.enter_context(trio.socket.socket()) for _ in range(2 * small_machine.handshakes + 100)]
+        for each in flood:
+            await each.connect(("127.0.0.1", server.port))
+            await each.send(first_bytes)
+        with trio.fail_after(HANDSHAKE_SECONDS - 5):  # Then the flood would time out anyway.
+            client = await connect_with_tls(server.port, trust)
+            assert (await client.ask(b"stat x\r\n")).startswith(b"ERR_FILE_NOT_FOUND")
+            with suppress(ConnectionResetError):
+                assert await flood[0].recv(1) == b""
 
 
 @pytest.mark.parametrize(("for_anyone", "is_limited"), [(b"", True), (b"read ", False)])
