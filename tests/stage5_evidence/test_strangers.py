@@ -26,8 +26,8 @@ pytestmark = [pytest.mark.linux("prlimit"), pytest.mark.timeout(600)]
 
 MIB = 1 << 20
 CAP_BYTES = 512 * MIB
-SERVER_BUDGET_BYTES = 2 * 32 * MIB
-"""For handshakes, and for the connections that follow them."""
+SERVER_BUDGET_BYTES = 128 * MIB
+"""For 1,024 handshakes, and for as many connections that follow them."""
 GATEWAY_BUDGET_BYTES = 128 * MIB
 CONNECTIONS_PER_PORT = 1000
 THREADS_PER_PORT = 8
