@@ -17,6 +17,8 @@ from fileserver.server.service.uploads.staging_memory import STAGING_MEMORY_BYTE
 FILES_RESERVED: Final = 320
 """Open files that clients can't use up, since a server that can't open its log stops: 64 for the server itself and for
 other servers, 64 each for HTTP and S3, and the rest for connections to the peer port from unknown hosts."""
+_MEMORY_PER_CONNECTION: Final = 2 << 20
+_MEMORY_PER_UPLOAD: Final = 8 << 20
 _UNAUTHENTICATED_BYTES_MIN: Final = 96 << 20
 """Enough for 1,000 TLS connections that wait for their sign-in, each with the beginning of a large change."""
 
@@ -34,6 +36,10 @@ def _handshakes_default() -> int:
 
 def _unauthenticated_bytes_default() -> int:
     return max(server_bytes_max(), _UNAUTHENTICATED_BYTES_MIN)
+
+
+def _uploads_default() -> int:
+    return max(usable_bytes() // _MEMORY_PER_UPLOAD, 16)
 
 
 def _staging_memory_default() -> int:
@@ -73,6 +79,10 @@ class Limits:
     """How long a connection may be idle between requests; 0 = forever."""
     staging_memory_bytes: int = attrs.field(factory=_staging_memory_default)
     """How much memory content may take before it is in a file (``service.uploads.staging_memory``)."""
+    uploads: int = attrs.field(factory=_uploads_default)
+    """How many connections may send large content at a time. Others wait (``frontends.upload_turns``)."""
+    crowd: int = attrs.field(factory=lambda: usable_bytes() // _MEMORY_PER_CONNECTION)
+    """With more connections than this, less is received from each at once, and medium uploads take turns too."""
     max_connections: int = attrs.field(factory=max_connections_default)
     reserved_connections: int = 8
     """How many more there may be for operators on this machine. They use the server's share of `FILES_RESERVED`."""

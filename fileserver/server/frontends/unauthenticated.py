@@ -26,6 +26,12 @@ _FREE_BYTES: Final = 4096
 """Where everybody may read, connections are welcome to stay. They count only while they hold more input than this."""
 
 
+def has_sent_ahead(connection: SocketConnection) -> bool:
+    """Return whether to receive nothing more from such a connection until its earlier requests are answered."""
+    pending = connection.conversation.input
+    return pending.is_unparsed and pending.parser.unparsed_bytes >= STRANGER_RECEIVE_BYTES
+
+
 @attrs.define
 class _Tracked:
     evict: Evict
@@ -47,11 +53,6 @@ class Unauthenticated:
         """Stop tracking a connection if the reply that it has got was to a successful sign-in."""
         if not self._is_unauthenticated(connection):
             self.forget(connection)
-
-    def is_full(self, connection: SocketConnection) -> bool:
-        """Return whether to receive nothing more from a tracked connection until its earlier requests are answered."""
-        pending = connection.conversation.input
-        return pending.is_unparsed and pending.parser.unparsed_bytes >= STRANGER_RECEIVE_BYTES
 
     def review(self, connection: SocketConnection) -> None:
         """Decide whether a connection is unauthenticated, and charge it. This may drop any such connection."""
