@@ -163,7 +163,7 @@ class _Changes:
             await raise_if_unsupported(self._session, commands, refusal)
             raise
         if Revert in map(type, commands):
-            from fileserver.client.reverting import log_changed_expiries  # noqa: PLC0415 - few programs need it
+            from fileserver.client.file_revert import log_changed_expiries  # noqa: PLC0415 - few programs need it
 
             await log_changed_expiries(self._session, commands)
 

@@ -9,7 +9,7 @@ import pytest
 pytestmark = pytest.mark.full
 
 PACKAGE = Path(__file__).resolve().parents[2] / "fileserver"
-COMMANDS = ("cli", "backup", "client/sync", "client/history", "client/reverting", "gateway/rest")
+COMMANDS = ("cli", "backup", "client/sync", "client/history", "client/file_revert", "gateway/rest")
 REQUESTS = {"ListFiles", "Dump", "DeleteAll", "RenameAll", "RevertAll", "dump_of", "list_known"}
 METHODS = {"list", "scan", "dir", "dump", "mirror", "delete_all", "rename_all"}
 NOT_CLIENTS = {"directory", "json", "users", "quotas"}
@@ -49,7 +49,7 @@ SAVE_EVERYTHING = {
 CHECK_FOR_LOCKS = {
     "backup/standby/reading.py:Side",
     "backup/standby/sending.py:Sender",
-    "client/sync/revert.py:revert_at_once",
+    "client/sync/folder_revert.py:revert_at_once",
     "gateway/rest/routes/archives.py:zip_response",
 }
 """Functions that call ``is_lock`` for each streamed file, or leave the work to the store, which knows locks."""

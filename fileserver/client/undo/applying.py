@@ -24,8 +24,8 @@ from fileserver.client.errors import (
     OutcomeUnknownError,
     VersionError,
 )
+from fileserver.client.file_revert import Streamer, commands_max_of, revert_as_permanent
 from fileserver.client.history.mount_locks import patiently, refuse_locked
-from fileserver.client.reverting import Streamer, commands_max_of, revert_as_permanent
 from fileserver.client.selection.clashes import existing
 from fileserver.client.session import expect
 from fileserver.client.undo.earlier import EarlierVersions, needing_space, new_spool, read_of
@@ -97,8 +97,8 @@ class Undo:
                 raise OutcomeUnknownError(f"{done}, so repeat the undo: {error}") from error
 
     def _refuse_if_in_the_way(self) -> None:
-        if self.plan.in_the_way and not self._skips_changed:
-            raise ChangedAgainError(dict(self.plan.in_the_way), self.count)
+        if self.plan.conflicts and not self._skips_changed:
+            raise ChangedAgainError(dict(self.plan.conflicts), self.count)
 
     async def _check_permission(self, names: Sequence[Name]) -> None:
         """Raise DeniedError unless all of these sorted names may be changed. Their common folder usually settles it."""

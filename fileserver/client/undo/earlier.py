@@ -19,7 +19,7 @@ from tempfile import SpooledTemporaryFile, gettempdir
 from typing import IO, Final, NamedTuple
 
 from fileserver.client.errors import BadRequestError, ClientError
-from fileserver.client.reverting import Streamer
+from fileserver.client.file_revert import Streamer
 from fileserver.client.session import Reply, Session, expect
 from fileserver.model.answers import Excerpt
 from fileserver.model.content.contents import PIECE_BYTES, bytes_of, content_of

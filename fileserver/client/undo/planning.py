@@ -20,9 +20,9 @@ from fileserver.client.errors import (
     UnknownPastError,
     UnsupportedError,
 )
+from fileserver.client.file_revert import Streamer, describe_files, log_expiring, log_permanent
 from fileserver.client.history.past import NAMED_MAX, AnySession, cluster_date_us, is_folder_name, unknown_texts
 from fileserver.client.history.stale_dates import refuse_stale_date
-from fileserver.client.reverting import Streamer, describe_files, log_expiring, log_permanent
 from fileserver.client.selection.clashes import explain_clash, find_obstacles, obstacle_for
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.selection.pattern_mistakes import corrected
@@ -58,7 +58,7 @@ class UndoPlan:
 
     ready: dict[Name, Reversal] = attrs.Factory(dict)
     """The files to change."""
-    in_the_way: dict[Name, str] = attrs.Factory(dict)
+    conflicts: dict[Name, str] = attrs.Factory(dict)
     """Why each of these files can't be changed without a loss."""
     unknown: Unknown = attrs.Factory(Unknown)
     expired: list[Name] = attrs.Factory(list)
@@ -92,7 +92,7 @@ class UndoPlan:
                 self.ready[name] = reversal
                 self._companions[database_of(name)].append(name)
             case UndoVerdict.CHANGED:
-                self.in_the_way[name] = self._explain_conflict(reversal)
+                self.conflicts[name] = self._explain_conflict(reversal)
             case UndoVerdict.SAME if reversal.may_gain_expiry:
                 self._left_expiring.append(name)
             case UndoVerdict.EXPIRED:
@@ -115,10 +115,10 @@ class UndoPlan:
         """Put a file in the way, with those that depend on it."""
         if name in self.ready:
             del self.ready[name]
-            self.in_the_way[name] = why
-        self.spare_dependents([name])
+            self.conflicts[name] = why
+        self.skip_dependents([name])
 
-    def spare_carried_changes(self, sources: Iterable[Name]) -> None:
+    def skip_carried_changes(self, sources: Iterable[Name]) -> None:
         """Put the files in the way to which renames may have carried a change that has to stay."""
         pending = [*sources]
         visited = {*pending}
@@ -130,9 +130,9 @@ class UndoPlan:
                     pending.append(target.name)
                 if target.current and target.name in self.ready:
                     del self.ready[target.name]
-                    self.in_the_way[target.name] = f"it was moved here from {_text(source)}, after a change that stays"
+                    self.conflicts[target.name] = f"it was moved here from {_text(source)}, after a change that stays"
 
-    def spare_dependents(self, staying: Iterable[Name]) -> None:
+    def skip_dependents(self, staying: Iterable[Name]) -> None:
         """Put the files in the way that must not change while some others stay as they are.
 
         Undoing only the second half of a rename would destroy the file, and a database needs its own journal.
@@ -145,13 +145,13 @@ class UndoPlan:
                 if target.is_only_copy and target.name in self.ready:
                     del self.ready[target.name]
                     source = "elsewhere" if name == UNKNOWN_SOURCE else _text(name)
-                    self.in_the_way[target.name] = f"it was moved here from {source}, where the undo can't put it back"
-            if name not in self.in_the_way:
+                    self.conflicts[target.name] = f"it was moved here from {source}, where the undo can't put it back"
+            if name not in self.conflicts:
                 continue
             for companion in self._companions.pop(database_of(name), ()):
                 if companion in self.ready:
                     del self.ready[companion]
-                    self.in_the_way[companion] = f"it belongs to the same database as {_text(name)}"
+                    self.conflicts[companion] = f"it belongs to the same database as {_text(name)}"
                     pending.append(companion)
 
     def log_warnings(self) -> None:
@@ -159,8 +159,8 @@ class UndoPlan:
         logger = logging.getLogger("fileserver.client")
         log_permanent(self.permanent)
         log_expiring(self.expiring)
-        if self.in_the_way:
-            logger.warning("skipped, because they are in the way: %s", describe_files([*self.in_the_way], repr))
+        if self.conflicts:
+            logger.warning("skipped, because they are in the way: %s", describe_files([*self.conflicts], repr))
         if self.expired:
             logger.warning("expired, so not brought back: %s", describe_files(self.expired, repr))
         if self.blocked:
@@ -211,10 +211,10 @@ async def plan_undo(
         plan.add(each._replace(verdict=UndoVerdict.SAME) if is_same else each)
         if is_same or each.verdict is UndoVerdict.READY:
             returning.add(each.name)
-    plan.spare_carried_changes(interleaved)
+    plan.skip_carried_changes(interleaved)
     for name in await outdated_companions(session, plan.ready.values(), returning):
         plan.leave_alone(name, f"its database {_text(database_of(name))} was changed again")
-    plan.spare_dependents([*plan.in_the_way, *(each for each in plan.sources() if each not in returning)])
+    plan.skip_dependents([*plan.conflicts, *(each for each in plan.sources() if each not in returning)])
     await _avoid_clashes(session, plan)
     return plan
 

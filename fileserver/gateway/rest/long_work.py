@@ -12,8 +12,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, Generic, Self, TypeVar, cast
 
+from fileserver.client.file_revert import Streamer
 from fileserver.client.history.past import AnySession
-from fileserver.client.reverting import Streamer
 from fileserver.client.session import Download, Reply, Upload, run
 from fileserver.model.commands import Command
 from fileserver.model.queries import Query

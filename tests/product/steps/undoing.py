@@ -51,7 +51,7 @@ class Forecast:
         self._log = [(each.path.removeprefix(world.top), each) for each in log]
         self.earlier = {}
         """The files to change, with the state that each returns to."""
-        self.in_the_way = set()
+        self.conflicts = set()
         self.doubtful = set()
         """The names that may be changed, be in the way, or need nothing."""
         self.unknown = set()
@@ -90,7 +90,7 @@ class Forecast:
         if may_be_same or may_have_expired:
             self.doubtful.add(name)
         elif has_conflict:
-            self.in_the_way.add(name)
+            self.conflicts.add(name)
         elif self._may_be_moved(name, changes) or (not now and have_clash(self._all_names(), near=name)):
             self.doubtful.add(name)
         if has_conflict:
@@ -120,12 +120,12 @@ class Forecast:
         database = {"a/db", "a/db-wal"}
         spares_journal = self._mistake.only_deletes or "a/db" not in self.earlier  # The database may have moved on.
         if spares_journal:
-            self.doubtful |= {"a/db-wal"} & (self.earlier.keys() | self.in_the_way)
-            self.in_the_way -= {"a/db-wal"}
+            self.doubtful |= {"a/db-wal"} & (self.earlier.keys() | self.conflicts)
+            self.conflicts -= {"a/db-wal"}
         if self._mistake.only_deletes and any(name == "a/db-wal" for name, _ in self._log):
             self.unknown.add("a/db-wal")  # Only its last deletion counts.
             self.doubtful.add("a/db-wal")
-        if database & (self.in_the_way | self.doubtful):
+        if database & (self.conflicts | self.doubtful):
             self.doubtful |= database & self.earlier.keys()
 
 
@@ -153,7 +153,7 @@ def _check_undo(world, way, mistake, then, *, skips_changed):
     forecast = Forecast(world, mistake._replace(since=since, until=until), _log_since(world, since))
     changes = dict(forecast.earlier)
     locked = locked_in_mount(world, changes.keys() - forecast.doubtful)
-    is_refused = bool(forecast.in_the_way) and not skips_changed
+    is_refused = bool(forecast.conflicts) and not skips_changed
     # The name of a file is refused if only the folder of that name has changed.
     may_be_folder = mistake.target == "a" and not changes
     has_excuse = not model.knows(then) or may_be_folder or bool(locked_in_mount(world, {*changes, *forecast.unknown}))
@@ -165,10 +165,10 @@ def _check_undo(world, way, mistake, then, *, skips_changed):
         changes |= {it: found.get(it) for it in forecast.unknown if found.get(it) != model.tree.files.get(it)}
     obstacle = f"a mount has locked {locked}" if locked else ""
     if is_refused:
-        obstacle = f"{sorted(forecast.in_the_way)} have later changes"
+        obstacle = f"{sorted(forecast.conflicts)} have later changes"
         if way == "fs" and not has_excuse and model.may(world.user, "write", ""):
             require(result.status == IN_THE_WAY, f"the status is {result.status}, although {obstacle}")
-            require(result.errors.count("left alone") >= len(forecast.in_the_way), "a file in the way isn't named")
+            require(result.errors.count("left alone") >= len(forecast.conflicts), "a file in the way isn't named")
     intent = Intent({} if obstacle else changes, obstacle, may_fail, forecast.doubtful, may_exceed_quota=True)
     world.expect(result, intent)
     if not result.status and not forecast.doubtful and not has_excuse:  # An undo can be repeated.

@@ -18,7 +18,7 @@ import pytest
 from fileserver import testing
 from fileserver.client import BadRequestError, Client, GoneError
 from fileserver.client.history import removals
-from fileserver.client.sync import revert
+from fileserver.client.sync import folder_revert
 from fileserver.model.locks.lock_marks import LOCK_MARK
 from tests.support.mounts import Mounted, require_mounts
 from tests.support.programs import invoke
@@ -386,7 +386,7 @@ def test_a_file_that_is_created_during_a_revert_keeps_its_deadline(scene, monkey
     scene.old = scene.client.write(scene.a, "permanent")
     scene.client.touch(scene.a, TTL)
     scene.client.delete(scene.a)
-    monkeypatch.setattr(revert, "refuse_locked", create)
+    monkeypatch.setattr(folder_revert, "refuse_locked", create)
     assert scene.client.revert_all(scene.folder, scene.old, exclude="*.tmp") == 1
     scene.assert_ttl(scene.a, GIVEN)
 
@@ -490,7 +490,7 @@ def test_a_file_that_expires_during_a_revert_stays_absent(scene, monkeypatch):
     async def expire(_session, _names):
         scene.let_expire(scene.a)
 
-    monkeypatch.setattr(revert, "refuse_locked", expire)
+    monkeypatch.setattr(folder_revert, "refuse_locked", expire)
     assert scene.client.revert_all(scene.folder, scene.old, exclude="*.tmp") == 0
     assert not scene.client.exists(scene.a)
 

@@ -11,7 +11,7 @@ from fileserver.cli import fs as program
 from fileserver.client import name_of
 from fileserver.client.core.connection import Connection
 from fileserver.client.session import run
-from fileserver.client.sync.revert import Difference, revert_files
+from fileserver.client.sync.folder_revert import Difference, revert_files
 from fileserver.model.commands import BY_PREFIX_FILES_MAX
 from fileserver.model.files import File
 from tests.support.cli.folders import TREE, fill, lines, objects

@@ -6,7 +6,7 @@ import asyncio
 from types import SimpleNamespace
 
 from fileserver.client.selection.exclusions import Exclusions
-from fileserver.client.sync.revert import compare
+from fileserver.client.sync.folder_revert import compare
 from fileserver.gateway.s3.api.buckets import list_buckets
 from fileserver.model.answers import FilePage, FoundInstant, Status
 from fileserver.model.files import FOLDER, File

@@ -12,7 +12,7 @@ import pytest
 from fileserver.cli.fs_commands.files import reverting
 from fileserver.client import LockHeldError, OutcomeUnknownError
 from fileserver.client.history import mount_locks
-from fileserver.client.sync import revert
+from fileserver.client.sync import folder_revert
 from tests.support.programs import invoke
 
 pytestmark = pytest.mark.full
@@ -46,7 +46,7 @@ def assert_refused(done, folder):
 
 @pytest.mark.parametrize("options", [(), ("--exclude", "*-shm")])
 def test_a_revert_of_only_the_log_waits_for_the_database(database, fs, b, client, folder, options, monkeypatch):
-    for module in (revert, reverting):
+    for module in (folder_revert, reverting):
         monkeypatch.setattr(module, "TRANSACTION_FILES", 2)
     command = "revert", "-r", folder, "--at", str(client.write(f"{folder}mark", b"")), *options
     for name in "abc":
@@ -122,8 +122,8 @@ def test_a_database_that_is_opened_during_a_revert_stays_whole(a, client, folder
         await mount_locks.refuse_locked(*arguments)
         late.execute("insert into rows values (2)")
 
-    monkeypatch.setattr(revert, "refuse_locked", then_open)
-    monkeypatch.setattr(revert, "TRANSACTION_FILES", 3)
+    monkeypatch.setattr(folder_revert, "refuse_locked", then_open)
+    monkeypatch.setattr(folder_revert, "TRANSACTION_FILES", 3)
     with closing(sqlite3.connect(a / "db", isolation_level=None)) as late, pytest.raises(error, match="is locked by"):
         client.revert_all(folder, then, exclude="mark")
     assert rows_in(a / "db") == [1, 2]

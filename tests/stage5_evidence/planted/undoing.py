@@ -47,7 +47,7 @@ class UndoDestroysRenamedFile(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Treat each file by itself."""
-        return patch.object(UndoPlan, "spare_dependents")
+        return patch.object(UndoPlan, "skip_dependents")
 
 
 class UndoMissesFirstChange(BuggyServer):

@@ -10,7 +10,7 @@ from fileserver.cli.common import warn
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.client import Client, ClientError
-from fileserver.client.reverting import describe_files
+from fileserver.client.file_revert import describe_files
 from fileserver.client.session import expect, run
 from fileserver.client.undo.inverse import inverses_of
 from fileserver.client.undo.planning import Mistake

@@ -31,17 +31,17 @@ from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, absence, annou
 from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, Client, ClientError, GoneError
+from fileserver.client.file_revert import Reverted, revert_version
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.history.past import Located, cluster_date_us, is_folder_name, locate
 from fileserver.client.history.transactions import describe_rounding
-from fileserver.client.reverting import Reverted, revert_version
 from fileserver.client.selection.choosing import Selection, select, select_file
 from fileserver.client.selection.clashes import refuse_clash
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.selection.pattern_mistakes import MistakenPatternError
 from fileserver.client.session import expect, run
-from fileserver.client.sync.revert import (
+from fileserver.client.sync.folder_revert import (
     TRANSACTION_FILES,
     Difference,
     Plan,

@@ -30,8 +30,8 @@ from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import ChangedAgainError, Client, ClientError
 from fileserver.client.arguments import encode_prefix
+from fileserver.client.file_revert import describe_files
 from fileserver.client.history.mount_locks import refuse_locked
-from fileserver.client.reverting import describe_files
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.selection.pattern_mistakes import MistakenPatternError
 from fileserver.client.session import run
@@ -108,7 +108,7 @@ def undo(
         report_expired(plan.expired)
         report_blocked(plan.blocked, "undo")
         job = Undo(client.session, plan, skips_changed, lambda count: _show_progress(count, plan))
-        is_refused = bool(plan.in_the_way) and not skips_changed
+        is_refused = bool(plan.conflicts) and not skips_changed
         if dry_run:
             _show_plan(plan, as_json=as_json)
             run(refuse_locked(client.session, [*plan.ready]))
@@ -118,11 +118,11 @@ def undo(
                 with interruptible():
                     _run(client, job, name)
             _show_result(job, as_json=as_json)
-        if not plan.ready and not plan.in_the_way:
+        if not plan.ready and not plan.conflicts:
             _refuse_mistyped(client, path, mistake, plan)
             _refuse_empty_selection(path, mistake, plan)
             warn(_why_nothing(plan, mistake))
-        if plan.in_the_way and not skips_changed:
+        if plan.conflicts and not skips_changed:
             _fail_for_changed(job, is_dry_run=dry_run)
 
 
@@ -140,7 +140,7 @@ def _show_plan(plan: UndoPlan, *, as_json: bool) -> None:
         return
     for name in sorted(plan.ready):
         print_line(f"{_verb_for(plan.ready[name])} {shown(name.decode())}")
-    for name, why in sorted(plan.in_the_way.items()):
+    for name, why in sorted(plan.conflicts.items()):
         print_line(shown(f"in the way: {name.decode()}: {why}"))
 
 
@@ -191,7 +191,7 @@ def _show_result(job: Undo, *, as_json: bool) -> None:
         report_permanent(plan.permanent, "brought back")
     if job.count or not plan.ready:
         report_deadlines(plan.expiring)
-    for name, why in sorted(plan.in_the_way.items()):
+    for name, why in sorted(plan.conflicts.items()):
         warn(f"left alone: {shown_name(name)}: {shown(why, sys.stderr)}")
     if as_json:
         _print_json(plan, job.count)
@@ -201,7 +201,7 @@ def _print_json(plan: UndoPlan, count: int) -> None:
     changed = sorted(plan.ready) if count else []
     result = {
         "undone": count,
-        "skipped": _paths(sorted(plan.in_the_way)),
+        "skipped": _paths(sorted(plan.conflicts)),
         "files": [{"path": _paths([name])[0], "action": _verb_for(plan.ready[name])} for name in changed],
         "unknown": _paths([*plan.unknown.names, *plan.unknown.prefixes]),
         "expired": _paths(plan.expired),
@@ -245,7 +245,7 @@ def _why_nothing(plan: UndoPlan, mistake: Mistake) -> str:
 
 
 def _fail_for_changed(job: Undo, *, is_dry_run: bool) -> None:
-    count = len(job.plan.in_the_way)
+    count = len(job.plan.conflicts)
     obstacles = f"{_files(count)} {'is' if count == 1 else 'are'} in the way"
     if job.count:
         fail(f"{obstacles}, but the others are done", Exit.CONFLICT)

@@ -16,8 +16,8 @@ from fileserver.client.errors import (
     UnknownPastError,
     VersionError,
 )
+from fileserver.client.file_revert import Streamer
 from fileserver.client.history.past import unknown_texts
-from fileserver.client.reverting import Streamer
 from fileserver.client.session import Reply, Upload
 from fileserver.client.undo.applying import Undo
 from fileserver.client.undo.planning import Mistake, UndoPlan, plan_undo
@@ -119,7 +119,7 @@ async def _undo(mistake: Mistake, own: _Session, session: Streamer, *, skips_cha
             raise Problem(HTTPStatus.GATEWAY_TIMEOUT, str(error)) from None
         raise
     inverses = await describe_inverses(session, mistake.name, job.transactions, job.count)
-    if plan.in_the_way and not skips_changed:
+    if plan.conflicts and not skips_changed:
         raise _in_the_way(job, inverses)
     return _describe(plan, job.count) | {"undo": inverses}
 
@@ -143,7 +143,7 @@ def _describe(plan: UndoPlan, count: int) -> dict[str, Any]:
         "expiring": plan.expiring,
     }
     counts = {key: len(names) for key, names in notes.items() if names}
-    return {"undone": count, "skipped": _paths([*plan.in_the_way]), **counts}
+    return {"undone": count, "skipped": _paths([*plan.conflicts]), **counts}
 
 
 class _DetailedProblem(Problem):
@@ -158,7 +158,7 @@ class _DetailedProblem(Problem):
 
 
 def _in_the_way(job: Undo, inverses: list[dict[str, str]]) -> Problem:
-    reasons = job.plan.in_the_way
+    reasons = job.plan.conflicts
     first = min(reasons)
     outcome = f"only the other {job.count:,} files are done" if job.count else "nothing was changed"
     why = f"{outcome}: {_paths([first])[0]} is in the way, because {reasons[first]}{_others(len(reasons))}"

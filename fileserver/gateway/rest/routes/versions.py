@@ -15,13 +15,13 @@ from http import HTTPStatus
 from typing import Final
 
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
+from fileserver.client.file_revert import describe_files, revert_version
 from fileserver.client.history.absence import explain_absence
 from fileserver.client.history.past import AnySession
 from fileserver.client.history.purging import purge_fully
 from fileserver.client.history.transactions import describe_rounding
-from fileserver.client.reverting import describe_files, revert_version
 from fileserver.client.session import Reply, expect, versions_in
-from fileserver.client.sync.revert import Plan, revert_all
+from fileserver.client.sync.folder_revert import Plan, revert_all
 from fileserver.client.undo.inverse import find_transaction
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import keyed_versions

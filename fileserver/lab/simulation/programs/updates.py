@@ -7,7 +7,7 @@ from typing import Final
 
 from fileserver.client.errors import ClientError, OutcomeUnknownError, ProtocolError
 from fileserver.client.operations import Operations
-from fileserver.client.sync.revert import revert_all
+from fileserver.client.sync.folder_revert import revert_all
 from fileserver.lab.simulation.checks.deadlines import DeadlineChecker, Intent, Verb
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment

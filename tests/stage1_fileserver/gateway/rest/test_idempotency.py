@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import pytest
 
-from fileserver.client.sync.revert import TRANSACTION_FILES
+from fileserver.client.sync.folder_revert import TRANSACTION_FILES
 from fileserver.model.keeping.kept import PURGED_AT_ONCE
 from tests.support.gateway import MAX_FILE_BYTES, Answer, Web, alone, web_next_to
 

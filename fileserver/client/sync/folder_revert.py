@@ -21,6 +21,13 @@ from fileserver.client.errors import (
     OutcomeUnknownError,
     VersionError,
 )
+from fileserver.client.file_revert import (
+    commands_max_of,
+    describe_files,
+    log_expiring,
+    log_permanent,
+    revert_as_permanent,
+)
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import patiently, refuse_locked
 from fileserver.client.history.past import AnySession, cluster_date_us, explaining_gaps, find_instant
@@ -28,13 +35,6 @@ from fileserver.client.history.removals import Removals, find_removals
 from fileserver.client.history.transactions import describe_rounding
 from fileserver.client.locks.fenced_session import FencedSession, fenced
 from fileserver.client.locks.lock import BaseHeldLock
-from fileserver.client.reverting import (
-    commands_max_of,
-    describe_files,
-    log_expiring,
-    log_permanent,
-    revert_as_permanent,
-)
 from fileserver.client.selection.choosing import Selection, select
 from fileserver.client.selection.clashes import ClashError, existing, namesakes_in, obstacles_among, refuse_clash
 from fileserver.client.selection.exclusions import Exclusions
