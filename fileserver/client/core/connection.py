@@ -36,7 +36,7 @@ from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, Un
 from fileserver.model.commands import DECLARATIONS, MemoryNeed, Proposal, memory_need
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.model.health.status import ServerStatus
-from fileserver.model.queries import GetStatus, ListFiles, Locate
+from fileserver.model.queries import GetStatus, ListFiles, Locate, PreviewUndo
 from fileserver.model.s3.puts import small_put_in
 from fileserver.protocol.encoder import encode_line, encode_put
 from fileserver.protocol.reply_buffer import MalformedReplyError
@@ -56,6 +56,8 @@ _ELECTION_SECONDS: Final = 3.0
 """A server that knows no leader for longer is cut off from the others."""
 _SECONDS_PER_LISTED_FILE: Final = 0.0002
 """About ten times what an idle server needs."""
+_PLANNING_SECONDS: Final = 3600.0
+"""The status doesn't say how many changes an undo has to examine, so this only bounds a lost reply."""
 _LISTING_ITEMS: Final = frozenset((DumpHead, FilePage, EventPage, VersionPage, RulePage, UndoPage, End))
 _CLOSING: Final = (BadRequestError, DamagedContentError)
 """The refusals that explain why a server closes the connection in the middle of a batch."""
@@ -317,6 +319,8 @@ class Connection:
 
         The reply begins with its size, so the server can send nothing until the listing is complete.
         """
+        if type(request) is PreviewUndo:
+            return _PLANNING_SECONDS
         if type(request) is not ListFiles or request.limit is not None:
             return 0.0
         entries = self.status.files
