@@ -153,6 +153,8 @@ class Commit:
         else:
             if old is not None:
                 history.add_replaced(name, old, old_lineage)
+                if history.limit_bytes and not old.deadline_us:
+                    history.replaced.note_permanent(history.next_version)
             if new is None:
                 history.add_removal(DELETE, name, clock_us, self._client)
             elif source:

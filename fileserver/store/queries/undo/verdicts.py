@@ -93,7 +93,7 @@ def _bringing_back(
     reversal = reversal._replace(earlier=earlier.file.version)
     if earlier.row is None:
         reversal = reversal._replace(needs_upload=True, uploaded_bytes=earlier.file.size)
-    had_deadline = _had_deadline(earlier, timeline, period)
+    had_deadline = _had_deadline(state, earlier, timeline, period)
     if current is not None:
         reversal = _compared(state, reversal, earlier, current)
         if reversal.verdict is UndoVerdict.SAME:
@@ -105,7 +105,9 @@ def _bringing_back(
             return reversal._replace(may_gain_expiry=not had_deadline)
         return reversal._replace(may_lose_expiry=bool(had_deadline))
     reversal = reversal._replace(may_clash=_has_namesake(state, name))
-    if earlier.row is None or (had_deadline is None and not state.kept.exptime_of(earlier.row)):
+    if earlier.row is None:
+        return reversal._replace(may_lose_expiry=had_deadline is not False)
+    if had_deadline is None and not state.kept.exptime_of(earlier.row):
         return reversal._replace(may_lose_expiry=True)
     if had_deadline is None:
         return reversal._replace(may_gain_expiry=True)
@@ -137,10 +139,14 @@ def _restorable(attributes: Attributes) -> Attributes:
 # Expiry
 
 
-def _had_deadline(earlier: _Earlier, timeline: Timeline, period: Period) -> bool | None:
+def _had_deadline(state: State, earlier: _Earlier, timeline: Timeline, period: Period) -> bool | None:
     """Return whether the earlier version had a deadline just before the changes; None if that isn't known."""
     row = earlier.row
-    if row is None:  # A touch leaves no trace in the history, so only a deadline counts, and not its absence.
+    if row is None:
+        assert timeline.first is not None, "there are changes"
+        if state.history.replaced.was_permanent(timeline.first.change):
+            return False
+        # A touch leaves no trace in the history, so only the deadline of the write counts, and not its absence.
         return True if earlier.file.deadline_us else None
     if row.ttl_seconds == UNRECORDED:
         return None

@@ -9,6 +9,8 @@ versions are packed into one byte string, of which a read searches the parts tha
 
 from __future__ import annotations
 
+from array import array
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from copy import copy
 from functools import lru_cache
@@ -65,6 +67,8 @@ class ReplacedTable:
     _dates: list[int] = attrs.field(factory=list)
     _attributes: dict[int, bytes] = attrs.field(factory=dict)
     """By change, so that files without attributes cost nothing here."""
+    _permanent: array[int] = attrs.field(factory=lambda: array("Q"))
+    """The changes that are known to have replaced a file without a deadline, in order. Snapshots don't hold this."""
 
     def add(
         self,
@@ -86,6 +90,15 @@ class ReplacedTable:
         self._versions += _VERSIONS[len(versions)].pack(*versions)
         self._contents += contents
         self._dates += dates
+
+    def note_permanent(self, change: int) -> None:
+        """Note that the file which the newest change replaces had no deadline."""
+        self._permanent.append(change)
+
+    def was_permanent(self, change: int) -> bool:
+        """Return whether a change is known to have replaced a file without a deadline."""
+        at = bisect_left(self._permanent, change)
+        return at < len(self._permanent) and self._permanent[at] == change
 
     def fill(self, next_change: int) -> None:
         """Note that the missing changes before this one have replaced nothing."""
@@ -171,6 +184,7 @@ class ReplacedTable:
         del self._versions[: _VERSION.size * count]
         del self._contents[:count]
         del self._dates[:count]
+        del self._permanent[: bisect_left(self._permanent, change)]
 
     def copy(self) -> ReplacedTable:
         """Return a copy that shares the content."""
