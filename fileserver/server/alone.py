@@ -245,6 +245,7 @@ class AloneBackend:
             bytes=store.bytes,
             space=Overhead(kept_versions=store.kept.versions, kept_bytes=store.kept.charged_bytes),
             max_file_bytes=self._max_file_bytes,
+            history_limit_bytes=store.history.limit_bytes,
             s3_url=None,
             **domain_fields(store.domains),
             members_restricted=store.admissions.members_restricted,

@@ -136,6 +136,7 @@ class Undo:
             await self._prepare(halves, versions)
             return halves
         self.transactions.append(version)
+        self.plan.unkept.difference_update(each.name for each in batch)
         self.count += len(batch)
         self._on_progress(self.count)
         return []
@@ -146,11 +147,14 @@ class Undo:
         changed = [
             each for each in batch if each.current != (present[each.name].version if each.name in present else 0)
         ]
+        ready_before = [*self.plan.ready.values()]
         for each in changed:
             if each.earlier or each.name in present:
                 self.plan.leave_alone(each.name, _CHANGED_MEANWHILE)
             else:  # The file was to be deleted anyway.
                 self.plan.ready.pop(each.name, None)
+        if any(_may_have_been_deleted(each) for each in ready_before if each.name in self.plan.conflicts):
+            self.plan.keep_only_copies()
         return bool(changed)
 
     async def _commit(self, batch: Sequence[Reversal], versions: EarlierVersions) -> int:
@@ -177,6 +181,11 @@ class Undo:
                 while piece := await download.read():
                     await upload.send(piece)
                 return expect(int, await upload.commit())
+
+
+def _may_have_been_deleted(reversal: Reversal) -> bool:
+    """Return whether the changes have deleted a file that existed, or may have done so and created it again."""
+    return bool(reversal.earlier) and (not reversal.current or reversal.changes > 1)
 
 
 async def _save(batches: Sequence[Sequence[Reversal]], versions: EarlierVersions) -> None:
@@ -234,8 +243,8 @@ def batches_of(reversals: Iterable[Reversal], commands_max: int) -> Iterator[lis
 def _in_order(reversals: Iterable[Reversal]) -> list[list[Reversal]]:
     """Return the files of each database, or single files, in the order in which to change them.
 
-    The oldest come first, because the undo's own changes push those out of the history. But a renamed file goes only
-    once it is back under its former name.
+    The oldest come first, because the undo's own changes push those out of the history. But a created file may be a
+    copy of a deleted one, so it goes only once all of those are back. The same holds for a renamed file.
     """
     groups: dict[Name, list[Reversal]] = {}
     for each in sorted(reversals, key=lambda each: (each.since, each.name)):
@@ -248,7 +257,11 @@ def _in_order(reversals: Iterable[Reversal]) -> list[list[Reversal]]:
     renamed = [*sources]
     with suppress(CycleError):  # No order suits files that have swapped their names.
         renamed = [key for key in TopologicalSorter(sources).static_order() if key in sources]
-    return [files for key, files in groups.items() if key not in sources] + [groups[key] for key in renamed]
+    others = [files for key, files in groups.items() if key not in sources]
+    returning = [files for files in others if any(each.earlier for each in files)]
+    created = [files for files in others if not any(each.earlier for each in files)]
+    renamed_groups = [groups[key] for key in renamed]
+    return returning + renamed_groups + created
 
 
 def _commands_for(reversal: Reversal) -> tuple[Command, ...]:

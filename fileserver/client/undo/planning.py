@@ -28,6 +28,7 @@ from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.selection.pattern_mistakes import corrected
 from fileserver.client.session import Download, expect, files_in, status_in
 from fileserver.client.undo.databases import outdated_companions, without_routine_deletions
+from fileserver.client.undo.losses import without_rule
 from fileserver.model.answers import UndoPage
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Unknown
@@ -38,6 +39,8 @@ from fileserver.model.sqlite_files import database_of
 from fileserver.model.values import replace
 from fileserver.protocol.fields import NOBODY
 
+MAY_BE_ONLY_COPY: Final = "it may be the only copy of a deleted file that doesn't come back"
+LOST_SETTINGS: Final = "if S3 deleted this bucket, its policy, CORS rules, lifecycle rules and other settings are lost"
 _NO_EXCLUSIONS: Final = Exclusions()
 
 
@@ -61,6 +64,10 @@ class UndoPlan:
     conflicts: dict[Name, str] = attrs.Factory(dict)
     """Why each of these files can't be changed without a loss."""
     unknown: Unknown = attrs.Factory(Unknown)
+    unkept: set[Name] = attrs.Factory(set)
+    """The files to replace or delete whose current version no retention rule keeps."""
+    only_copies: list[Name] = attrs.Factory(list)
+    """The created files that aren't deleted, because they may have the content of a deleted file that is skipped."""
     expired: list[Name] = attrs.Factory(list)
     """The files that don't come back because they have expired."""
     blocked: list[Name] = attrs.Factory(list)
@@ -81,6 +88,22 @@ class UndoPlan:
     def expiring(self) -> list[Name]:
         """The files that will expire, although they were permanent, or may have been."""
         return [name for name, each in self.ready.items() if each.may_gain_expiry] + self._left_expiring
+
+    @property
+    def skipped(self) -> list[Name]:
+        """The files that are left alone although their past is known."""
+        return [*self.conflicts, *self.only_copies]
+
+    @property
+    def deleted_buckets(self) -> list[Name]:
+        """The markers of the buckets that come back. S3 has discarded their settings."""
+        returning = (name for name, each in self.ready.items() if each.earlier and not each.current)
+        return [name for name in returning if name.find(b"/") == len(name) - 1]
+
+    @property
+    def final_deletions(self) -> list[Name]:
+        """The created files to delete that no retention rule keeps."""
+        return [name for name in self.unkept if name in self.ready and not self.ready[name].earlier]
 
     def add(self, reversal: Reversal) -> None:
         """Add a file that isn't excluded."""
@@ -117,6 +140,18 @@ class UndoPlan:
             del self.ready[name]
             self.conflicts[name] = why
         self.skip_dependents([name])
+
+    def keep_only_copies(self) -> None:
+        """Delete no created file for good, because a file that the changes have deleted doesn't come back.
+
+        Programs move a file by writing its content elsewhere and then deleting it, and nothing links the two.
+        """
+        for name in sorted(self.final_deletions):
+            database = self.ready.get(database_of(name))
+            # A newer journal would corrupt the database that goes back.
+            if database is None or not database.earlier:
+                del self.ready[name]
+                self.only_copies.append(name)
 
     def skip_carried_changes(self, sources: Iterable[Name]) -> None:
         """Put the files in the way to which renames may have carried a change that has to stay."""
@@ -161,6 +196,10 @@ class UndoPlan:
         log_expiring(self.expiring)
         if self.conflicts:
             logger.warning("skipped, because they are in the way: %s", describe_files([*self.conflicts], repr))
+        if self.only_copies:
+            logger.warning("not deleted, because %s: %s", MAY_BE_ONLY_COPY, describe_files(self.only_copies, repr))
+        if self.deleted_buckets:
+            logger.warning("%s: %s", LOST_SETTINGS, describe_files(self.deleted_buckets, repr))
         if self.expired:
             logger.warning("expired, so not brought back: %s", describe_files(self.expired, repr))
         if self.blocked:
@@ -216,7 +255,21 @@ async def plan_undo(
         plan.leave_alone(name, f"its database {_text(database_of(name))} was changed again")
     plan.skip_dependents([*plan.conflicts, *(each for each in plan.sources() if each not in returning)])
     await _avoid_clashes(session, plan)
+    plan.unkept = await without_rule(session, query.name, [name for name, each in plan.ready.items() if each.current])
+    if plan.final_deletions and await _skips_deleted_file(session, query, plan):
+        plan.keep_only_copies()
     return plan
+
+
+async def _skips_deleted_file(session: AnySession, query: PreviewUndo, plan: UndoPlan) -> bool:
+    """Return whether the changes have deleted any of the unknown or conflicting files, or may have."""
+    if plan.unknown.prefixes:
+        return True
+    skipped = {*plan.unknown.names, *plan.conflicts}
+    if not skipped:
+        return False
+    deletions, _ = await preview(session, replace(query, only_deletes=True))
+    return any(each.name in skipped for each in deletions)
 
 
 async def preview(session: AnySession, query: PreviewUndo) -> tuple[list[Reversal], UndoScope]:

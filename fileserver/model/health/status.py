@@ -204,6 +204,8 @@ class ServerStatus(_JsonObject):
     files: int = 0
     bytes: int = 0
     max_file_bytes: int | None = None
+    history_limit_bytes: int = 64 << 20
+    """The key ``history_bytes``. Release 0.11.0 doesn't send it."""
     clock: float = 0
     state_hash: str = ""
     disk_full: bool = False

@@ -83,6 +83,7 @@ def status_of(
         files=store.files,
         bytes=store.bytes,
         max_file_bytes=config.max_file_bytes,
+        history_limit_bytes=store.history.limit_bytes,
         clock=clock_us / 1_000_000,
         state_hash=store.state_hash(node.replica.history),
         disk_full=node.disk_space.is_full,

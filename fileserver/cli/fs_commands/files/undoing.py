@@ -36,7 +36,8 @@ from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.selection.pattern_mistakes import MistakenPatternError
 from fileserver.client.session import run
 from fileserver.client.undo.applying import BATCH_FILES, Undo
-from fileserver.client.undo.planning import Mistake, UndoPlan, encode_author, plan_undo
+from fileserver.client.undo.losses import beyond_history
+from fileserver.client.undo.planning import LOST_SETTINGS, MAY_BE_ONLY_COPY, Mistake, UndoPlan, encode_author, plan_undo
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.files import Name
 from fileserver.model.keeping.undo import Reversal
@@ -91,7 +92,10 @@ def undo(
     for a file that was moved here from a place where the undo can't put it back. Locks and expiry are treated as by
     revert -r. Up to 500 files are changed atomically, and more in batches. An undo can safely be repeated.
 
-    On a terminal, this asks before it deletes files or takes back the changes of several users.
+    If a deleted file is skipped, created files may be its only copies. Those are then deleted only if a retention rule
+    keeps them.
+
+    On a terminal, this asks before it deletes files, removes content for good, or takes back several users' changes.
     """
     try:
         exclusions = Exclusions(patterns)
@@ -110,15 +114,16 @@ def undo(
         job = Undo(client.session, plan, skips_changed, lambda count: _show_progress(count, plan))
         is_refused = bool(plan.conflicts) and not skips_changed
         if dry_run:
+            _warn_of_losses(client, plan)
             _show_plan(plan, as_json=as_json)
             run(refuse_locked(client.session, [*plan.ready]))
         else:
             if not is_refused:
-                _confirm(plan)
+                _confirm(client, plan)
                 with interruptible():
                     _run(client, job, name)
-            _show_result(job, as_json=as_json)
-        if not plan.ready and not plan.conflicts:
+            _show_result(job, is_done=not is_refused, as_json=as_json)
+        if not plan.ready and not plan.skipped:
             _refuse_mistyped(client, path, mistake, plan)
             _refuse_empty_selection(path, mistake, plan)
             warn(_why_nothing(plan, mistake))
@@ -135,6 +140,7 @@ def _verb_for(reversal: Reversal) -> str:
 def _show_plan(plan: UndoPlan, *, as_json: bool) -> None:
     report_permanent(plan.permanent, "would be brought back")
     report_deadlines(plan.expiring)
+    _report_buckets(plan)
     if as_json:
         _print_json(plan, len(plan.ready))
         return
@@ -142,9 +148,29 @@ def _show_plan(plan: UndoPlan, *, as_json: bool) -> None:
         print_line(f"{_verb_for(plan.ready[name])} {shown(name.decode())}")
     for name, why in sorted(plan.conflicts.items()):
         print_line(shown(f"in the way: {name.decode()}: {why}"))
+    for name in plan.only_copies:
+        print_line(shown(f"not deleted: {name.decode()}: {MAY_BE_ONLY_COPY}"))
 
 
-def _confirm(plan: UndoPlan) -> None:
+def _warn_of_losses(client: Client, plan: UndoPlan) -> bool:
+    """Say if what the undo removes can't be brought back, and return whether that is so."""
+    unkept = [plan.ready[name] for name in plan.unkept if name in plan.ready]
+    lost = run(beyond_history(client.session, unkept)) if unkept else []
+    if lost:
+        files = shown(describe_files(lost), sys.stderr)
+        warn(
+            f"warning: what this removes can't all be brought back, because no retention rule keeps it, and it doesn't "
+            f"fit into the history: {files}; save it with get first if you may need it"
+        )
+    return bool(lost)
+
+
+def _report_buckets(plan: UndoPlan) -> None:
+    if plan.deleted_buckets:
+        warn(f"{shown(describe_files(plan.deleted_buckets), sys.stderr)}: {LOST_SETTINGS}")
+
+
+def _confirm(client: Client, plan: UndoPlan) -> None:
     """Ask before an undo whose period or user may well be mistaken."""
     if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)):
         return
@@ -154,7 +180,9 @@ def _confirm(plan: UndoPlan) -> None:
         warn(shown(f"This deletes what the changes have created: {describe_files(deleted)}", sys.stderr))
     if len(authors) > 1:
         warn(f"This takes back the changes of {_listed(authors)}. With --by, it takes back only those of one user.")
-    if (deleted or len(authors) > 1) and not click.confirm(f"Undo the changes to {_files(len(plan.ready))}?", err=True):
+    is_final = _warn_of_losses(client, plan)
+    is_risky = bool(deleted) or len(authors) > 1 or is_final
+    if is_risky and not click.confirm(f"Undo the changes to {_files(len(plan.ready))}?", err=True):
         fail("nothing was changed")
 
 
@@ -185,14 +213,18 @@ def _clear_progress() -> None:
         print("\r\x1b[K", end="", file=sys.stderr, flush=True)
 
 
-def _show_result(job: Undo, *, as_json: bool) -> None:
+def _show_result(job: Undo, *, is_done: bool, as_json: bool) -> None:
     plan = job.plan
     if job.count:
         report_permanent(plan.permanent, "brought back")
+        _report_buckets(plan)
     if job.count or not plan.ready:
         report_deadlines(plan.expiring)
     for name, why in sorted(plan.conflicts.items()):
         warn(f"left alone: {shown_name(name)}: {shown(why, sys.stderr)}")
+    if is_done:
+        for name in plan.only_copies:
+            warn(f"not deleted: {shown_name(name)}: {MAY_BE_ONLY_COPY}")
     if as_json:
         _print_json(plan, job.count)
 
@@ -201,7 +233,7 @@ def _print_json(plan: UndoPlan, count: int) -> None:
     changed = sorted(plan.ready) if count else []
     result = {
         "undone": count,
-        "skipped": _paths(sorted(plan.conflicts)),
+        "skipped": _paths(sorted(plan.skipped)),
         "files": [{"path": _paths([name])[0], "action": _verb_for(plan.ready[name])} for name in changed],
         "unknown": _paths([*plan.unknown.names, *plan.unknown.prefixes]),
         "expired": _paths(plan.expired),

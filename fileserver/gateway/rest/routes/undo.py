@@ -143,7 +143,7 @@ def _describe(plan: UndoPlan, count: int) -> dict[str, Any]:
         "expiring": plan.expiring,
     }
     counts = {key: len(names) for key, names in notes.items() if names}
-    return {"undone": count, "skipped": _paths([*plan.conflicts]), **counts}
+    return {"undone": count, "skipped": _paths(plan.skipped), **counts}
 
 
 class _DetailedProblem(Problem):

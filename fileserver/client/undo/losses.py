@@ -1,0 +1,47 @@
+"""Works out what an undo removes for good, or nearly so."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+
+from fileserver.client.errors import DeniedError
+from fileserver.client.history.past import AnySession
+from fileserver.client.selection.clashes import existing
+from fileserver.client.session import rule_set_in, status_in
+from fileserver.model.content.contents import PIECE_BYTES
+from fileserver.model.files import Name
+from fileserver.model.keeping.kept import RuleState, rule_in_force
+from fileserver.model.keeping.undo import Reversal
+from fileserver.model.queries import GetStatus, ListRules
+
+
+async def without_rule(session: AnySession, prefix: Name, names: Collection[Name]) -> set[Name]:
+    """Return those of some files with a prefix whose current version no retention rule would keep."""
+    rules = {}
+    if names:
+        with suppress(DeniedError):
+            rules = {each.prefix: each for each in rule_set_in(await session.call(ListRules(prefix))).rules}
+    lengths = sorted({*map(len, rules)}, reverse=True)
+
+    def is_kept(name: Name) -> bool:
+        rule = rule_in_force(rules, lengths, name)
+        return rule is not None and rule.state is RuleState.KEEPING
+
+    return {name for name in names if not is_kept(name)}
+
+
+async def beyond_history(session: AnySession, unkept: Collection[Reversal]) -> list[Name]:
+    """Return the files whose replaced or deleted content the history can't all hold. No rule keeps any of them.
+
+    Small and large content each have a budget, so one kind may fit although the other doesn't.
+    """
+    limit_bytes = status_in(await session.call(GetStatus())).history_limit_bytes
+    present = await existing(session, (each.name for each in unkept))
+    small = {name: file.size for name, file in present.items() if file.size <= PIECE_BYTES}
+    large = {name: file.size for name, file in present.items() if file.size > PIECE_BYTES}
+    # The undo's own writes push its earlier changes out, whatever those have removed.
+    written_bytes = sum(each.uploaded_bytes for each in unkept if each.uploaded_bytes <= PIECE_BYTES)
+    if not limit_bytes or written_bytes > limit_bytes:
+        return sorted(present)
+    return sorted(name for sizes in (small, large) if sum(sizes.values()) > limit_bytes for name in sizes)

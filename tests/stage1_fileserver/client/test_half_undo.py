@@ -1,0 +1,144 @@
+"""An undo that skips a deleted file deletes no possible copy of it, and says beforehand what it removes for good."""
+
+import json
+import random
+
+import pytest
+
+from fileserver.client import Client
+from fileserver.client.session import run
+from fileserver.client.undo import applying
+from fileserver.client.undo.applying import Undo
+from fileserver.client.undo.planning import Mistake, plan_undo
+from tests.support.programs import invoke
+from tests.support.without_raft import server_without_raft
+
+pytestmark = pytest.mark.full
+
+PHOTO_BYTES = 300_000
+HISTORY_BYTES = 1_000_000
+
+
+@pytest.fixture(scope="module")
+def server():
+    with server_without_raft(history_bytes=HISTORY_BYTES) as running:
+        yield running
+
+
+@pytest.fixture
+def files(server):
+    with Client(server.servers, name="anna") as client:
+        yield client
+
+
+@pytest.fixture
+def script(server):
+    with Client(server.servers, name="script") as client:
+        yield client
+
+
+@pytest.fixture
+def top(request):
+    return f"b/{request.node.name.replace('[', '-').rstrip(']')}/"
+
+
+@pytest.fixture
+def undo(server, top):
+    return lambda *options: invoke("fs", "--servers", server.servers[0], "undo", top, *map(str, options))
+
+
+def contents(client, folder):
+    return {each.text_name.removeprefix(folder): each.content for each in client.read_all(folder)}
+
+
+def store(client, top, count, size):
+    photos = {str(number): random.Random(number).randbytes(size) for number in range(count)}
+    versions = [client.write(f"{top}old/{name}", content) for name, content in photos.items()]
+    return photos, versions[-1] + 1
+
+
+def move_as_s3_does(client, top, names):
+    for name in names:
+        client.copy(f"{top}old/{name}", f"{top}new/{name}")
+        client.delete(f"{top}old/{name}")
+
+
+@pytest.mark.parametrize("has_rule", [False, True])
+def test_copies_stay_if_originals_are_unknown_unless_a_rule_keeps_them(files, top, undo, has_rule):
+    photos, since = store(files, top, 8, PHOTO_BYTES)
+    move_as_s3_does(files, top, photos)
+    if has_rule:
+        files.keep(f"{top}new/")
+    assert undo("--since", since).returncode == 1
+
+    done = undo("--since", since, "--skip-unknown", "--json")
+    assert done.returncode == 0
+    result = json.loads(done.stdout)
+    assert 0 < len(result["unknown"]) < len(photos)
+    left = [] if has_rule else [f"{top}new/{name}" for name in photos]
+    assert result["skipped"] == left
+    assert all(f"not deleted: {name}: it may be the only copy" in done.stderr.decode() for name in left)
+    assert [each.text_name for each in files.list(f"{top}new/")] == left
+    assert len(files.list(f"{top}old/")) == len(photos) - len(result["unknown"])
+
+
+def test_copies_stay_if_an_original_s_name_is_taken(files, script, top, caplog):
+    photos, since = store(files, top, 2, 10)
+    move_as_s3_does(script, top, photos)
+    files.write(f"{top}old/0", "later")
+    assert files.undo(top, since, by="script", skip_changed=True) == 1
+    assert contents(files, top) == {"old/0": b"later", "old/1": photos["1"], "new/0": photos["0"], "new/1": photos["1"]}
+    assert "only copy" in caplog.text
+
+
+def test_created_files_are_deleted_if_the_skipped_files_were_only_overwritten(files, script, top):
+    _, since = store(files, top, 1, 10)
+    script.write(f"{top}old/0", "bad")
+    script.write(f"{top}junk", "bad")
+    files.write(f"{top}old/0", "later")
+    assert files.undo(top, since, by="script", skip_changed=True) == 1
+    assert contents(files, top) == {"old/0": b"later"}
+
+
+def test_an_excluded_file_does_not_count_as_skipped(files, top, undo):
+    photos, since = store(files, top, 2, 10)
+    move_as_s3_does(files, top, photos)
+    assert undo("--since", since, "--exclude", "old/0").returncode == 0
+    assert contents(files, top) == {"old/1": photos["1"]}
+
+
+@pytest.mark.parametrize("batch_files", [1, 500])
+def test_copies_stay_if_an_original_s_name_is_taken_during_the_undo(files, top, monkeypatch, batch_files):
+    monkeypatch.setattr(applying, "BATCH_FILES", batch_files)
+    photos, since = store(files, top, 3, 10)
+    move_as_s3_does(files, top, photos)
+    plan = run(plan_undo(files.session, Mistake(top.encode(), since)))
+    files.write(f"{top}old/2", "later")
+    assert run(Undo(files.session, plan, skips_changed=True).run()) == 2
+    assert {*contents(files, top).values()} == {*photos.values(), b"later"}
+
+
+@pytest.mark.parametrize(("count", "has_rule", "is_final"), [(2, False, False), (4, False, True), (4, True, False)])
+def test_a_dry_run_says_if_the_removed_content_can_t_come_back(files, top, undo, count, has_rule, is_final):
+    if has_rule:
+        files.keep(top)
+    since = files.status()["version"] + 1
+    store(files, top, count, PHOTO_BYTES)
+    assert (b"can't all be brought back" in undo("--since", since, "--dry-run").stderr) is is_final
+    assert (b"that can't be undone" in undo("--since", since).stderr) is is_final
+
+
+def test_only_a_file_that_had_an_expiry_is_said_to_lose_it(files, top, undo):
+    files.write(f"{top}permanent", "1")
+    files.write(f"{top}touched", "2")
+    files.touch(f"{top}touched", 1000)
+    since = files.status()["version"] + 1
+    files.delete_all(top)
+    assert f"without an expiry: {top}touched; use touch" in undo("--since", since).stderr.decode()
+
+
+def test_a_bucket_s_settings_are_named_as_lost(server, files):
+    since = files.write("site/", b"") + 1
+    files.delete("site/")
+    done = invoke("fs", "--servers", server.servers[0], "undo", "site/", "--since", str(since))
+    assert b"site/: if S3 deleted this bucket, its policy" in done.stderr
