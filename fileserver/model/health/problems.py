@@ -361,13 +361,13 @@ def _needed_mib(status: ServerStatus) -> int:
 
 
 def _root_deficit_note(status: ServerStatus) -> str:
-    """Return a sentence to append to the amount, if `df` won't show all of it."""
+    """Return what to append to the amount, if `df` won't show all of it."""
     if not (deficit_mib := status.space.root_deficit_bytes // _MIB):
         return ""
-    return (
-        f" About {deficit_mib:,} MiB of that first refill the blocks that are reserved for root. "
-        "Until then the server can't reuse any space that it frees, so deletes and lock renewals may fail too."
-    )
+    note = f" About {deficit_mib:,} MiB of that first refill the blocks that are reserved for root."
+    if status.refuses_deletes:
+        return note
+    return f"{note} Until then the server can't reuse space that it frees, so deletes and lock renewals may fail too."
 
 
 def _holds_mostly_other_data(status: ServerStatus) -> bool:
