@@ -112,6 +112,10 @@ class Raft(Core):
         """The current term's leader, or None while it is unknown."""
         self.is_leader = False
         """Whether this server leads the current term, as far as it knows."""
+        # The only voter has no leader to wait for. But after the loss of its disk, a server only knows the members with
+        # which the cluster began. The cluster may have grown since, so its leader gets the usual time to call.
+        if self.configuration.is_quorum({server_id}) and not self.may_have_forgotten:
+            self.election_timer.hurry(now_us)
 
     # What the caller can read
 

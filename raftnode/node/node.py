@@ -377,9 +377,12 @@ class Node:
 
     async def hand_over(self, timeout_seconds: float) -> None:
         """Let another server lead before this one stops; wait until it does, or until the time is up."""
-        if self.raft.is_leader:
-            self._another_leads = self._runtime.signal()
-            self._step(TransferLeadership())
+        if not self.raft.is_leader:
+            return
+        self._another_leads = self._runtime.signal()
+        self._step(TransferLeadership())
+        has_successor = not self.raft.accepts_submissions  # Raft begins no transfer unless another voter answers.
+        if has_successor:
             await self._runtime.wait_until(self._another_leads, self._now_us() + round(timeout_seconds * 1e6))
 
     # Running

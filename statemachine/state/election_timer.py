@@ -45,7 +45,7 @@ class ElectionTimer:
         self.deadline_us = now_us + self.timeout_us
 
     def hurry(self, now_us: int) -> None:
-        """Campaign within a heartbeat interval: the leader has probably died."""
+        """Campaign within a heartbeat interval: there is probably no leader."""
         soon_us = now_us + self._generator.randint(0, self._options.heartbeat_us)
         self.deadline_us = min(self.deadline_us, soon_us)
 

@@ -203,3 +203,37 @@ def test_a_lone_server_leads_when_its_vote_is_on_disk() -> None:
     saved(raft, ready)
     assert raft.is_leader
     assert raft.ready().stretches == [Stretch(1, 1, (b"",))]
+
+
+@pytest.mark.parametrize("learners", [(), (2, 3)])
+def test_the_only_voter_leads_within_a_heartbeat_of_its_start(learners: tuple[int, ...]) -> None:
+    found = Restored(hard_state=HardState(4, 1), stretches=stretches_of((4,)))
+    raft = Raft(1, Configuration(voters=(1,), learners=learners), OPTIONS, random.Random(0), found, 0)
+    ready = step(raft, Timeout(), OPTIONS.heartbeat_us)
+    assert ready.hard_state == HardState(5, 1)
+    assert not raft.is_leader, "its vote isn't on disk yet"
+    saved(raft, ready)
+    assert raft.is_leader
+
+
+@pytest.mark.parametrize(
+    ("configuration", "may_have_forgotten"),
+    [
+        pytest.param(Configuration(voters=(1, 2)), False, id="one of two voters"),
+        pytest.param(Configuration(voters=(2,), learners=(1,)), False, id="a learner"),
+        pytest.param(Configuration(voters=(1,), outgoing=(1, 2, 3)), False, id="about to be the only voter"),
+        pytest.param(Configuration(voters=(1,)), True, id="an empty disk"),
+    ],
+)
+def test_a_server_that_may_have_a_leader_waits_for_it_at_its_start(
+    configuration: Configuration, *, may_have_forgotten: bool
+) -> None:
+    found = Restored(hard_state=HardState(0, None, may_have_forgotten))
+    raft = Raft(1, configuration, OPTIONS, random.Random(0), found, 0)
+    assert raft.deadline_us >= OPTIONS.election_timeout_us_min
+
+
+def test_a_server_that_began_alone_waits_for_the_voters_in_its_log() -> None:
+    found = Restored(hard_state=HardState(1, 1), stretches=(Stretch(1, 1, (THREE.encode(),)),))
+    raft = Raft(1, Configuration(voters=(1,)), OPTIONS, random.Random(0), found, 0)
+    assert raft.deadline_us >= OPTIONS.election_timeout_us_min

@@ -232,7 +232,10 @@ async def test_handing_over_is_quick_and_loses_nothing(autojump_clock: MockClock
 async def test_handing_over_without_another_server(autojump_clock: MockClock) -> None:
     async with open_cluster(1) as cluster:
         server = cluster.servers[1]
-        await server.node.hand_over(0.5)
+        await server.append(b"leads")
+        begun = trio.current_time()
+        await server.node.hand_over(PATIENCE_SECONDS)
+        assert trio.current_time() == begun
         await server.append(b"goes on")
         assert server.is_leader
 
