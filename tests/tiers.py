@@ -13,8 +13,13 @@ from collections.abc import Collection, Iterable, Iterator
 from functools import cache
 from itertools import groupby
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
+
+if TYPE_CHECKING:
+    from xdist.remote import Producer
+    from xdist.scheduler import Scheduling
 
 CORE, QUICK, FULL, SLOW, EVIDENCE = range(5)
 TIERS = {"core": CORE, "quick": QUICK, "full": FULL, "slow": SLOW, "evidence": EVIDENCE}
@@ -69,7 +74,7 @@ def _repeated(config: pytest.Config) -> Collection[str]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_cmdline_main(config: pytest.Config) -> Iterator[None]:
-    """Run whole tiers in parallel. The tests of one file stay together, as they may share a cluster."""
+    """Run whole tiers in parallel."""
     option = config.option
     if config.pluginmanager.hasplugin("xdist") and not hasattr(config, "workerinput"):
         if option.usepdb or option.trace or option.capture == "no":  # Workers have no terminal.
@@ -79,6 +84,30 @@ def pytest_cmdline_main(config: pytest.Config) -> Iterator[None]:
         if option.numprocesses and option.dist == "no":
             option.dist, option.loadscopereorder = "loadfile", False
     return (yield)
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> Scheduling | None:
+    """Keep the tests of a file on one worker, as they may share a cluster, unless the file is marked ``spread``."""
+    from xdist.scheduler import LoadFileScheduling  # noqa: PLC0415 - the tests also run without xdist
+
+    class Scheduler(LoadFileScheduling):
+        def _split_scope(self, nodeid: str) -> str:
+            file = nodeid.partition("::")[0]
+            return nodeid if _is_spread(config.rootpath / file) else file
+
+    return Scheduler(config, log) if config.option.dist == "loadfile" else None
+
+
+@cache
+def _is_spread(file: Path) -> bool:
+    """Return whether a file is marked ``spread``. The process that distributes the tests doesn't import them."""
+    return file.is_file() and "spread" in _markers_of_file(file.read_text())
+
+
+def _markers_of_file(text: str) -> list[str]:
+    """Return the markers in a module's ``pytestmark``."""
+    return re.findall(_MARKER, "".join(re.findall(r"(?ms)^pytestmark = .*?^\S", text)))
 
 
 def _marks_of_folder(config: pytest.Config, folder: Path) -> list[pytest.MarkDecorator]:
@@ -103,7 +132,7 @@ def tier_of(item: pytest.Item) -> int:
 def _first_tier_in(config: pytest.Config, file: Path) -> int:
     """Return the first tier that a file may have tests of, judging by its text."""
     text = file.read_text()
-    of_file = re.findall(_MARKER, "".join(re.findall(r"(?ms)^pytestmark = .*?^\S", text)))
+    of_file = _markers_of_file(text)
     of_folders = ([mark.name for mark in _marks_of_folder(config, each)] for each in file.parents)
     mentioned = (TIERS.get(name, EVIDENCE) for name in re.findall(_MARKER, text))
     return min([_nearest_tier([of_file, *of_folders]), *mentioned])
@@ -151,6 +180,15 @@ def pytest_refuse_hidden_markers(config: pytest.Config, items: list[pytest.Item]
             if mark.name in _RARE_MARKERS and mark.name not in _markers_in(config, item.path):
                 advice = f"write its marker as pytest.mark.{mark.name}"
                 raise pytest.UsageError(f"{item.nodeid} would be left out of its step: {advice}")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest) -> Iterator[None]:
+    """Refuse a fixture that the tests of a ``spread`` file would share, since each worker would have its own."""
+    value = yield
+    if fixturedef.scope in ("class", "module") and _is_spread(request.path):
+        pytest.fail(f"the tests of this file share {fixturedef.argname}: remove the marker spread", pytrace=False)
+    return value
 
 
 @pytest.hookimpl(trylast=True)

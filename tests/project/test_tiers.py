@@ -13,7 +13,7 @@ from tests import tiers
 from tests.runner import PRODUCT_TEST, ROOT, evidence_steps, parse, steps_for, thorough_steps
 from tests.support import forks
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.spread]
 
 FILES = {
     "stage1_fileserver/test_new.py": """
@@ -215,6 +215,30 @@ def test_a_missing_program_is_reported_once_with_its_package(run, tmp_path, work
 
 def test_plain_pytest_runs_in_parallel(run):
     assert f"{tiers.WORKERS} workers [{len(QUICK)} items]" in run()
+
+
+@pytest.mark.parametrize(("marker", "workers"), [("quick", 1), ("spread", 2)])
+def test_the_tests_of_a_file_share_a_worker_unless_it_is_spread(run, tmp_path, marker, workers):
+    text = f"""import pytest
+pytestmark = pytest.mark.{marker}
+@pytest.mark.parametrize("number", range(8))
+def test_many(number): pass
+"""
+    (tmp_path / "tests/project/test_many.py").write_text(text)
+    used = re.findall(r"\[(gw\d)\].* PASSED", run("-n2", "-v", "tests/project/test_many.py"))
+    assert len(used) == 8
+    assert len({*used}) == workers
+
+
+def test_a_file_that_is_spread_cannot_share_a_fixture(run, tmp_path):
+    text = """import pytest
+pytestmark = pytest.mark.spread
+@pytest.fixture(scope="module")
+def cluster(): pass
+def test_sharing(cluster): pass
+"""
+    (tmp_path / "tests/project/test_sharing.py").write_text(text)
+    assert "share cluster: remove the marker spread" in run("tests/project/test_sharing.py", status=1)
 
 
 @pytest.mark.parametrize(("switch", "is_forked"), [("", True), ("1", False)])

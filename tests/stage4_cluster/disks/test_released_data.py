@@ -39,7 +39,7 @@ from tests.support.line_client import change, connected
 from tests.support.public_clients import NAME, PublicCa
 from tests.support.released_data import ARCHIVES, unpack
 
-pytestmark = pytest.mark.in_every_sample
+pytestmark = [pytest.mark.in_every_sample, pytest.mark.spread]
 
 RELEASED_ONLY = {"QUINTET_UNRELEASED": "0"}
 BUILDS_OF_0_8 = ["release_0_8", "release_0_8_with_fixes"]
