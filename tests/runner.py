@@ -77,6 +77,8 @@ class Step(NamedTuple):
     """Whether the other steps run meanwhile. This one has a low priority, and uses the time in which they wait."""
     is_alone: bool = False
     """Whether it waits for the steps in the background, because it measures time."""
+    is_late: bool = False
+    """Whether it follows the steps that wait for servers, because it leaves no idle time for the background."""
 
 
 class Outcome(NamedTuple):
@@ -133,7 +135,8 @@ def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[St
         product = [PRODUCT_TEST, "--dist=worksteal", "--exitfirst"]
         if "sample" in wanted:  # CI has just run the quick tests.
             product += ["-m", "not quick"]
-        steps.append(Step("pytest: the whole product", pytest_command(workers, *product, *pytest_options)))
+        command = pytest_command(workers, *product, *pytest_options)
+        steps.append(Step("pytest: the whole product", command, is_late=True))
     if "platforms" in wanted:
         steps.append(Step("pytest: other platforms", pytest("tests/platforms")))
     elif "sample" in wanted:
@@ -168,10 +171,11 @@ def thorough_steps(
     # The covered tests never wait, so extra workers would only repeat the collection, which coverage slows down.
     busy_workers = min(workers, os.cpu_count() or 1)
     measured = pytest_command(busy_workers, "--tier=all", "-m", "covered", "--cov", "--cov-branch", "--cov-report=")
+    report = ["coverage", "report", f"--include={modules}", "--fail-under=100"]
     return [
-        Step("pytest: pure modules", measured, THOROUGH),
-        Step("coverage of pure modules", ["coverage", "report", f"--include={modules}", "--fail-under=100"]),
         Step("pytest: everything else", pytest("-m", "not (covered or evidence)", *part), variables),
+        Step("pytest: pure modules", measured, THOROUGH, is_late=True),
+        Step("coverage of pure modules", report, is_late=True),
     ]
 
 
@@ -263,9 +267,10 @@ def run_all(steps: list[Step], seconds_max: float, last_lines: Sequence[str] = (
             print(f"\nFAILED  pytest (killed after {seconds:.0f} s)")
         return 0 if status == 0 else 1
     outcomes, background = [], []
-    with ExitStack() as files, ThreadPoolExecutor() as threads:
+    # One step in the background for each core fills the idle time. More would only take time from the foreground.
+    with ExitStack() as files, ThreadPoolExecutor(os.cpu_count()) as threads:
         try:
-            for step in sorted(steps, key=lambda step: (not step.is_in_background, step.is_alone)):
+            for step in sorted(steps, key=lambda step: (not step.is_in_background, step.is_alone, step.is_late)):
                 if step.is_in_background:
                     output = files.enter_context(TemporaryFile("w+"))
                     background.append((step, output, threads.submit(run, step, output)))

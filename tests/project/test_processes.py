@@ -53,6 +53,18 @@ def test_a_step_in_the_background_is_shown_and_counts(capfd: pytest.CaptureFixtu
     assert [line.partition(" (")[0] for line in output.splitlines()[-2:]] == ["passed  in front", "FAILED  behind"]
 
 
+def test_steps_that_wait_come_first_and_measurements_last(capfd: pytest.CaptureFixture[str]) -> None:
+    steps = [
+        Step("measuring", ["platform"], is_alone=True),
+        Step("computing", ["platform"], is_late=True),
+        Step("reporting", ["platform"], is_late=True),
+        Step("waiting", ["platform"]),
+    ]
+    assert run_all(steps, seconds_max=100) == 0
+    titles = [line.split()[1] for line in capfd.readouterr().out.splitlines()[-4:]]
+    assert titles == ["waiting", "computing", "reporting", "measuring"]
+
+
 def test_a_limit_does_not_count_before_its_event() -> None:
     assert run_with_limit(["sleep", "0.3"], 0, after=Event()) == 0
 
