@@ -243,7 +243,11 @@ class AloneBackend:
             version=store.version,
             files=store.files,
             bytes=store.bytes,
-            space=Overhead(kept_versions=store.kept.versions, kept_bytes=store.kept.charged_bytes),
+            space=Overhead(
+                history_bytes=store.history.size_bytes,
+                kept_versions=store.kept.versions,
+                kept_bytes=store.kept.charged_bytes,
+            ),
             max_file_bytes=self._max_file_bytes,
             history_limit_bytes=store.history.limit_bytes,
             s3_url=None,

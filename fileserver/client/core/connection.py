@@ -56,8 +56,10 @@ _ELECTION_SECONDS: Final = 3.0
 """A server that knows no leader for longer is cut off from the others."""
 _SECONDS_PER_LISTED_FILE: Final = 0.0002
 """About ten times what an idle server needs."""
-_PLANNING_SECONDS: Final = 3600.0
-"""The status doesn't say how many changes an undo has to examine, so this only bounds a lost reply."""
+_SECONDS_PER_EXAMINED_CHANGE: Final = 0.003
+"""The same for planning an undo."""
+_BYTES_PER_CHANGE_MIN: Final = 100
+"""The history charges more than this for any change."""
 _LISTING_ITEMS: Final = frozenset((DumpHead, FilePage, EventPage, VersionPage, RulePage, UndoPage, End))
 _CLOSING: Final = (BadRequestError, DamagedContentError)
 """The refusals that explain why a server closes the connection in the middle of a batch."""
@@ -320,7 +322,7 @@ class Connection:
         The reply begins with its size, so the server can send nothing until the listing is complete.
         """
         if type(request) is PreviewUndo:
-            return _PLANNING_SECONDS
+            return _recorded_changes_max(self.status) * _SECONDS_PER_EXAMINED_CHANGE
         if type(request) is not ListFiles or request.limit is not None:
             return 0.0
         entries = self.status.files
@@ -386,6 +388,12 @@ class Connection:
         except AttemptError:
             return False
         return True
+
+
+def _recorded_changes_max(status: ServerStatus) -> int:
+    """Return an upper bound for the number of changes that the history and the retention rules know."""
+    in_history = min(status.version, status.space.history_bytes // _BYTES_PER_CHANGE_MIN)
+    return in_history + status.files + status.space.kept_versions
 
 
 def lacks_leader(status: ServerStatus) -> bool:
