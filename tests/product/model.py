@@ -9,6 +9,7 @@
 7. If ``health`` exits with 0, the cluster can lose a server, or says that it can't.
 8. No protected version disappears or changes, until its protection ends or is lifted by somebody who may do that.
 9. The fate that is shown for a version is what then happens, also after a restore.
+10. Content that an undo deletes while it skips a deleted file stays readable.
 
 A step says what it has asked for (`Intent`), and `check_outcome` compares that with the files before and after.
 """

@@ -204,6 +204,8 @@ BROAD_BUGS = {
         _REVERTS, "revert_all", "changes.delete = lambda _name: None"),
     "undo-overwrites-later-changes": BroadBug("undo-ordinary-file", "undoing",
         "store/queries/undo/verdicts.py", "_has_conflict", "return False"),
+    "half-an-undo-deletes-the-only-copy": BroadBug("half-undos", "half_undos",
+        "client/undo/planning.py", "keep_only_copies", "return"),
     "purges-spare-the-history": BroadBug("ordinary-file", "past",
         "store/commands/kept_handlers.py", "_erase", "return"),
     "quotas-admit-everything": BroadBug("full-quota", "files",

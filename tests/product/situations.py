@@ -16,7 +16,16 @@ NEIGHBOURS = ("a/d/e", "a/db-wal", "ab", ELSEWHERE)
 
 _INDIFFERENT = {"work_as_anna", "provision_anna", "open_to_anyone", "set_quota", "change_rule", "follow_recipe"}
 """These steps take a path, but the state of its file makes no difference."""
-_SPECIAL_SUBJECTS = {"clocks", "former_locks", "governance", "packing", "protection", "retries", "undoing"}
+_SPECIAL_SUBJECTS = {
+    "clocks",
+    "former_locks",
+    "governance",
+    "half_undos",
+    "packing",
+    "protection",
+    "retries",
+    "undoing",
+}
 """The steps of these subjects run only in the situations that name them."""
 _WHOLE_FOLDER = {"back_up_into_directory", "insert_row", "check_mirror", "check_followed_directory"}
 FILE_STEPS = (
@@ -290,6 +299,7 @@ SITUATIONS = {
         varied=(),
     ),
     "former-locks": Situation([write(NAME)], _file_is(_is_ordinary), steps=_steps_of("former_locks")),
+    "half-undos": Situation([write(NAME)], _file_is(_is_ordinary), steps=_steps_of("half_undos")),
     "passing-time": Situation(
         [call("switch_over")],
         lambda world: world.here is world.other and not world.other.is_spoilt,

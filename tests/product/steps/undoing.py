@@ -47,7 +47,7 @@ class Forecast:
     """What an undo has to do to the files that its user may read."""
 
     def __init__(self, world, mistake, log):
-        self._model, self._mistake = world.model, mistake
+        self._model, self._mistake, self._top = world.model, mistake, world.top
         self._log = [(each.path.removeprefix(world.top), each) for each in log]
         self.earlier = {}
         """The files to change, with the state that each returns to."""
@@ -128,6 +128,22 @@ class Forecast:
         if database & (self.conflicts | self.doubtful):
             self.doubtful |= database & self.earlier.keys()
 
+    def keep_only_copies(self, rules):
+        """If a deleted file is skipped, leave the created files that none of these retention rules keeps."""
+        deleted = {name for name, change in self._log if change.what == "delete" and self._mistake.selects(change)}
+        created = {name for name, old in self.earlier.items() if old is None and not _is_kept(self._top + name, rules)}
+        if deleted & (self.conflicts - self.doubtful):
+            self.doubtful |= created & {"a/db-wal"}  # It goes if it is the journal of a database that goes back.
+            for name in created - self.doubtful:
+                del self.earlier[name]
+        elif deleted & self.doubtful:
+            self.doubtful |= created
+
+
+def _is_kept(path, rules):
+    in_force = [each for each in rules if path.encode().startswith(each.prefix) and each.state != "ended"]
+    return bool(in_force) and max(in_force, key=lambda each: len(each.prefix)).state == "keeping"
+
 
 def _log_since(world, version):
     with suppress(GoneError):
@@ -135,8 +151,8 @@ def _log_since(world, version):
     raise Skipped
 
 
-def _run(world, way, mistake, *, skips_changed):
-    path, until = world.top + mistake.target, mistake.until
+def run_undo(world, way, top, mistake, *, skips_changed):
+    path, until = top + mistake.target, mistake.until
     if way != "fs":
         switches = ["only_deletes"] * mistake.only_deletes + ["skip_changed"] * skips_changed
         return world.via(way, "undo_changes", path, mistake.since, until or "", mistake.by, *switches)
@@ -151,6 +167,8 @@ def _check_undo(world, way, mistake, then, *, skips_changed):
     since = int(mistake.since)
     until = mistake.until and int(mistake.until)
     forecast = Forecast(world, mistake._replace(since=since, until=until), _log_since(world, since))
+    if skips_changed:
+        forecast.keep_only_copies(world.admin(world.here).rules(world.top))
     changes = dict(forecast.earlier)
     locked = locked_in_mount(world, changes.keys() - forecast.doubtful)
     is_refused = bool(forecast.conflicts) and not skips_changed
@@ -159,7 +177,7 @@ def _check_undo(world, way, mistake, then, *, skips_changed):
     has_excuse = not model.knows(then) or may_be_folder or bool(locked_in_mount(world, {*changes, *forecast.unknown}))
     may_fail = has_excuse or (bool(forecast.doubtful) and not skips_changed)
 
-    result = _run(world, way, mistake, skips_changed=skips_changed)
+    result = run_undo(world, way, world.top, mistake, skips_changed=skips_changed)
     if forecast.unknown:
         found = world.observe(world.here).tree.files
         changes |= {it: found.get(it) for it in forecast.unknown if found.get(it) != model.tree.files.get(it)}
@@ -172,7 +190,7 @@ def _check_undo(world, way, mistake, then, *, skips_changed):
     intent = Intent({} if obstacle else changes, obstacle, may_fail, forecast.doubtful, may_exceed_quota=True)
     world.expect(result, intent)
     if not result.status and not forecast.doubtful and not has_excuse:  # An undo can be repeated.
-        world.expect(_run(world, way, mistake, skips_changed=skips_changed), Intent())
+        world.expect(run_undo(world, way, world.top, mistake, skips_changed=skips_changed), Intent())
     return is_refused
 
 
