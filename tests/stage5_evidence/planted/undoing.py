@@ -50,6 +50,16 @@ class UndoDestroysRenamedFile(BuggyServer):
         return patch.object(UndoPlan, "skip_dependents")
 
 
+class HalfAnUndoDeletesCopies(BuggyServer):
+    """An undo skips a deleted file, and deletes for good what may be its only copy."""
+
+    conditions = f"{_UNDOERS} keepers=0 folders=0.3"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Delete the created files whatever is skipped."""
+        return patch.object(UndoPlan, "keep_only_copies")
+
+
 class UndoMissesFirstChange(BuggyServer):
     """An undo leaves the first bad change in place, and reports success."""
 

@@ -20,6 +20,7 @@ from fileserver.model.attributes.metadata_table import COPY, attributes_after
 from fileserver.model.commands import DeleteVersion, Purge
 from fileserver.model.events import EventKind
 from fileserver.model.files import TAGS_ATTRIBUTE, without_times
+from fileserver.model.keeping.kept import RuleState
 
 
 class Change(NamedTuple):
@@ -36,6 +37,11 @@ class Change(NamedTuple):
     may_be_unrecorded: bool
     """A rule keeps neither a change of times alone, nor a version that is removed by its own transaction. And once
     the history has dropped the details of a lock, it no longer shows that the lock has removed a file."""
+
+    @property
+    def is_deletion(self) -> bool:
+        """Whether a client has deleted the file, or has moved it away."""
+        return not self.after.version and not self.is_expiry
 
 
 @attrs.frozen(slots=True, kw_only=True)
@@ -60,8 +66,7 @@ class Selection:
 
     def selects(self, change: Change, now: int) -> bool:
         """Return whether a change is to be taken back. An expiry has no author, and is no deletion."""
-        is_deletion = not change.after.version and not change.is_expiry
-        is_right_kind = is_deletion if self.only_deletes else not (change.is_expiry and self.by is not None)
+        is_right_kind = change.is_deletion if self.only_deletes else not (change.is_expiry and self.by is not None)
         return is_right_kind and self.includes(change.transaction, change.author, now)
 
 
@@ -175,6 +180,8 @@ class _Judge:
             faults[f"overwrites the later changes {lost} of"] = bool(lost)
             faults[f"doesn't restore the state before change {selected[0].version} of"] = not beginnings
             faults["destroys the only copy of"] = self._is_only_copy(replaced, selected)
+            is_final = not left.version and not any(self._rule_keeps(name))
+            faults["skips a deleted file, but deletes for good"] = is_final and self._must_skip_deleted_file()
         return [text for text, is_true in faults.items() if is_true]
 
     def _is_rewritten(self, name: bytes) -> bool:
@@ -195,6 +202,31 @@ class _Judge:
         is_created = any(self._selection.includes(each, author, self._now) for each in creations)
         return not is_created and sources[-1] not in self._made and not self._had_earlier_state(sources[-1])
 
+    def _rule_keeps(self, name: bytes) -> list[bool]:
+        """Return whether a retention rule would keep a file's version, for each moment that the undo may have seen."""
+        return [each.kept.state_for(name) is RuleState.KEEPING for each in self._model.moments_since(self._known_index)]
+
+    def _deleted_and_left(self) -> list[bytes]:
+        """Return the files that the selected changes have deleted, and that the undo hasn't changed."""
+        names = (name for name in self._changes if name not in self._made)
+        return [name for name in names if any(each.is_deletion for each in self._selected(name))]
+
+    def _must_skip_deleted_file(self) -> bool:
+        """Return whether a deleted file was certainly in the way when the undo began."""
+        for name in self._deleted_and_left():
+            first = self._selected(name)[0]
+            has_conflict = any(each.version <= self._now for each in self._later_changes(name, first))
+            is_recorded = not any(each.may_be_unrecorded for each in self._changes[name])
+            if has_conflict and is_recorded and not self._needs_nothing(name):
+                return True
+        return False
+
+    def _may_be_kept_as_copy(self, name: bytes) -> bool:
+        """Return whether a file may stay because it was created, and the undo may have skipped a deleted one."""
+        is_created = any(not each.before.version for each in self._beginnings(name))
+        is_unkept = not all(self._rule_keeps(name))
+        return is_created and is_unkept and any(map(self._is_in_the_way, self._deleted_and_left()))
+
     def _states_of(self, name: bytes) -> list[FileState]:
         """Return the states that the undo may have seen."""
         since = self._model.state_at(name, self._known_index).index
@@ -207,6 +239,12 @@ class _Judge:
 
     def _may_stay(self, name: bytes) -> bool:
         """Return whether a finished undo may have left a file alone, although it has a selected change."""
+        if self._needs_nothing(name):
+            return True
+        return self._selection.skips_changed and (self._is_in_the_way(name) or self._may_be_kept_as_copy(name))
+
+    def _needs_nothing(self, name: bytes) -> bool:
+        """Return whether a file with a selected change may stay as it is without counting as skipped."""
         selected = self._selected(name)
         later = [each for each in self._changes[name] if each.version >= selected[0].version]
         has_expired = any(each.is_expiry or each.version in self._model.expired_elsewhere for each in later)
@@ -214,7 +252,6 @@ class _Judge:
             self._had_earlier_state(name)
             or any(each.is_lock for each in self._states_of(name))
             or (has_expired and any(each.before.deadline_us for each in self._beginnings(name)))
-            or (self._selection.skips_changed and self._is_in_the_way(name))
             or all(each.may_be_unrecorded for each in selected)
             or self._is_rewritten(name)
         )
