@@ -68,7 +68,7 @@ FOLDERS = {
         "selection",
         "watches",
         "locks",
-        "reverting",
+        "file_revert",
         "undo",
         "operations",
         "sync",

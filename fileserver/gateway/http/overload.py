@@ -11,7 +11,7 @@ from typing import Final
 
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from fileserver.gateway.http.slots import Lanes
+from fileserver.gateway.http.slots import SlotPools
 from fileserver.host.ports.places import Places
 
 LOG_SECONDS: Final = 60
@@ -54,7 +54,7 @@ class Overload:
         if self._is_due("delay"):
             _log.warning(event, extra={"kind": kind, "total": self._delayed_transfers})
 
-    def collect(self, places: Places, lanes: Lanes) -> Iterator[Metric]:
+    def collect(self, places: Places, pools: SlotPools) -> Iterator[Metric]:
         """Yield the metrics."""
         what = "HTTP and S3 connections that were closed to serve others."
         evictions = CounterMetricFamily("quintet_web_evictions", what, labels=["reason"])
@@ -67,8 +67,8 @@ class Overload:
 
         what = "HTTP and S3 transfers that wait for their turn."
         waiting = GaugeMetricFamily("quintet_web_transfers_waiting", what, labels=["kind"])
-        for lane in lanes:
-            waiting.add_metric([lane.kind], lane.waiting_count)
+        for pool in pools:
+            waiting.add_metric([pool.kind], pool.waiting_count)
         yield waiting
 
         what = "HTTP and S3 transfers that have had to wait for their turn."

@@ -1,4 +1,4 @@
-"""One connection's slot in the `Lanes`, which its current request holds while it uploads or downloads a file.
+"""One connection's slot in the `SlotPools`, which its current request holds while it uploads or downloads a file.
 
 Slots are priced for fast clients, but slow ones would hold them longest. And a transfer may be stalled only because
 another of the same client is waiting: the client pipes downloads into uploads, or opens many downloads before it reads
@@ -14,7 +14,7 @@ from typing import Final
 from fileserver.gateway.http.budget import STREAM_BYTES, refusal
 from fileserver.gateway.http.overload import Eviction, Overload
 from fileserver.gateway.http.reservation import SMALL_BYTES_MAX, Reservation
-from fileserver.gateway.http.slots import Lane, Lanes
+from fileserver.gateway.http.slots import SlotPool, SlotPools
 from fileserver.gateway.http.wire import Wire
 
 QUEUE_SECONDS: Final = 300
@@ -29,15 +29,15 @@ _SLOW_DOWNLOAD_BYTES: Final = 2 * STREAM_BYTES
 class Transfer:
     """Takes a slot for the request that is being answered, or waits for one."""
 
-    def __init__(self, lanes: Lanes, wire: Wire, reservation: Reservation, overload: Overload) -> None:
+    def __init__(self, pools: SlotPools, wire: Wire, reservation: Reservation, overload: Overload) -> None:
         self.is_queued = False
         self.has_slot = False
         self.is_upload = False
-        self._lanes: Final = lanes
+        self._pools: Final = pools
         self._wire: Final = wire
         self._reservation: Final = reservation
         self._overload: Final = overload
-        self._lane = lanes.large_downloads
+        self._pool = pools.large_downloads
         self._user = ""
         self._has_waited = False
         self._slow_since: float | None = None
@@ -45,19 +45,19 @@ class Transfer:
 
     def try_download(self) -> bool:
         """See `Request.try_download`."""
-        return self._try_take(self._lanes.large_downloads, is_upload=False)
+        return self._try_take(self._pools.large_downloads, is_upload=False)
 
     def try_upload(self, size_bytes: int) -> bool:
         """Take the slot for a body of this size if one is free now, and return whether the request has one."""
-        lanes = self._lanes
-        lane = lanes.large_uploads if size_bytes > SMALL_BYTES_MAX else lanes.medium_uploads
-        return self._try_take(lane, is_upload=True)
+        pools = self._pools
+        pool = pools.large_uploads if size_bytes > SMALL_BYTES_MAX else pools.medium_uploads
+        return self._try_take(pool, is_upload=True)
 
     async def wait_to_download(self, size_bytes: int) -> None:
         """See `Request.wait_to_download`."""
-        lanes = self._lanes
-        lane = lanes.large_downloads if size_bytes > SMALL_BYTES_MAX else lanes.medium_downloads
-        if not self._try_take(lane, is_upload=False):
+        pools = self._pools
+        pool = pools.large_downloads if size_bytes > SMALL_BYTES_MAX else pools.medium_downloads
+        if not self._try_take(pool, is_upload=False):
             await self._wait()
 
     async def wait_to_upload(self, size_bytes: int) -> None:
@@ -97,22 +97,22 @@ class Transfer:
         elif now > self._slow_since + _SLOW_SECONDS and self._is_slot_needed():
             self._yield_slot(now)
 
-    def _try_take(self, lane: Lane, *, is_upload: bool) -> bool:
+    def _try_take(self, pool: SlotPool, *, is_upload: bool) -> bool:
         if not self.has_slot:
             request = self._wire.request
             assert request is not None, "only a request transfers content"
             self._user = request.user()
-            self._lane = lane
+            self._pool = pool
             self.is_upload = is_upload
-            self.has_slot = lane.try_take(self._user)
+            self.has_slot = pool.try_take(self._user)
         return self.has_slot
 
     async def _wait(self) -> None:
         """Queue for the slot that `_try_take` has just failed to get."""
         wire = self._wire
-        if not self._lane.try_queue(self._user, self._grant):
+        if not self._pool.try_queue(self._user, self._grant):
             raise refusal()
-        self._overload.count_delay(self._lane.kind)
+        self._overload.count_delay(self._pool.kind)
         self.is_queued = True
         self._has_waited = True
         try:
@@ -127,7 +127,7 @@ class Transfer:
         finally:
             if self.is_queued:
                 self.is_queued = False
-                self._lane.leave_queue(self._user, self._grant)
+                self._pool.leave_queue(self._user, self._grant)
 
     def _grant(self) -> None:
         self.is_queued = False
@@ -152,14 +152,14 @@ class Transfer:
 
     def _may_feed_upload(self) -> bool:
         """Return whether a download's user has uploads waiting, and no other user needs its slot."""
-        uploads = (self._lanes.large_uploads, self._lanes.medium_uploads)
+        uploads = (self._pools.large_uploads, self._pools.medium_uploads)
         has_waiting_uploads = any(each.has_waiters_of(self._user) for each in uploads)
-        return has_waiting_uploads and not self._lane.has_waiters_besides(self._user)
+        return has_waiting_uploads and not self._pool.has_waiters_besides(self._user)
 
     def _is_slot_needed(self) -> bool:
-        return self._lane.has_waiters_of(self._user) or self._lane.has_waiters_besides(self._user)
+        return self._pool.has_waiters_of(self._user) or self._pool.has_waiters_besides(self._user)
 
     def _give_back(self) -> None:
         self.has_slot = False
         self._slow_since = None
-        self._lane.give_back(self._user)
+        self._pool.give_back(self._user)
