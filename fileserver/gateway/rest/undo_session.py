@@ -33,7 +33,7 @@ class TooManyFiles(Problem):
 
     def __init__(self) -> None:
         why = f"nothing was changed, because an undo over HTTP is limited to {FILES_MAX:,} files"
-        super().__init__(HTTPStatus.BAD_REQUEST, as_typed(f"{why}; undo smaller folders, or use bin/fs undo"))
+        super().__init__(HTTPStatus.BAD_REQUEST, as_typed(f"{why}; use bin/fs undo"))
 
 
 class UndoSession:

@@ -168,7 +168,8 @@ def _in_the_way(job: Undo, inverses: list[dict[str, str]]) -> Problem:
 
 def _unknown_past(error: UnknownPastError) -> Problem:
     texts = unknown_texts(error.unknown)
-    advice = as_typed("choose a later period or a smaller folder, or use bin/fs undo --skip-unknown")
+    # A smaller folder would be bad advice: with only the target of a move, the undo would delete the only copies.
+    advice = as_typed("choose a later period, or use bin/fs undo --skip-unknown")
     why = (
         "nothing was changed, because neither a retention rule nor the history has the earlier state of "
         f"{texts[0]}{_others(len(texts))}; {advice}"
