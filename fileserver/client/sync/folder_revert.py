@@ -40,6 +40,7 @@ from fileserver.client.selection.clashes import ClashError, existing, namesakes_
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.selection.pattern_mistakes import corrected
 from fileserver.client.session import Session, expect
+from fileserver.client.undo.losses import log_only_copies, without_rule
 from fileserver.model.answers import Contents
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import (
@@ -94,6 +95,8 @@ class Plan(NamedTuple):
     """The files that aren't restored because a held lock has their name, or would clash with it."""
     suits_store: bool
     """Whether `RevertAll` would treat every expiry and every kind of file correctly."""
+    only_copies: Sequence[Name] = ()
+    """The newer files that aren't deleted, because they may have the content of an unknown file."""
 
     def undo_date(self, before: int) -> str | None:
         """Return the date at which to undo the revert, if the last version before it doesn't suffice.
@@ -108,6 +111,7 @@ class Plan(NamedTuple):
         """Tell the user of a Python client what the number of reverted files doesn't."""
         log_permanent(self.permanent)
         log_expiring(self.expiring)
+        log_only_copies(self.only_copies)
         if self.expired:
             logging.getLogger("fileserver.client").warning(
                 "expired, so not brought back: %s", describe_files(self.expired, repr)
@@ -215,6 +219,8 @@ async def compare(
         if each.name not in expired:
             drops_ttl = each.new is None and removals.has_later_deadline(each.name, at)
             changed.append(each._replace(drops_ttl=True) if drops_ttl else each)
+    only_copies = await _unkept_new_files(session, prefix, changed) if then.unknown else set()
+    changed = [each for each in changed if each.name not in only_copies]
     clashing = _clashing_with_locks(then, now, changed)
     changed = [each for each in changed if each.name not in clashing]
     blocked += clashing
@@ -228,7 +234,24 @@ async def compare(
         removals.was_permanent(name, at) != removals.was_permanent(name, Chosen(version)) for name in old_versions
     )
     suits_store = not removals.unmarked and not depends_on_date and not clashing
-    return Plan(changed, then.unknown, sorted(expired), permanent, sorted(expiring), sorted(blocked), suits_store)
+    return Plan(
+        changed,
+        then.unknown,
+        sorted(expired),
+        permanent,
+        sorted(expiring),
+        sorted(blocked),
+        suits_store,
+        sorted(only_copies),
+    )
+
+
+async def _unkept_new_files(session: AnySession, prefix: Name, changed: Sequence[Difference]) -> set[Name]:
+    """Return the files that a revert would delete for good, because their retention rule has ended or is suspended."""
+    returning = {each.name for each in changed if each.old}
+    # A newer journal would corrupt the database that goes back.
+    new = [each.name for each in changed if database_of(each.name) not in returning and not each.old]
+    return await without_rule(session, prefix, new)
 
 
 async def _unexpected_expiries(

@@ -1,11 +1,14 @@
-"""Works out what an undo removes for good, or nearly so."""
+"""Works out what an undo or a revert removes for good, or nearly so."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import logging
+from collections.abc import Collection, Sequence
 from contextlib import suppress
+from typing import Final
 
 from fileserver.client.errors import DeniedError
+from fileserver.client.file_revert import describe_files
 from fileserver.client.history.past import AnySession
 from fileserver.client.selection.clashes import existing
 from fileserver.client.session import rule_set_in, status_in
@@ -14,6 +17,15 @@ from fileserver.model.files import Name
 from fileserver.model.keeping.kept import RuleState, rule_in_force
 from fileserver.model.keeping.undo import Reversal
 from fileserver.model.queries import GetStatus, ListRules
+
+MAY_BE_ONLY_COPY: Final = "it may be the only copy of a deleted file that doesn't come back"
+
+
+def log_only_copies(names: Sequence[Name]) -> None:
+    """Tell the user of a Python client which created files stay."""
+    if names:
+        logger = logging.getLogger("fileserver.client")
+        logger.warning("not deleted, because %s: %s", MAY_BE_ONLY_COPY, describe_files(names, repr))
 
 
 async def without_rule(session: AnySession, prefix: Name, names: Collection[Name]) -> set[Name]:

@@ -28,7 +28,7 @@ from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.selection.pattern_mistakes import corrected
 from fileserver.client.session import Download, expect, files_in, status_in
 from fileserver.client.undo.databases import outdated_companions, without_routine_deletions
-from fileserver.client.undo.losses import without_rule
+from fileserver.client.undo.losses import log_only_copies, without_rule
 from fileserver.model.answers import UndoPage
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Unknown
@@ -39,7 +39,6 @@ from fileserver.model.sqlite_files import database_of
 from fileserver.model.values import replace
 from fileserver.protocol.fields import NOBODY
 
-MAY_BE_ONLY_COPY: Final = "it may be the only copy of a deleted file that doesn't come back"
 LOST_SETTINGS: Final = "if S3 deleted this bucket, its policy, CORS rules, lifecycle rules and other settings are lost"
 _NO_EXCLUSIONS: Final = Exclusions()
 
@@ -196,8 +195,7 @@ class UndoPlan:
         log_expiring(self.expiring)
         if self.conflicts:
             logger.warning("skipped, because they are in the way: %s", describe_files([*self.conflicts], repr))
-        if self.only_copies:
-            logger.warning("not deleted, because %s: %s", MAY_BE_ONLY_COPY, describe_files(self.only_copies, repr))
+        log_only_copies(self.only_copies)
         if self.deleted_buckets:
             logger.warning("%s: %s", LOST_SETTINGS, describe_files(self.deleted_buckets, repr))
         if self.expired:
@@ -258,6 +256,7 @@ async def plan_undo(
     plan.unkept = await without_rule(session, query.name, [name for name, each in plan.ready.items() if each.current])
     if plan.final_deletions and await _skips_deleted_file(session, query, plan):
         plan.keep_only_copies()
+        await _avoid_clashes(session, plan)  # The files that now stay may be in the way.
     return plan
 
 

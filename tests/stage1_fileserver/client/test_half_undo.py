@@ -1,4 +1,4 @@
-"""An undo that skips a deleted file deletes no possible copy of it, and says beforehand what it removes for good."""
+"""An undo or a revert that skips a deleted file deletes no possible copy of it. An undo warns of what it destroys."""
 
 import json
 import random
@@ -98,6 +98,32 @@ def test_created_files_are_deleted_if_the_skipped_files_were_only_overwritten(fi
     files.write(f"{top}old/0", "later")
     assert files.undo(top, since, by="script", skip_changed=True) == 1
     assert contents(files, top) == {"old/0": b"later"}
+
+
+def test_a_file_does_not_come_back_under_the_name_of_a_folder_that_stays(files, script, top):
+    files.write(f"{top}name", "file")
+    _, since = store(files, top, 1, 10)
+    script.delete(f"{top}name")
+    script.write(f"{top}name/new", "created")
+    script.delete(f"{top}old/0")
+    files.write(f"{top}old/0", "later")
+    assert files.undo(top, since, by="script", skip_changed=True) == 0
+    assert contents(files, top) == {"name/new": b"created", "old/0": b"later"}
+
+
+@pytest.mark.parametrize("has_rule", [False, True])
+def test_a_revert_that_skips_an_original_deletes_copies_only_if_a_rule_keeps_them(server, files, top, has_rule):
+    files.keep(top)
+    photos, since = store(files, top, 2, 10)
+    move_as_s3_does(files, top, photos)
+    files.purge(f"{top}old/0")
+    if not has_rule:
+        files.stop_keeping(top)
+    done = invoke("fs", "--servers", server.servers[0], "revert", "-r", top, "--at", str(since - 1), "--skip-unknown")
+    assert done.returncode == 0
+    left = {} if has_rule else {f"new/{name}": content for name, content in photos.items()}
+    assert contents(files, top) == {"old/1": photos["1"], **left}
+    assert (f"not deleted: {top}new/0" in done.stderr.decode()) is not has_rule
 
 
 def test_an_excluded_file_does_not_count_as_skipped(files, top, undo):

@@ -13,6 +13,7 @@ from fileserver.client import Client, ClientError
 from fileserver.client.file_revert import describe_files
 from fileserver.client.session import expect, run
 from fileserver.client.undo.inverse import inverses_of
+from fileserver.client.undo.losses import MAY_BE_ONLY_COPY
 from fileserver.client.undo.planning import Mistake
 from fileserver.model.answers import Excerpt
 from fileserver.model.content.contents import bytes_of
@@ -38,6 +39,12 @@ def report_expired(names: Sequence[bytes]) -> None:
     if names:
         files = shown(describe_files(names), sys.stderr)
         warn(f"expired, so not brought back: {files}; to recover such a file, revert it by name or use get --at")
+
+
+def report_only_copies(names: Sequence[bytes]) -> None:
+    """Name the created files that stay."""
+    for name in names:
+        warn(f"not deleted: {shown_name(name)}: {MAY_BE_ONLY_COPY}")
 
 
 def report_blocked(names: Sequence[bytes], command: str = "revert") -> None:

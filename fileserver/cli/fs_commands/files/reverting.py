@@ -23,6 +23,7 @@ from fileserver.cli.fs_commands.files.revert_notes import (
     report_deadlines,
     report_expired,
     report_journals,
+    report_only_copies,
     report_permanent,
     shown_name,
 )
@@ -284,11 +285,12 @@ def _report_expiring(client: Client, folder: bytes) -> None:
 
 
 def _plan(client: Client, folder: bytes, at: Chosen, options: _Options) -> Plan:
-    """Compare the folder with its past, and name the unknown files."""
+    """Compare the folder with its past, and name the unknown files and their possible copies."""
     skips = options.skips_unknown
     try:
         plan = run(compare(client.session, folder, at, options.exclusions, skips_unknown=skips, warn=warn))
     except MistakenPatternError as error:
         raise click.UsageError(str(error)) from None
     report_skipped(plan.unknown)
+    report_only_copies(plan.only_copies)
     return plan

@@ -21,6 +21,7 @@ from fileserver.cli.fs_commands.files.revert_notes import (
     report_blocked,
     report_deadlines,
     report_expired,
+    report_only_copies,
     report_permanent,
     shown_name,
 )
@@ -36,8 +37,8 @@ from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.selection.pattern_mistakes import MistakenPatternError
 from fileserver.client.session import run
 from fileserver.client.undo.applying import BATCH_FILES, Undo
-from fileserver.client.undo.losses import beyond_history
-from fileserver.client.undo.planning import LOST_SETTINGS, MAY_BE_ONLY_COPY, Mistake, UndoPlan, encode_author, plan_undo
+from fileserver.client.undo.losses import MAY_BE_ONLY_COPY, beyond_history
+from fileserver.client.undo.planning import LOST_SETTINGS, Mistake, UndoPlan, encode_author, plan_undo
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.files import Name
 from fileserver.model.keeping.undo import Reversal
@@ -223,8 +224,7 @@ def _show_result(job: Undo, *, is_done: bool, as_json: bool) -> None:
     for name, why in sorted(plan.conflicts.items()):
         warn(f"left alone: {shown_name(name)}: {shown(why, sys.stderr)}")
     if is_done:
-        for name in plan.only_copies:
-            warn(f"not deleted: {shown_name(name)}: {MAY_BE_ONLY_COPY}")
+        report_only_copies(plan.only_copies)
     if as_json:
         _print_json(plan, job.count)
 

@@ -496,7 +496,7 @@ _REVERTED: Final = _object(
     undo_at={"type": "string", "description": "to revert to `before`, use this date, because a touch followed it"},
     warning={"type": "string", "description": "says that `at` lies inside a transaction, and so stands for its end"},
     **_LEFT_OUT,
-    detail={"type": "string", "description": "names the first blocked file, and says what to do"},
+    detail={"type": "string", "description": "names the first file that is blocked or isn't deleted, and says why"},
     **_EXPIRY_NOTES,
     unknown=_UNKNOWN,
 )

@@ -23,6 +23,7 @@ from fileserver.client.history.transactions import describe_rounding
 from fileserver.client.session import Reply, expect, versions_in
 from fileserver.client.sync.folder_revert import Plan, revert_all
 from fileserver.client.undo.inverse import find_transaction
+from fileserver.client.undo.losses import MAY_BE_ONLY_COPY
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import keyed_versions
 from fileserver.gateway.rest.arguments import (
@@ -200,10 +201,15 @@ def _describe_revert(instant: Instant, before: Instant, count: int, plan: Plan) 
         result["undo_at"] = undo_date
     if plan.expired:
         result["expired"] = len(plan.expired)
+    details = []
+    if plan.only_copies:
+        details.append(f"not deleted: {describe_files(plan.only_copies)}: {MAY_BE_ONLY_COPY}")
     if plan.blocked:
         result["blocked"] = len(plan.blocked)
         advice = "wait for its release, or delete the lock if its holder has stopped, and revert again"
-        result["detail"] = f"a lock is in the way of {describe_files(plan.blocked)}: {advice}"
+        details.append(f"a lock is in the way of {describe_files(plan.blocked)}: {advice}")
+    if details:
+        result["detail"] = "; ".join(details)
     if plan.permanent:
         result["without_expiry"] = len(plan.permanent)
     if plan.expiring:
