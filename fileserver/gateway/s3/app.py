@@ -40,6 +40,7 @@ from fileserver.gateway.s3.bucket_rules import RuleCache
 from fileserver.gateway.s3.errors import S3Error, error_response, new_request_id, translated
 from fileserver.gateway.s3.form_data import Form
 from fileserver.gateway.s3.signatures import form_signature, is_signed
+from fileserver.gateway.s3.temporary_keys import TOKEN_HEADER
 from fileserver.gateway.upstreams import Connect, Upstreams
 from fileserver.host.http.errors import Problem
 from fileserver.host.http.limits import ConnectionLimits
@@ -170,7 +171,8 @@ class S3Api:
         request.is_unauthenticated = True
         form = Form(request)
         await form.receive_fields(self._head_seconds)
-        sender = await self._authenticator.authenticate_form(request, form_signature(form.fields))
+        token = form.fields.get(TOKEN_HEADER, "")
+        sender = await self._authenticator.authenticate_form(request, form_signature(form.fields), token)
         request.cleanups.append(sender.upstream.close)
         request.user = sender.upstream.user
         target = Location.parse(request.resource)

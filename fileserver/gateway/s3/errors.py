@@ -16,7 +16,7 @@ from fileserver.model.errors import Busy, Reason
 _CODES: Final = {
     307: "TemporaryRedirect",
     400: """AuthorizationHeaderMalformed AuthorizationQueryParametersError BadDigest EntityTooLarge EntityTooSmall
-        BadRequest IllegalVersioningConfigurationException
+        ExpiredToken MalformedPolicyDocument ValidationError BadRequest IllegalVersioningConfigurationException
         InvalidPolicyDocument MalformedPOSTRequest MaxPostPreDataLengthExceededError
         AccessControlListNotSupported InvalidRetentionPeriod InvalidTag MalformedPolicy
         IncompleteBody InvalidArgument InvalidBucketName InvalidDigest InvalidPart InvalidPartOrder InvalidRequest

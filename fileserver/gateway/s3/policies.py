@@ -105,11 +105,20 @@ def _shown(value: object) -> str:
 # The form, as Amazon checks it
 
 
+def parse_json(text: str) -> object:
+    """Return the value of a policy's document. Raises ValueError."""
+    try:
+        document = json.loads(text, object_pairs_hook=_without_repeats)
+        json.dumps(document, ensure_ascii=False, allow_nan=False).encode()  # Python accepts NaN and lone surrogates.
+    except RecursionError as error:
+        raise ValueError(error) from None
+    return document
+
+
 def _load(text: str) -> dict[str, Any]:
     try:
-        policy = json.loads(text, object_pairs_hook=_without_repeats)
-        json.dumps(policy, ensure_ascii=False, allow_nan=False).encode()  # Python accepts NaN and lone surrogates.
-    except (ValueError, RecursionError) as error:
+        policy = parse_json(text)
+    except ValueError as error:
         raise _malformed(f"It isn't valid JSON: {error}") from None
     if not isinstance(policy, dict) or policy.keys() - {"Version", "Id"} != {"Statement"}:
         raise _malformed("It must be an object with a Statement, and optionally a Version and an Id")

@@ -292,6 +292,11 @@ def check_safeguards(request: Request) -> None:
         raise _mismatch(missing)
 
 
+def parameter_in_query(request: Request, name: str) -> str | None:
+    """Return the value of a parameter, whose name is given in lower case."""
+    return next((value for spelling, value in _query_of(request) if spelling.lower() == name), None)
+
+
 def headers_in_query(request: Request) -> dict[str, str]:
     """Return the headers that signers move into the query of a presigned URL. Raises S3Error."""
     query = _query_of(request)

@@ -103,6 +103,23 @@ SCENARIOS = {
         then="import urllib3; urllib3.request('POST', form['url'], fields=form['fields'] | {'file': ('a.txt', 'hi')})",
         after={"site/uploads/a.txt": "hi"},
     ),
+    ("temporary-keys.md", "get_federation_token"): Scenario(
+        given=WITH_BUCKET
+        + """
+import os
+os.environ.update(AWS_ACCESS_KEY_ID="any", AWS_SECRET_ACCESS_KEY="any", AWS_EC2_METADATA_DISABLED="true")
+boto3.setup_default_session(**keys)
+endpoint = s3.meta.endpoint_url""",
+        then="""secrets = key["AccessKeyId"], key["SecretAccessKey"], key["SessionToken"]
+browser = boto3.Session(*secrets).client("s3", "us-east-1", endpoint_url=endpoint)
+browser.put_object(Bucket="site", Key="uploads/anna/a.txt", Body=b"hi")
+try:
+    browser.put_object(Bucket="site", Key="uploads/ben/a.txt")
+except browser.exceptions.ClientError as error:
+    print(error.response["Error"]["Code"])""",
+        after={"site/uploads/anna/a.txt": "hi"},
+        prints="AccessDenied",
+    ),
     ("security.md", "TlsFiles"): Scenario(then="print(client.write('a', 'x'))", prints="1"),
     ("transactions.md", "def move"): Scenario(
         before={"account/anna": "70", "account/bob": "30"},

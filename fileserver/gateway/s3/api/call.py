@@ -65,6 +65,11 @@ class Location:
         return cls.of(bucket, key)
 
     @property
+    def path(self) -> str:
+        """``bucket/key`` or ``bucket``, as in an ARN."""
+        return f"{self.bucket}/{self.key}" if self.key else self.bucket
+
+    @property
     def marker(self) -> Name:
         """The name of the bucket's marker, which is also the prefix of its files."""
         return bucket_of(self.name)

@@ -262,7 +262,7 @@ async def delete_objects(call: S3Call) -> Response:
         why = f"Name 1 to {_OBJECTS_MAX} objects, each with a key and no other elements than {', '.join(_FIELDS)}."
         raise S3Error("MalformedXML", why)
     await versions.require_bucket_or_versions(call, call.target)
-    deletions = [_parse(call.target, each) for each in elements]
+    deletions = [_parse(call, each) for each in elements]
     rules = await call.rules(call.target)
     valid = [each for each in deletions if each.error is None and not each.removes_version(rules)]
     removals = [each for each in deletions if each.error is None and each.removes_version(rules)]
@@ -285,16 +285,21 @@ def _is_well_formed(element: Element) -> bool:
     return bool(element.findtext("Key")) and len({each.tag for each in element if each.tag in _FIELDS}) == len(element)
 
 
-def _parse(bucket: Location, element: Element) -> _Deletion:
+def _parse(call: S3Call, element: Element) -> _Deletion:
+    bucket = call.target
     try:
         target = Location.of(bucket.bucket, element.findtext("Key", ""))
         etag = element.findtext("ETag")
         conditions = None if etag is None else Conditions(match=tags_in("if-match", etag))
         size = element.findtext("Size")
         date = element.findtext("LastModifiedTime")
-        return _Deletion.of(target, conditions, size, date, element.findtext("VersionId") or None)
+        deletion = _Deletion.of(target, conditions, size, date, element.findtext("VersionId") or None)
+        call.sender.require("DeleteObject" if deletion.version_id is None else "DeleteObjectVersion", target.path)
+        if etag not in (None, "*"):
+            call.sender.require("GetObject", target.path)
     except S3Error as error:
         return _Deletion(bucket, error=error)
+    return deletion
 
 
 def _is_forbidden(error: BadRequestError) -> bool:

@@ -160,7 +160,22 @@ class Listing:
         self._max_keys: Final = number("max-keys", call.query.get("max-keys", str(_KEYS_MAX)))
         self.count: Final = min(self._max_keys, _KEYS_MAX)
         self._encoding: Final = url_encoding(call)
-        self.describe: Final = _description_with_metadata if call.query.get("metadata") == "true" else _description
+        self._wants_metadata: Final = call.query.get("metadata") == "true"
+
+    def describe(self, key: str, file: File, *, is_version: bool = False) -> str:
+        """Return the elements that describe an object. MinIO's further ones need the right to get them."""
+        description = _description(file)
+        if not self._wants_metadata:
+            return description
+        sender = self._call.sender
+        path = f"{self._call.target.bucket}/{key}"
+        get = "GetObjectVersion" if is_version else "GetObject"
+        if sender.may(get, path):
+            description += _metadata_of(file)
+        if sender.may(f"{get}Tagging", path):
+            tag_text = urlencode(tags.parse(tags_of(file.attributes)))
+            description += xml.field("UserTags", tag_text or None)
+        return description
 
     async def page(self, after: str) -> KeyPage[File]:
         """Return the objects and common prefixes after a key. Raises NoSuchBucket."""
@@ -183,7 +198,8 @@ class Listing:
         """Return the elements for the objects of a page."""
         owner = xml.element("Owner", OWNER) if with_owner else ""
         return (
-            xml.element("Contents", self.key_field("Key", key), self.describe(it), owner) for key, it in page.entries
+            xml.element("Contents", self.key_field("Key", key), self.describe(key, it), owner)
+            for key, it in page.entries
         )
 
     def response(self, root: str, page: KeyPage[T], entries: Iterable[str], *fields: str) -> Response:
@@ -212,8 +228,8 @@ def _description(file: File) -> str:
     )
 
 
-def _description_with_metadata(file: File) -> str:
-    """Add MinIO's elements, with its spelling of names. The server has removed the attributes that are private."""
+def _metadata_of(file: File) -> str:
+    """Return MinIO's element, with its spelling of names. The server has removed the attributes that are private."""
     stored = dict(file.attributes)
     fields = []
     for name, value in headers_for(file.attributes).items():
@@ -221,8 +237,7 @@ def _description_with_metadata(file: File) -> str:
             capitalized = "-".join(word.capitalize() for word in name.split("-"))
             fields.append(xml.field(capitalized, value.encode("latin-1").decode()))
     fields += [xml.field(name, stored.get(name)) for name in CONTENT_HEADERS]
-    tag_text = urlencode(tags.parse(tags_of(file.attributes)))
-    return _description(file) + xml.element("UserMetadata", *fields) + xml.field("UserTags", tag_text or None)
+    return xml.element("UserMetadata", *fields)
 
 
 async def list_objects(call: S3Call) -> Response:

@@ -11,6 +11,7 @@ from fileserver.gateway.http.conditions import HEADERS as CONDITION_HEADERS
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3 import minio_extensions, protection_formats, tags
 from fileserver.gateway.s3.api import (
+    actions,
     buckets,
     deletions,
     downloads,
@@ -130,6 +131,7 @@ _ROUTES: Final = {
     **{f"PUT {each}": _Route(partial(settings.put_setting, each)) for each in settings.WRITABLE},
     **{f"DELETE {each}": _Route(partial(settings.confirm, status=204)) for each in settings.DELETABLE},
 }
+ROUTE_KEYS: Final = _ROUTES.keys()
 _CONTENT_HANDLERS: Final = {
     downloads.get_object,
     *(route.handler for route in _ROUTES.values() if encryption.HEADER in route.headers),
@@ -191,7 +193,8 @@ def handler_for(call: S3Call) -> Handler:
     else:
         kind = "service"
     subresources = _subresources(call) if call.query else ()
-    route = _ROUTES.get(" ".join((method, kind, *subresources)))
+    route_key = " ".join((method, kind, *subresources))
+    route = _ROUTES.get(route_key)
     if route is None or request.method not in _METHODS:
         if request.method in _METHODS and subresources:
             raise S3Error(
@@ -206,6 +209,8 @@ def handler_for(call: S3Call) -> Handler:
         and not _takes_version(method, kind, subresources)
     ):
         raise invalid_argument("versionId", call.query["versionId"], "This operation doesn't accept a version id.")
+    if call.sender.policy is not None:
+        actions.require_allowed(call, route_key)
     is_storing = request.method in ("PUT", "POST")
     must_be_evaluated = _is_guarded_or_stored if is_storing else _is_guarded
     for name in filter(must_be_evaluated, request.headers):

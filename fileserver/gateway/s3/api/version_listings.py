@@ -82,10 +82,14 @@ async def _read_page(call: S3Call, listing: Listing, after: str, before: int) ->
 
 def _entry(listing: Listing, key: str, version: Version) -> str:
     file = version.dated_file
+    if version.is_deletion:
+        description = xml.field("LastModified", xml_date(file.modified_us))
+    else:
+        description = listing.describe(key, file, is_version=True)
     return xml.element(
         "DeleteMarker" if version.is_deletion else "Version",
         listing.key_field("Key", key),
         xml.fields(VersionId=id_of(version), IsLatest=version.is_latest),
-        xml.field("LastModified", xml_date(file.modified_us)) if version.is_deletion else listing.describe(file),
+        description,
         xml.element("Owner", OWNER),
     )

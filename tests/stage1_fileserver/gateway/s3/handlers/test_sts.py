@@ -63,13 +63,13 @@ def test_without_users_any_key_belongs_to_the_account_that_owns_the_buckets():
         assert raw(server, "POST", "/", FORM | {"Origin": "http://a.example"}, "Action=GetCallerIdentity")[0] == 403
 
 
-@pytest.mark.parametrize(("service", "action"), [("sts", "get_session_token"), ("iam", "get_user")])
+@pytest.mark.parametrize(("service", "action"), [("sts", "get_access_key_info"), ("iam", "get_user")])
 def test_clients_can_show_why_another_action_is_refused(server, service, action):
     with connect(server, "a", "b", service) as client, pytest.raises(ClientError, match=r"NotImplemented.*users key"):
-        getattr(client, action)()
+        getattr(client, action)(**({"AccessKeyId": "A" * 20} if service == "sts" else {}))
 
 
 def test_the_body_is_limited(server):
-    status, _, body = raw(server, "POST", "/", FORM, "Action=GetCallerIdentity&" + "x" * 8192)
+    status, _, body = raw(server, "POST", "/", FORM, "Action=GetCallerIdentity&" + "x" * 65536)
     assert status == 400
     assert b"<ErrorResponse" in body

@@ -1,0 +1,266 @@
+"""Temporary keys from STS, with boto3."""
+
+import json
+import time
+from contextlib import ExitStack, closing
+from urllib.parse import urlsplit
+
+import boto3
+import pytest
+import urllib3
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+from fileserver.client import Client
+from tests.support.s3.buckets import error_of
+from tests.support.s3.raw_requests import raw
+from tests.support.without_raft import server_without_raft
+
+pytestmark = pytest.mark.full
+
+ARN = "arn:aws:s3:::"
+FORM = {"Content-Type": "application/x-www-form-urlencoded"}
+
+
+def allow(actions, resource="b/in/*", **more):
+    return {"Effect": "Allow", "Action": [f"s3:{each}" for each in actions.split()], "Resource": ARN + resource, **more}
+
+
+class Site:
+    def __init__(self, server, stack):
+        self.server, self._stack = server, stack
+        self.files = stack.enter_context(Client(server.servers, auth=server.operator))
+        self.parent = {"AccessKeyId": "anna", "SecretAccessKey": "any"}
+
+    def client(self, key, service="s3", version="s3v4"):
+        signature = version if service == "s3" else "v4"
+        config = Config(
+            retries={"total_max_attempts": 1}, proxies={}, parameter_validation=False, signature_version=signature
+        )
+        client = boto3.client(
+            service,
+            "us-east-1",
+            endpoint_url=f"http://{self.server.address(1, 's3')}",
+            config=config,
+            aws_access_key_id=key["AccessKeyId"],
+            aws_secret_access_key=key["SecretAccessKey"],
+            aws_session_token=key.get("SessionToken"),
+        )
+        return self._stack.enter_context(closing(client))
+
+    def key(self, *statements, **more):
+        policy = {"Policy": json.dumps({"Statement": statements})} if statements else {}
+        return self.client(self.parent, "sts").assume_role(**policy, **more)["Credentials"]
+
+    def s3(self, *statements):
+        return self.client(self.key(*statements))
+
+    def get(self, url):
+        parts = urlsplit(url)
+        status, _, body = raw(self.server, "GET", f"{parts.path}?{parts.query}")
+        return status, body
+
+
+@pytest.fixture(scope="module")
+def server():
+    with server_without_raft() as running:
+        yield running
+
+
+@pytest.fixture(params=["users"])
+def site(server, request):
+    with ExitStack() as stack:
+        site = Site(server, stack)
+        files = site.files
+        files.users.remove_all()
+        for path in ("b/in/k", "b/out/k", "c/k"):
+            files.write(path, path, attributes={"colour": "red"})
+        if request.param == "users":
+            files.users.add("root", admin=[""])
+            files.users.add("anna", admin=["b/"])
+            files.users.remove("anyone")
+            site.parent["SecretAccessKey"] = files.users.new_key("anna")
+        yield site
+
+
+with_and_without_users = pytest.mark.parametrize("site", ["users", "open"], indirect=True)
+
+
+def read(s3, key, bucket="b"):
+    return s3.get_object(Bucket=bucket, Key=key)["Body"].read()
+
+
+@pytest.mark.parametrize(
+    ("action", "element"),
+    [
+        ("assume_role", "AssumedRoleUser"),
+        ("get_federation_token", "FederatedUser"),
+        ("get_session_token", "Credentials"),
+    ],
+)
+def test_a_key_without_a_policy_is_its_parent_but_gets_no_other_key(site, action, element):
+    response = getattr(site.client(site.parent, "sts"), action)()
+    key = response["Credentials"]
+    assert response[element]
+    assert 3500 < key["Expiration"].timestamp() - time.time() <= 3601
+    s3 = site.client(key)
+    s3.put_object(Bucket="b", Key="new", Body=b"x")
+    s3.put_bucket_tagging(Bucket="b", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    assert site.files.log(prefix="b/new")[-1].client == "anna"
+    assert error_of(s3.get_object, Bucket="c", Key="k") == "AccessDenied"
+    sts = site.client(key, "sts")
+    assert sts.get_caller_identity()["Arn"].endswith("/anna")
+    assert error_of(getattr(sts, action)) == "AccessDenied"
+
+
+@with_and_without_users
+def test_a_key_that_may_only_put_can_upload_in_parts_and_read_nothing(site):
+    s3 = site.s3(allow("PutObject"))
+    target = {"Bucket": "b", "Key": "in/parts"}
+    upload = target | {"UploadId": s3.create_multipart_upload(**target)["UploadId"]}
+    etag = s3.upload_part(**upload, PartNumber=1, Body=b"part")["ETag"]
+    assert error_of(s3.upload_part_copy, **upload, PartNumber=2, CopySource="b/in/k") == "AccessDenied"
+    assert error_of(s3.list_parts, **upload) == error_of(s3.abort_multipart_upload, **upload) == "AccessDenied"
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
+    assert site.files.read("b/in/parts").content == b"part"
+    for more in ({"IfMatch": etag}, {"Tagging": "a=b"}, {"ObjectLockLegalHoldStatus": "ON"}):
+        assert error_of(s3.put_object, **target, **more) == "AccessDenied"
+    with pytest.raises(ClientError, match=f"s3:GetObject on {ARN}b/in/k"):
+        read(s3, "in/k")
+    assert error_of(s3.put_object, Bucket="b", Key="out/k") == "AccessDenied"
+
+
+def test_a_policy_never_widens_its_parent_and_follows_the_parent_s_permissions(site):
+    s3 = site.s3({"Effect": "Allow", "Action": "*", "Resource": "*"})
+    assert read(s3, "out/k") == b"b/out/k"
+    assert error_of(read, s3=s3, key="k", bucket="c") == "AccessDenied"
+    for setting in (s3.get_bucket_versioning, s3.delete_bucket_cors, s3.create_bucket, s3.delete_bucket):
+        assert error_of(setting, Bucket="b") == "AccessDenied"
+    assert error_of(s3.delete_object, Bucket="b", Key="in/k", BypassGovernanceRetention=True) == "AccessDenied"
+    site.files.users.change("anna", admin=[], read=["b/in/"])
+    assert error_of(read, s3=s3, key="out/k") == "AccessDenied"
+
+
+def test_objects_that_the_url_does_not_name_are_checked_too(site):
+    s3 = site.s3(allow("GetObject PutObject DeleteObject"))
+    s3.copy_object(Bucket="b", Key="in/copy", CopySource="b/in/k")
+    assert error_of(s3.copy_object, Bucket="b", Key="in/copy", CopySource="b/out/k") == "AccessDenied"
+    assert error_of(s3.copy_object, Bucket="b", Key="in/copy", CopySource="b/in/k?versionId=null") == "AccessDenied"
+    objects = [{"Key": "in/copy"}, {"Key": "out/k"}, {"Key": "in/k", "VersionId": "null"}]
+    result = s3.delete_objects(Bucket="b", Delete={"Objects": objects})
+    assert [each["Key"] for each in result["Deleted"]] == ["in/copy"]
+    assert [(each["Key"], each["Code"]) for each in result["Errors"]] == [
+        ("out/k", "AccessDenied"),
+        ("in/k", "AccessDenied"),
+    ]
+
+
+def test_listings_are_limited_by_their_prefix_and_show_metadata_only_of_readable_objects(site):
+    s3 = site.s3(allow("ListBucket", "b", Condition={"StringLike": {"s3:prefix": "in/*"}}))
+    assert "in/k" in [each["Key"] for each in s3.list_objects_v2(Bucket="b", Prefix="in/")["Contents"]]
+    assert error_of(s3.list_objects_v2, Bucket="b") == error_of(s3.list_buckets) == "AccessDenied"
+    assert error_of(s3.list_object_versions, Bucket="b", Prefix="in/") == "AccessDenied"
+
+    s3 = site.s3(allow("ListBucket", "b"), allow("GetObject"))
+
+    def ask_for_metadata(request, **_):
+        request.url += "&metadata=true"
+
+    s3.meta.events.register("before-sign.s3.ListObjectsV2", ask_for_metadata)
+    urls = [s3.generate_presigned_url("list_objects_v2", {"Bucket": "b", "Prefix": each}) for each in ("in/k", "out/k")]
+    assert [b">red<" in site.get(url)[1] for url in urls] == [True, False]
+
+
+@with_and_without_users
+@pytest.mark.parametrize("version", ["s3v4", "s3"])
+def test_presigned_urls_and_forms_have_the_key_s_limits(site, version):
+    s3 = site.client(site.key(allow("GetObject PutObject")), version=version)
+    assert read(s3, "in/k") == b"b/in/k"
+    for key, statuses in (("in/k", (200, 204)), ("out/k", (403, 403))):
+        status, _ = site.get(s3.generate_presigned_url("get_object", {"Bucket": "b", "Key": key}))
+        form = s3.generate_presigned_post("b", key)
+        with urllib3.PoolManager() as pool:
+            posted = pool.request("POST", form["url"], fields=form["fields"] | {"file": ("name", b"new")})
+        assert (status, posted.status) == statuses, posted.data
+
+
+@with_and_without_users
+def test_a_key_and_its_urls_expire(site):
+    key = site.key(DurationSeconds=1)
+    s3 = site.client(key)
+    urls = [s3.generate_presigned_url("get_object", {"Bucket": "b", "Key": "in/k"}, seconds) for seconds in (1, 600)]
+    time.sleep(max(key["Expiration"].timestamp() - time.time(), 0) + 1)
+    assert error_of(read, s3=s3, key="in/k") == error_of(site.client(key, "sts").get_caller_identity) == "ExpiredToken"
+    for status, body in map(site.get, urls):
+        assert (status, b"ExpiredToken" in body) == (400, True)
+
+
+def test_a_key_ends_with_the_key_that_requested_it(site):
+    users = site.files.users
+    first = site.s3()
+    assert read(first, "in/k")
+    old_secret = site.parent["SecretAccessKey"]
+    new_secret = users.new_key("anna", keep_old_seconds=600)
+    of_old_key = site.s3()
+    site.parent["SecretAccessKey"] = new_secret
+    of_new_key = site.s3()
+    assert old_secret != new_secret
+    assert read(first, "in/k") == read(of_old_key, "in/k") == read(of_new_key, "in/k")
+    site.parent["SecretAccessKey"] = users.new_key("anna")
+    assert error_of(read, s3=of_new_key, key="in/k") == "SignatureDoesNotMatch"
+    last = site.s3()
+    assert read(last, "in/k")
+    users.remove("anna")
+    assert {error_of(read, s3=each, key="in/k") for each in (first, of_old_key, last)} == {"InvalidAccessKeyId"}
+
+
+def test_a_token_counts_only_with_its_own_key(site):
+    narrow, wide = site.key(allow("PutObject")), site.key()
+    for borrowed, code in (
+        (["SessionToken"], "InvalidAccessKeyId"),
+        (["SessionToken", "AccessKeyId"], "SignatureDoesNotMatch"),
+    ):
+        mixed = narrow | {name: wide[name] for name in borrowed}
+        assert error_of(read, s3=site.client(mixed), key="in/k") == code
+    with pytest.raises(ClientError, match="session token"):
+        read(site.client(wide | {"SessionToken": None}), "in/k")
+    for token in (narrow["SessionToken"], "of another service"):
+        assert read(site.client(site.parent | {"SessionToken": token}), "in/k")
+
+
+@pytest.mark.parametrize("site", ["open"], indirect=True)
+def test_a_key_from_before_the_first_user_does_not_work_afterwards(site):
+    s3 = site.s3()
+    assert read(s3, "in/k")
+    site.files.users.add("anna", admin=[""])
+    site.files.users.new_key("anna")
+    assert error_of(read, s3=s3, key="in/k") == "InvalidAccessKeyId"
+
+
+@pytest.mark.parametrize(
+    ("parameters", "named"),
+    [
+        ({"DurationSeconds": 0}, "DurationSeconds"),
+        ({"DurationSeconds": 604801}, "DurationSeconds"),
+        ({"Policy": ""}, "policy"),
+        ({"PolicyArns": [{"arn": "arn:aws:iam::aws:policy/ReadOnlyAccess"}]}, "PolicyArns"),
+        ({"SerialNumber": "123456789", "TokenCode": "123456"}, "MFA"),
+    ],
+)
+def test_bad_requests_are_refused_by_name(site, parameters, named):
+    with pytest.raises(ClientError, match=named):
+        site.key(**parameters)
+
+
+def test_the_longest_policy_works_and_names_are_ignored(site):
+    statement = allow("GetObject") | {"Sid": ""}
+    statement["Sid"] = "/" * (4096 - len(json.dumps({"Statement": [statement]})))
+    names = {"RoleArn": "arn:aws:iam::1:role/x", "RoleSessionName": "<job>", "ExternalId": "x", "PolicyArns": []}
+    key = site.key(statement, **names, Tags=[{"Key": "a", "Value": "b"}], DurationSeconds=604800)
+    assert read(site.client(key), "in/k")
+
+
+@pytest.mark.parametrize("site", ["open"], indirect=True)
+def test_with_users_strangers_get_no_key_whatever_they_may_do(site):
+    site.files.users.add("root", admin=[""])
+    assert raw(site.server, "POST", "/", FORM, "Action=GetSessionToken")[0] == 403

@@ -1,0 +1,131 @@
+"""What the policy of a temporary key allows, and the tokens that carry it."""
+
+import json
+
+import pytest
+
+from fileserver.gateway.s3.api.actions import ACTIONS
+from fileserver.gateway.s3.api.routing import ROUTE_KEYS
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.session_policies import ARN, parse_session_policy
+from fileserver.gateway.s3.temporary_keys import looks_temporary, new_key, parse_token
+
+DENIED = {
+    "service": "file",
+    "bucket": """abac accelerate acl analytics cors default-storage-class encryption intelligent-tiering inventory
+        lifecycle logging metadataConfiguration metadataTable metrics notification object-lock ownershipControls policy
+        policyStatus publicAccessBlock replication requestPayment tagging versioning website""",
+    "object": "acl annotation legal-hold retention",
+}
+"""The subresources that are denied with any method."""
+
+
+def policy_of(*statements, **more):
+    return parse_session_policy(json.dumps({"Statement": [*statements], **more}))
+
+
+def allow(action="s3:*", resource="*", **more):
+    return {"Effect": "Allow", "Action": action, "Resource": resource, **more}
+
+
+def test_every_route_either_has_an_action_or_is_known_to_be_denied():
+    denied = {(kind, name) for kind, names in DENIED.items() for name in names.split()}
+    others = {key for key in ROUTE_KEYS if tuple(key.split()[1:3]) not in denied}
+    assert others == {*ACTIONS, "PUT bucket", "DELETE bucket"}
+
+
+@pytest.mark.parametrize(
+    ("pattern", "path", "is_allowed"),
+    [
+        ("b/t/*", "b/t/x/y", True),
+        ("b/t/*", "b/t/", True),
+        ("b/t/*", "b/t2/x", False),
+        ("b/t/*", "b/T/x", False),
+        ("b/*", "b/line\nbreak", True),
+        ("b/k", "b/k\n", False),
+        ("b/?.jpg", "b/\u00e9.jpg", True),
+        ("b/?.jpg", "b/ab.jpg", False),
+        ("b/*a*a", "b/a", False),
+        ("b/*a?*ab", "b/aaab", True),
+        ("b/[a].+", "b/[a].+", True),
+        ("b/[a].+", "b/axx", False),
+        ("b/${*}${?}${$}", "b/*?$", True),
+        ("b/${*}", "b/x", False),
+        ("b/a b", "b/a%20b", False),
+    ],
+)
+def test_resources_match_paths(pattern, path, is_allowed):
+    assert policy_of(allow(resource=ARN + pattern)).allows("s3:GetObject", ARN + path) is is_allowed
+
+
+def test_many_wildcards_do_not_backtrack():
+    assert not policy_of(allow(resource=ARN + "*a" * 1000 + "b")).allows("s3:GetObject", ARN + "a" * 1024)
+
+
+def test_a_denial_wins_and_actions_ignore_case():
+    policy = policy_of(allow("S3:*object"), allow("s3:Delete*") | {"Effect": "Deny"}, allow("s3:NoSuchAction"))
+    allowed = [each for each in ("GetObject", "DeleteObject", "ListBucket") if policy.allows(f"s3:{each}", ARN + "b")]
+    assert allowed == ["GetObject"]
+
+
+def test_all_conditions_must_hold_and_only_listings_have_a_prefix():
+    conditions = {"StringLike": {"S3:Prefix": ["t/*", ""]}, "StringEquals": {"s3:prefix": ["t/*", "", "u/"]}}
+    policy = policy_of(allow(Condition=conditions))
+    prefixes = ["t/*", "", "t/x", "u/", None]
+    assert [each for each in prefixes if policy.allows("s3:ListBucket", ARN + "b", each)] == ["t/*", ""]
+
+
+def test_a_statement_about_other_services_is_skipped_and_grants_nothing():
+    policy = policy_of(allow(["kms:Decrypt", "glue:*"], Condition={"Bool": {"kms:X": True}}), Version="x", Id=1)
+    assert not policy.allows("s3:GetObject", ARN + "b/k")
+
+
+@pytest.mark.parametrize(
+    ("statement", "named"),
+    [
+        ({"Effect": "Deny", "NotAction": "s3:GetObject", "Resource": "*"}, "NotAction"),
+        ({"Effect": "Deny", "Action": "s3:*", "NotResource": "*"}, "NotResource"),
+        (allow(Principal="*"), "Principal"),
+        (allow(Condition={"IpAddress": {"aws:SourceIp": "10.0.0.0/8"}}), "IpAddress"),
+        (allow(["kms:Decrypt", "s*:*"], Condition={"StringLike": {"s3:delimiter": "/"}}), "s3:delimiter"),
+        (allow(Condition={"StringLike": {}}), "StringLike"),
+        (allow(resource=ARN + "b/${aws:username}/*"), "aws:username"),
+        (allow(resource="b/*"), "b/\\*"),
+        (allow(action=[]), "Action"),
+        (allow() | {"Effect": "allow"}, "Effect"),
+        ({"Effect": "Allow", "Action": "s3:*"}, "Resource"),
+    ],
+)
+def test_what_is_not_supported_is_refused_by_name(statement, named):
+    with pytest.raises(S3Error, match=f"MalformedPolicyDocument.*{named}"):
+        policy_of(statement)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "{}",
+        "[]",
+        '{"Statement": []}',
+        '{"Statement": {}}',
+        "[" * 4000,
+        json.dumps({"Statement": allow()}) + " " * 4096,
+    ],
+)
+def test_an_empty_or_oversized_policy_is_refused(text):
+    with pytest.raises(S3Error, match="MalformedPolicyDocument"):
+        parse_session_policy(text)
+
+
+@pytest.mark.parametrize("policy", [None, "", "{}", "\U0001f600" * 4096])
+def test_a_token_holds_its_key(policy):
+    key = new_key("a" * 64, 1_900_000_000, policy, bytes(8))
+    assert parse_token(key.token) == key
+    assert looks_temporary(key.access_key)
+    assert new_key("a" * 64, 1_900_000_000, policy, b"other").secret(b"s") != key.secret(b"s") != key.secret(b"t")
+
+
+@pytest.mark.parametrize("token", ["", "FwoGZXIvYXdzE", "quintet1.", "quintet1.!", "quintet1.\xe9", "quintet1._w"])
+def test_other_tokens_are_not_ours(token):
+    assert parse_token(token) is None
