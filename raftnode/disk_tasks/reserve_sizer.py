@@ -22,21 +22,24 @@ _LOG_SEGMENTS: Final = 3
 class StateTotals(NamedTuple):
     """The application's figures for the size of its state."""
 
-    views: Sequence[Sequence[int]] = ()
-    """Each view has the sizes of some parts that share no data. The view that has grown most counts."""
+    by_content: Sequence[int] = ()
+    """The sizes of some parts that share no data, where content counts as part of the files."""
+    by_history: Sequence[int] = ()
+    """The same, but content counts as part of the changes. Of the two, the one that has grown most applies."""
     attachments: int = 0
     """How many files may have to be created before the next snapshot."""
 
     def growth_since(self, earlier: StateTotals) -> int:
         """Add up the parts that have grown. What has left another part may have been stored more compactly there."""
-        growths = [0]
-        for view, earlier_view in zip(self.views, earlier.views, strict=True):
-            growths.append(sum(max(now - then, 0) for now, then in zip(view, earlier_view, strict=True)))
-        return max(growths)
+        return max(_growth(earlier.by_content, self.by_content), _growth(earlier.by_history, self.by_history))
 
     def net_growth_since(self, earlier: StateTotals) -> int:
         """Return about how many bytes the state has gained; a negative number if it has shrunk."""
         return self.growth_since(earlier) - earlier.growth_since(self)
+
+
+def _growth(earlier: Sequence[int], later: Sequence[int]) -> int:
+    return sum(max(now - then, 0) for then, now in zip(earlier, later, strict=True))
 
 
 @attrs.define(eq=False)

@@ -37,4 +37,4 @@ def read_totals(store: Store, writer: BlobWriter, sealing_begins_bytes: int) -> 
     blobs = writer.sealed_count + _SEALED_BY_APPENDS
     if store.sealable_bytes > sealing_begins_bytes // 2:
         blobs += min(len(table.sealable.sizes) + len(kept.sealable.sizes), _SEALED_IN_FLIGHT_MAX)
-    return StateTotals((by_content, by_history), attachments=blobs)
+    return StateTotals(by_content, by_history, attachments=blobs)

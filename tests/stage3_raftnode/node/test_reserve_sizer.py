@@ -24,7 +24,7 @@ class Server:
         self.storage = storage
         self.parts = [SNAPSHOT_BYTES, 0]
         self.sizer = ReserveSizer(storage)
-        self.sizer.measure = lambda: StateTotals([tuple(self.parts)])
+        self.sizer.measure = lambda: StateTotals(by_content=tuple(self.parts))
         self.sizer.note_snapshot(SNAPSHOT_BYTES, self.sizer.measure())
         self.resize()
 
