@@ -376,7 +376,7 @@ class NodeContents:
             while not node.is_gone and (may_follow or node.name == first_name):
                 if (attempts := self._postponed.get(node)) is not None:
                     await self._coherence.refresh(node)
-                    if not attempts.explain(node.file):
+                    if not attempts.is_only_writer_of(node.file):
                         raise OSError(errno.EIO, "another machine has changed the file during an outage")
                 # If the version is the one we know, nobody else has written, and the caches stay valid. Otherwise the
                 # node becomes stale, and the retry checks only the identity. Streamed content is too costly to send

@@ -31,7 +31,7 @@ class Attempts:
         """Note that edits are about to be sent."""
         self._mtimes.add(edits.attributes.get(MTIME_ATTRIBUTE))
 
-    def explain(self, file: File) -> bool:
+    def is_only_writer_of(self, file: File) -> bool:
         """Return whether nobody else has written to a file. Every write replaces or removes the time in nanoseconds."""
         mtime = _mtime_of(file)
         is_own = mtime is not None and (mtime in self._mtimes or mtime == _mtime_of(self._before))

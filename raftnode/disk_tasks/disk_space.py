@@ -38,7 +38,7 @@ PAUSE_US_MAX = 60_000_000
 
 
 class _Flags(enum.IntFlag):
-    """What its sender lacks, which every message says."""
+    """Resource flags, sent with every peer message."""
 
     DISK_FULL = 1
     """The sender's disk has no room for further changes."""

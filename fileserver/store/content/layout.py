@@ -58,7 +58,7 @@ class Layout(NamedTuple):
 
     @staticmethod
     def of(content: Content) -> Layout:
-        """Go through the pieces of content."""
+        """Compute the layout of some content from its pieces."""
         return _EMPTY.with_pieces(0, 0, pieces_of(content) if content else ())._replace(content=content)
 
     @property

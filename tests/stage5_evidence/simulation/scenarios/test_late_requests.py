@@ -73,7 +73,7 @@ def test_what_was_given_up_long_ago_replaces_nothing_new(cluster: SimulatedClust
 
 
 @scenario(Settings(servers=3, request_timeout_us=2 * SECOND_US))
-def test_nor_does_a_big_content_or_what_an_earlier_leader_kept_to_itself(cluster: SimulatedCluster) -> None:
+def test_abandoned_writes_of_an_isolated_leader_replace_nothing_new(cluster: SimulatedCluster) -> None:
     leader = cluster.wait_for_leader()
     cluster.change(leader, write(b"f"))
     cluster.disconnect(leader)
@@ -121,17 +121,17 @@ def stand_still(cluster: SimulatedCluster, *, with_clock: bool) -> None:
 
 
 @scenario(Settings(servers=3, request_timeout_us=2 * SECOND_US))
-def test_a_server_that_stood_still_does_not_come_out_with_what_was_asked_of_it(cluster: SimulatedCluster) -> None:
+def test_a_paused_server_applies_no_stale_requests(cluster: SimulatedCluster) -> None:
     stand_still(cluster, with_clock=False)
 
 
 @scenario(Settings(servers=3, request_timeout_us=2 * SECOND_US))
-def test_nor_does_one_whose_clock_stood_still_too(cluster: SimulatedCluster) -> None:
+def test_a_server_paused_with_its_clock_applies_no_stale_requests(cluster: SimulatedCluster) -> None:
     """As in a virtual machine that was paused."""
     stand_still(cluster, with_clock=True)
 
 
 @scenario(Settings(servers=3))
-def test_nor_does_one_that_would_propose_them_again_before_they_time_out(cluster: SimulatedCluster) -> None:
+def test_a_paused_server_does_not_retry_stale_requests_before_their_timeout(cluster: SimulatedCluster) -> None:
     """The heartbeats that have waited for it tell it the time in small steps."""
     stand_still(cluster, with_clock=True)
