@@ -171,7 +171,7 @@ class Syntax:
         self.words_before_content: Final = self._numbytes_at if self._numbytes_at > self.required else 0
         """If the content is optional, only a line with more words than this has any."""
         self._content_bytes_max = content_bytes_max
-        # An undo record can have nearly all of a file's bytes, after up to a piece of numbers.
+        # A reverse delta can have nearly all of a file's bytes, after up to a piece of numbers.
         self._extra_bytes = PIECE_BYTES if kind is commands.ImportVersion else 0
         self._has_size_max = "size_max" in attributes
         self._is_command = kind in DECLARATIONS

@@ -9,7 +9,7 @@ import attrs
 from fileserver.model.events import EventKind
 from fileserver.model.files import File, Name
 from fileserver.store.content.layout import Layout
-from fileserver.store.content.undo import Range
+from fileserver.store.content.reverse_deltas import Range
 
 # Looking up a member of an enum takes as long as two calls.
 WRITE: Final = EventKind.WRITE

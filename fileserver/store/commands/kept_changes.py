@@ -14,13 +14,13 @@ from fileserver.model.locks.lock_marks import is_lock
 from fileserver.store.commands.compaction import is_wasteful
 from fileserver.store.commands.effects import APPEND, Effect, SharedFile, unused_in
 from fileserver.store.content.layout import STEPS_PER_PIECE, Layout
-from fileserver.store.content.undo import undo_record
+from fileserver.store.content.reverse_deltas import reverse_delta
 from fileserver.store.meter import Work
 from fileserver.store.state import State
 from fileserver.store.tables.kept.file_change import FileChange
 from fileserver.store.tables.kept.row import DELETED_AFTER_RENAME, RENAMED_AWAY, RENAMED_OVER
 
-_STEPS_PER_UNDO_PIECE: Final = 40
+_STEPS_PER_DELTA_PIECE: Final = 40
 
 
 class KeptChanges:
@@ -41,7 +41,7 @@ class KeptChanges:
         meter = self._state.meter
         yield from meter.for_each(effects, self._add)
         if self._edits:
-            yield from self._add_undo_records()
+            yield from self._add_reverse_deltas()
         if self._moves:
             yield from meter.for_each(self._changes.values(), self._note_rename)
         if self._renames:
@@ -142,8 +142,8 @@ class KeptChanges:
             earlier, new=edit.new, version=edit.version, is_append=is_append, only_times=False, restores=0
         )
 
-    def _add_undo_records(self) -> Work[None]:
-        """Add an undo record to each change that consists only of edits, so that only overwritten bytes are kept."""
+    def _add_reverse_deltas(self) -> Work[None]:
+        """Add a reverse delta to each change that consists only of edits, so that only overwritten bytes are kept."""
         meter = self._state.meter
         paused_at = meter.steps
         for count, (version, own) in enumerate(self._edits.items(), 1):
@@ -153,9 +153,9 @@ class KeptChanges:
             if own is not None:
                 if count > 1:
                     meter.check_budget()
-                self._add_undo_record(self._changes[version], own)
+                self._add_reverse_delta(self._changes[version], own)
 
-    def _add_undo_record(self, change: FileChange, edits: list[Effect]) -> None:
+    def _add_reverse_delta(self, change: FileChange, edits: list[Effect]) -> None:
         name = change.name
         old = change.old
         if old is None or change.is_append or not self._state.kept.rules.in_force(name) or not self._takes_record(name):
@@ -163,14 +163,14 @@ class KeptChanges:
         layout = edits[0].old_layout
         if layout is None or layout.content is not old.content:  # The change began with an append.
             layout = Layout.of(old.content)
-        undo = undo_record(layout, [edit.edited for edit in edits if edit.edited])
-        self._state.meter.charge(_STEPS_PER_UNDO_PIECE * len(pieces_of(undo or ())))
+        delta = reverse_delta(layout, [edit.edited for edit in edits if edit.edited])
+        self._state.meter.charge(_STEPS_PER_DELTA_PIECE * len(pieces_of(delta or ())))
         if edits[0].old and edits[0].old.version != old.version:  # Charges mustn't depend on a cached layout.
             self._state.meter.charge(STEPS_PER_PIECE * len(layout.pieces))
-        change.undo = undo
+        change.delta = delta
         change.freed_bytes = sum(edit.freed_bytes for edit in edits)
 
     def _takes_record(self, name: Name) -> bool:
-        """Return whether the next version of a file to be kept may be an undo record, and needn't be whole."""
+        """Return whether the next version of a file to be kept may be a reverse delta, and needn't be whole."""
         kept = self._state.kept
         return not kept.has_too_many_records(name) and not kept.has_too_many_ranges(name)

@@ -33,7 +33,7 @@ from fileserver.store.commands.changes import Changes, Role
 from fileserver.store.commands.commit import Commit
 from fileserver.store.commands.effects import DELETE, WRITE, Effect, SharedFile
 from fileserver.store.content.layout import Layout
-from fileserver.store.content.undo import needed_bytes
+from fileserver.store.content.reverse_deltas import needed_bytes
 from fileserver.store.formats import dumped_rows
 from fileserver.store.meter import Work, finish
 from fileserver.store.queries.due import Due

@@ -30,7 +30,7 @@ from fileserver.model.commands import ANY_VERSION, Seal, Unseal
 from fileserver.model.content.blobs import BLOB_BYTES_MAX, Blob, Extent
 from fileserver.model.content.contents import FEW_PIECES, Content, Piece, extents_of, join_all, pieces_of
 from fileserver.model.files import File, Name
-from fileserver.store.content import undo
+from fileserver.store.content import reverse_deltas
 from fileserver.store.content.layout import Layout
 from fileserver.store.content.medium import digest_of, number_bytes, sealable_bytes, sealed
 from fileserver.store.state import State
@@ -52,7 +52,7 @@ def holder_of(state: State, name: Name, version: int) -> File | Row | None:
 
 
 def _has_record(holder: File | Row) -> bool:
-    """Return whether the content is an undo record."""
+    """Return whether the content is a reverse delta."""
     return isinstance(holder, Row) and bool(holder.flags & EDITED)
 
 
@@ -72,7 +72,7 @@ def seal(command: Seal, state: State) -> None:
         return state.sealer.seal_medium(piece) if blob is None else blob.whole()
 
     if _has_record(holder):
-        head_bytes = undo.head_bytes(holder.content)
+        head_bytes = reverse_deltas.head_bytes(holder.content)
     else:
         head_bytes = number_bytes(holder.content)
     _replace(state, command.name, holder, sealed(holder.content, head_bytes, blob_for))

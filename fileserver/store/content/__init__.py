@@ -1,1 +1,1 @@
-"""Content apart from any name: its layout in pieces, undo records, and sealing it into blobs."""
+"""Content apart from any name: its layout in pieces, reverse deltas, and sealing it into blobs."""

@@ -108,10 +108,10 @@ def is_unbroken(details: bytes) -> bool:
     return _are_named(details) or details.startswith(row_details.UNBROKEN)
 
 
-def has_undo_record(details: bytes) -> bool:
-    """Return whether the content that comes with some details is an undo record, whose first piece must stay loose."""
+def has_reverse_delta(details: bytes) -> bool:
+    """Return whether the content that comes with some details is a reverse delta, whose first piece must stay loose."""
     if not _are_named(details):
-        return row_details.describes_undo_record(details)
+        return row_details.describes_reverse_delta(details)
     try:
         row = row_named(SEPARATOR + details)
     except ValueError:  # The store is going to refuse the import.

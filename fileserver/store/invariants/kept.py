@@ -28,7 +28,7 @@ def check_kept(table: VersionTable) -> None:
     require_same_entries("the index of restored contents", table._restored.rows, restored)
     _check_rules(table.rules)
     for name, (_, weight) in table._chains.by_name.items():
-        require_equal(f"the weight of the undo records of {name!r}", weight, Chains().weight(name, table.index))
+        require_equal(f"the weight of the reverse deltas of {name!r}", weight, Chains().weight(name, table.index))
     check_sealable(table.sealable, (((row.name, row.id), row.content) for row in table.index.rows_with(b"", KEPT)))
 
 

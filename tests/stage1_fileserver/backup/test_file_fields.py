@@ -35,7 +35,7 @@ from fileserver.model.schema import Schema, schema_of
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.details import encode_entry, parse_entry
 from fileserver.store.commands import shortcut
-from fileserver.store.formats.dumped_rows import dumped_row, has_undo_record, row_from
+from fileserver.store.formats.dumped_rows import dumped_row, has_reverse_delta, row_from
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
 from fileserver.store.tables.kept.dump_view import SEPARATOR
@@ -240,7 +240,7 @@ def test_an_import_with_a_bad_origin_is_refused(origin):
     [b"{", b'{"flags":4}', b'{"flags":4,"id":5,"since":5,"since_us":0,"client":"a\\u0020b"}', b'{"colour":1}'],
 )
 def test_an_import_with_bad_details_is_refused(details):
-    assert not has_undo_record(details)
+    assert not has_reverse_delta(details)
     results = run(new_store(), begin_import(b"backup", 9), propose(ImportVersion(b"a", b"", 5, details)))
     assert results[1] == Invalid(Reason.BAD_VERSION)
 

@@ -52,7 +52,7 @@ def test_a_backup_has_only_what_patches_have_overwritten():
         client.write("s/a", Random(0).randbytes(size))
         for offset in range(9):
             client.patch("s/a", offset, b"short")
-        client.patch("s/a", 5, b"z" * 200_000)  # The ranges in this undo record must not end up in a blob.
+        client.patch("s/a", 5, b"z" * 200_000)  # The ranges in this reverse delta must not end up in a blob.
         client.truncate("s/a", size - 9)
         expected = everything(client)[1]
         save(client, file, Count())

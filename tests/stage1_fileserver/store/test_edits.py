@@ -23,7 +23,7 @@ from fileserver.model.errors import NOT_FOUND, OVER_QUOTA, OVERLOADED, TOO_LARGE
 from fileserver.model.events import EventKind
 from fileserver.store.commands.compaction import WINDOW_BYTES, describe, is_wasteful, worst_window
 from fileserver.store.content.layout import Layout
-from fileserver.store.formats.dumped_rows import has_undo_record
+from fileserver.store.formats.dumped_rows import has_reverse_delta
 from fileserver.store.queries.listings import readable_versions
 from fileserver.store.queries.past import Past
 from fileserver.store.store import Store
@@ -263,7 +263,7 @@ def test_a_file_that_is_created_or_emptied_and_then_patched_is_one_version():
 
 
 def test_some_versions_are_whole_so_that_reading_stays_fast(monkeypatch):
-    monkeypatch.setattr("fileserver.store.tables.kept.version_table.RECORDS_MAX", 100)
+    monkeypatch.setattr("fileserver.store.tables.kept.version_table.DELTAS_MAX", 100)
     store, _ = store_with(9, keep())
     run(store, *[patch(1, b"x")] * 250)
     assert [row.id for row in store.kept.index.rows_of(NAME, mask=KEPT) if not row.flags & EDITED] == [101, 202]
@@ -273,12 +273,12 @@ def test_a_backup_without_a_patched_version_gives_no_version_the_wrong_content()
     store, _ = store_with(9, keep())
     run(store, patch(0, b"a"), patch(1, b"b"), truncate(3))
     imports = imports_of(store)
-    assert [has_undo_record(each.commands[0].details) for each in imports] == [False, True, True, True]
+    assert [has_reverse_delta(each.commands[0].details) for each in imports] == [False, True, True, True]
     assert kept_contents(from_backup(store, [*imports[:2], imports[3]])) == {3: kept_contents(store)[3]}
 
 
 @pytest.mark.parametrize("record", [b"", b"\1\0\0\0", b"\0\0\0\0x", b"\1\0\0\0" + bytes(16), (bytes(PIECE_BYTES),) * 2])
-def test_an_import_checks_undo_records(record):
+def test_an_import_checks_reverse_deltas(record):
     version = propose(ImportVersion(NAME, record, 1, b"%d,1,1,0,2,0,0,5," % (KEPT | EDITED)))
     assert run(new_store(), begin_import(b"b", 5), version)[1] == Invalid(Reason.BAD_VERSION)
 

@@ -46,7 +46,7 @@ from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.names import path_of
 from fileserver.model.queries import ListAllVersions
 from fileserver.model.versions import SUPPORTED_VERSION
-from fileserver.store.formats.dumped_rows import details_for, dumped_row, gap_without, has_undo_record, row_from
+from fileserver.store.formats.dumped_rows import details_for, dumped_row, gap_without, has_reverse_delta, row_from
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import ROWS, RULES, BadSnapshot, decode_chunk
 from fileserver.store.queries.due import REMOVED_AT_ONCE, REST_US_MAX, Due
@@ -707,7 +707,7 @@ def test_a_backup_has_the_versions_and_the_past(varied):
 
 
 @pytest.mark.parametrize("dump_format", [WITH_ORIGINS, SUPPORTED_VERSION])
-def test_a_dumped_row_says_whether_it_is_charged_and_whether_it_is_an_undo_record(store, dump_format):
+def test_a_dumped_row_says_whether_it_is_charged_and_whether_it_is_a_reverse_delta(store, dump_format):
     run(store, write(b"s/a", bytes(1000)), propose(Patch(b"s/a", 5, b"x", 1000)), rename(b"s/a", b"s/b"))
     rows = [*store.kept.index.rows_of(b"s/a", mask=KEPT)]
     assert any(row.flags & EDITED for row in rows)
@@ -715,7 +715,7 @@ def test_a_dumped_row_says_whether_it_is_charged_and_whether_it_is_an_undo_recor
     for row in rows:
         dumped_name, file = dumped_row(row, 0, SUPPORTED_VERSION)
         details = details_for(dumped_name.partition(SEPARATOR)[2], dump_format)
-        assert has_undo_record(details) == bool(row.flags & EDITED)
+        assert has_reverse_delta(details) == bool(row.flags & EDITED)
         assert is_charged_elsewhere(row_from(b"s/a", details, file, 0)) == is_charged_elsewhere(row)
 
 

@@ -184,7 +184,7 @@ class Operator(ConnectedClient):
         return b"replace-secret %b 0 %d %d\r\n%b\r\n" % (user, 1 + self._number % 5, len(secret), secret)
 
     def _any_quota(self) -> tuple[int, int, bytes]:
-        """Draw a quota. Only `check_quotas` knows what ranges of large files and undo records count."""
+        """Draw a quota. Only `check_quotas` knows what ranges of large files and reverse deltas count."""
         load = self._environment.load
         for_mounts = ((0, 8, load.names.mounted), (0, 0, load.names.mounted)) if load.limits_mounts else ()
         bytes_max, files_max, prefix = self._rng.choice(_QUOTAS + for_mounts)

@@ -49,7 +49,7 @@ def parse_details(name: Name, version: int, details: bytes, clock_us: int) -> tu
     return row, bool(flags & _UNCHARGED)
 
 
-def describes_undo_record(details: bytes) -> bool:
-    """Return whether these are the details of a version whose content is an undo record."""
+def describes_reverse_delta(details: bytes) -> bool:
+    """Return whether these are the details of a version whose content is a reverse delta."""
     flags = details.removeprefix(UNBROKEN).partition(b",")[0]
     return flags in (b"%d" % (KEPT | EDITED), b"%d" % (KEPT | EDITED | NULL))

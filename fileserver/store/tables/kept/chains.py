@@ -1,4 +1,4 @@
-"""The weight of each file's *chain*: the undo records since its last whole version.
+"""The weight of each file's *chain*: the reverse deltas since its last whole version.
 
 Reading the oldest of these versions goes through the whole chain, so every patch has to ask for its weight. The weights
 follow from the rows, and are only cached here.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import attrs
 
 from fileserver.model.files import VERSION_MAX, Name
-from fileserver.store.content.undo import weight_of
+from fileserver.store.content.reverse_deltas import weight_of
 from fileserver.store.tables.kept.row import EDITED, HAS_CONTENT, KEPT, Row
 from fileserver.store.tables.kept.row_index import RowIndex
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from fileserver.model.content.contents import size_of
 from fileserver.model.files import File, Name
-from fileserver.store.content.undo import is_record
+from fileserver.store.content.reverse_deltas import is_delta
 from fileserver.store.tables.files.views import StoreView
 from fileserver.store.tables.kept.row import EDITED, HAS_CONTENT, KEPT, NULL, Row
 from fileserver.store.tables.kept.row_index import RowIndex
@@ -27,7 +27,7 @@ def is_charged_elsewhere(row: Row) -> bool:
 def is_complete(row: Row) -> bool:
     """Return whether a row has as much content as its details say."""
     if row.flags & EDITED:
-        return is_record(row.content, row.size)
+        return is_delta(row.content, row.size)
     return size_of(row.content) == (row.size if row.flags & HAS_CONTENT else 0)
 
 

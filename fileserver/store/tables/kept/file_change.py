@@ -23,10 +23,10 @@ class FileChange:
     client: bytes = b""
     is_append: bool = False
     old_unused_bytes: int = 0
-    undo: Content | None = None
+    delta: Content | None = None
     """Set if patches have kept some of the old content."""
     freed_bytes: int = 0
-    """What only undo records hold of blobs from now on, beside their own bytes."""
+    """What only reverse deltas hold of blobs from now on, beside their own bytes."""
     is_renamed: bool = False
     """Whether the old content is charged under another name from now on."""
     only_times: bool = False
@@ -42,8 +42,8 @@ class FileChange:
 
     def kept_bytes(self) -> int:
         """Return what keeping the old version is charged."""
-        if self.undo is not None:
-            return size_of(self.undo) + self.freed_bytes
+        if self.delta is not None:
+            return size_of(self.delta) + self.freed_bytes
         if self.is_append or self.is_renamed or self.old is None:
             return 0
         return self.old.size + self.old_unused_bytes

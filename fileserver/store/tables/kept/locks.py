@@ -46,7 +46,7 @@ def without_locks(change: FileChange, rule: KeepRule, index: RowIndex) -> FileCh
     if releases_lock and not _lacks_tombstone(name, rule, index):
         return None
     # Only one of the two versions has a row, so it can't share its content or its row with the other.
-    whole = attrs.evolve(change, is_append=False, undo=None, only_times=False)
+    whole = attrs.evolve(change, is_append=False, delta=None, only_times=False)
     return attrs.evolve(whole, old=old, new=new, writes_lock=writes_lock, releases_lock=releases_lock)
 
 

@@ -28,7 +28,7 @@ HAS_CONTENT: Final = 16
 BARE: Final = 32
 """The tombstone has removed no file. It counts as a file for quotas, because no kept version bounds such tombstones."""
 EDITED: Final = 64
-"""The content of the kept version is only how it differs from the next (:mod:`fileserver.store.content.undo`)."""
+"""The kept version holds only how it differs from the next (:mod:`fileserver.store.content.reverse_deltas`)."""
 PAST: Final = KEPT | TOMBSTONE
 ANY_ROW: Final = CURRENT | PAST
 

@@ -8,7 +8,7 @@ Theory of operation
 
     Content is shared with the files and the history. An append would still make a copy of small content for each
     version, so the version that it replaces has none, and is read from the beginning of the next row that has some.
-    A version that patches replace has only what they have overwritten (:mod:`fileserver.store.content.undo`).
+    A version that patches replace has only what they have overwritten (:mod:`fileserver.store.content.reverse_deltas`).
 
     A change of attributes counts as an append of nothing, and a change of times alone adds no row. What a rename leaves
     behind is free while the new name has the content (:mod:`fileserver.store.tables.kept.renamed`). Content that a
@@ -54,7 +54,7 @@ from fileserver.model.quotas import Growth
 from fileserver.model.versions import KEPT_DEADLINES_SINCE, PROTECTION_IN_CLUSTER_TIME_SINCE
 from fileserver.store.content.layout import STEPS_PER_PIECE
 from fileserver.store.content.medium import LOOSE_BYTES_MAX, SealableIndex
-from fileserver.store.content.undo import rebuilt
+from fileserver.store.content.reverse_deltas import rebuilt
 from fileserver.store.meter import Meter
 from fileserver.store.tables.kept.chains import Chains
 from fileserver.store.tables.kept.file_change import FileChange
@@ -109,8 +109,8 @@ _KEEPING: Final = RuleState.KEEPING
 """Looking up a member of an enum takes as long as two calls."""
 _WHOLE: Final = KEPT | HAS_CONTENT
 _WITHOUT_CONTENT: Final = bytes(flags for flags in range(256) if not flags & HAS_CONTENT)
-RECORDS_MAX: Final = 4096
-"""The most undo records in a row. Reading the oldest of these versions goes through all."""
+DELTAS_MAX: Final = 4096
+"""The most reverse deltas in a row. Reading the oldest of these versions goes through all."""
 RANGES_MAX: Final = 8192
 """Records in a row also end at this many ranges, so that a revert fits into one budget."""
 _ROWS_PER_STEP: Final = 4
@@ -221,12 +221,12 @@ class VersionTable:
         return slice_from_end(holder.content, holder.size, start, end)
 
     def has_too_many_records(self, name: Name) -> bool:
-        """Return whether the latest versions of a file are `RECORDS_MAX` undo records."""
-        earlier = self.index.last_flags(name, RECORDS_MAX + 1)[:-1]
-        return len(earlier) >= RECORDS_MAX and not earlier.translate(None, _WITHOUT_CONTENT)
+        """Return whether the latest versions of a file are `DELTAS_MAX` reverse deltas."""
+        earlier = self.index.last_flags(name, DELTAS_MAX + 1)[:-1]
+        return len(earlier) >= DELTAS_MAX and not earlier.translate(None, _WITHOUT_CONTENT)
 
     def has_too_many_ranges(self, name: Name) -> bool:
-        """Return whether the undo records since a file's last whole version have `RANGES_MAX` ranges."""
+        """Return whether the reverse deltas since a file's last whole version have `RANGES_MAX` ranges."""
         return self._chains.weight(name, self.index) >= RANGES_MAX
 
     def can_pass_charge(self, name: Name, target: Name) -> bool:
@@ -410,9 +410,9 @@ class VersionTable:
         assert change.old is not None, "the row is that of a current file"
         flags = old_flags & NULL | KEPT
         content: Content = b""
-        if change.undo is not None:
+        if change.delta is not None:
             flags |= EDITED
-            content = change.undo
+            content = change.delta
         elif not change.is_append:
             flags |= HAS_CONTENT
             content = change.old.content
@@ -448,7 +448,7 @@ class VersionTable:
             flags = CURRENT
             if self.rules.with_defaults:
                 protection = self._default_protection(self.rules, name, new, change.clock_us, change.date_us)
-            if (change.is_append or change.undo is not None) and ended_flags & KEPT:
+            if (change.is_append or change.delta is not None) and ended_flags & KEPT:
                 flags |= HAS_CONTENT  # The version before is read from this content.
                 size = new.size
                 content = new.content
@@ -573,7 +573,7 @@ class VersionTable:
             self.put(row._replace(charged_bytes=row.size + unused_bytes(pieces_of(row.content))))
 
     def note_compacted(self, name: Name, version: int, content: Content, freed_bytes: int) -> None:
-        """Share a file's content again after it was replaced by equal content. Undo records hold what is freed."""
+        """Share a file's content again after it was replaced by equal content. Reverse deltas hold what is freed."""
         row = self.index.last_of(name)
         if row is None or row.version != version or not row.flags & HAS_CONTENT:
             return

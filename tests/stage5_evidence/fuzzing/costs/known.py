@@ -47,7 +47,7 @@ KNOWN_COSTS: Final = (
     KnownCost(
         "growth",
         "read|range|version|revert|revert-all|copy-version",
-        "an old version needs an undo record for each later patch; every 4,096th version is stored whole",
+        "an old version needs a reverse delta for each later patch; every 4,096th version is stored whole",
         state=_EDITS,
     ),
     KnownCost(

@@ -1,6 +1,6 @@
 """What a kept version holds if patches have replaced it: only the bytes that they have overwritten or cut off.
 
-Such an *undo record* is content: the number of ranges (4 bytes), the start and end of each (8 bytes each), and then
+Such a *reverse delta* is content: the number of ranges (4 bytes), the start and end of each (8 bytes each), and then
 their bytes. Its first piece is loose and has all of these numbers, because applying the log has to read them.
 """
 
@@ -23,15 +23,15 @@ _Found: TypeAlias = tuple[int, list[Range]]
 """A shift and some ranges of a version. Adding the shift gives their offsets in the content that holds them."""
 _BEYOND_ALL: Final = 1 << 64
 _PIECES_PER_RANGE: Final = 8
-_STEPS_PER_RECORD: Final = 6
+_STEPS_PER_DELTA: Final = 6
 _STEPS_PER_RANGE: Final = 8
 _STEPS_PER_PART: Final = 25
 _STEPS_PER_PIECE: Final = 8
 _BYTES_PER_STEP: Final = 256
 
 
-def undo_record(old: Layout, changed: Iterable[Range]) -> Content | None:
-    """Return the record for some ranges, which may overlap or exceed the content; None if they leave none of it."""
+def reverse_delta(old: Layout, changed: Iterable[Range]) -> Content | None:
+    """Return the delta for some ranges, which may overlap or exceed the content; None if they leave none of it."""
     bounds: list[int] = []
     for start, end in changed:
         _cover(bounds, start, min(end, old.size))
@@ -42,16 +42,16 @@ def undo_record(old: Layout, changed: Iterable[Range]) -> Content | None:
     return join_all((head, *(old.slice(*each) for each in ranges)))
 
 
-def ranges_in(record: Content) -> list[Range]:
-    """Return the ranges of a valid record."""
-    head = pieces_of(record)[0]
+def ranges_in(delta: Content) -> list[Range]:
+    """Return the ranges of a valid delta."""
+    head = pieces_of(delta)[0]
     assert isinstance(head, bytes), "see the module's docstring"
     return [*_RANGE.iter_unpack(head[_COUNT.size : _head_bytes(head)])]
 
 
-def head_bytes(record: Content) -> int:
-    """Return the length of the numbers with which a valid record begins."""
-    head = pieces_of(record)[0]
+def head_bytes(delta: Content) -> int:
+    """Return the length of the numbers with which a valid delta begins."""
+    head = pieces_of(delta)[0]
     assert isinstance(head, bytes), "see the module's docstring"
     return _head_bytes(head)
 
@@ -60,37 +60,37 @@ def _head_bytes(head: bytes) -> int:
     return _COUNT.size + _RANGE.size * int.from_bytes(head[: _COUNT.size], "little")
 
 
-def is_record(record: Content, size: int) -> bool:
-    """Return whether content is a valid record for a version of this size."""
-    head = pieces_of(record)[0]
+def is_delta(delta: Content, size: int) -> bool:
+    """Return whether content is a valid delta for a version of this size."""
+    head = pieces_of(delta)[0]
     if not isinstance(head, bytes) or len(head) < _head_bytes(head):
         return False
-    ranges = ranges_in(record)
+    ranges = ranges_in(delta)
     is_in_order = all(left < right for left, right in pairwise((*chain(*ranges), size + 1)))
-    return is_in_order and size_of(record) == _head_bytes(head) + sum(end - start for start, end in ranges)
+    return is_in_order and size_of(delta) == _head_bytes(head) + sum(end - start for start, end in ranges)
 
 
-def needed_bytes(record: Content, size: int) -> int:
-    """Return how long the next version must be for a record to give a version of this size."""
-    return next((start for start, end in ranges_in(record) if end == size), size)
+def needed_bytes(delta: Content, size: int) -> int:
+    """Return how long the next version must be for a delta to give a version of this size."""
+    return next((start for start, end in ranges_in(delta) if end == size), size)
 
 
-def weight_of(record: Content) -> int:
-    """Return about how many ranges a record adds to the work of `rebuilt`."""
-    return head_bytes(record) // _RANGE.size + len(pieces_of(record)) // _PIECES_PER_RANGE
+def weight_of(delta: Content) -> int:
+    """Return about how many ranges a delta adds to the work of `rebuilt`."""
+    return head_bytes(delta) // _RANGE.size + len(pieces_of(delta)) // _PIECES_PER_RANGE
 
 
-def rebuilt(start: int, end: int, records: Iterable[Content], latest: Content, meter: Meter) -> Content:
-    """Return a range of a version, given its record or the next one, all that follow it, and then whole content."""
+def rebuilt(start: int, end: int, deltas: Iterable[Content], latest: Content, meter: Meter) -> Content:
+    """Return a range of a version, given its delta or the next one, all that follow it, and then whole content."""
     bounds = [-1, start, end, _BEYOND_ALL]  # What isn't wanted counts as found.
     parts: dict[int, Content] = {}
     heads: set[bytes] = set()
     steps = 0
-    for record in records:
-        first: bytes = record if type(record) is bytes else record[0]  # type: ignore[assignment]
+    for delta in deltas:
+        first: bytes = delta if type(delta) is bytes else delta[0]  # type: ignore[assignment]
         at = _COUNT.size + _RANGE.size * _COUNT.unpack_from(first)[0]
-        steps += _STEPS_PER_RECORD
-        # The oldest record that has a byte has it as it was, so a record with the same ranges adds nothing.
+        steps += _STEPS_PER_DELTA
+        # The oldest delta that has a byte has it as it was, so a delta with the same ranges adds nothing.
         if (head := first[_COUNT.size : at]) in heads:
             continue
         heads.add(head)
@@ -102,7 +102,7 @@ def rebuilt(start: int, end: int, records: Iterable[Content], latest: Content, m
             at += high - low
         steps += _STEPS_PER_RANGE * len(head) // _RANGE.size
         if found:
-            steps += _take(record, found, parts)
+            steps += _take(delta, found, parts)
         if len(bounds) == 2:
             break
     else:
