@@ -14,10 +14,11 @@ from typing import NamedTuple, Protocol
 
 from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NoSuchFileError
 from fileserver.client.history.cluster_version import require_upgraded
+from fileserver.client.history.databases import find_stale_journals, log_stale_journals
 from fileserver.client.history.past import AnySession
 from fileserver.client.history.removals import Removals, find_removals
 from fileserver.client.locks.fenced_session import FencedSession
-from fileserver.client.selection.clashes import refuse_clash
+from fileserver.client.selection.clashes import existing, refuse_clash
 from fileserver.client.session import Download, Upload, expect
 from fileserver.model.answers import Details, Excerpt
 from fileserver.model.attributes.metadata import after_overwrite
@@ -36,6 +37,7 @@ from fileserver.model.files import VERSION_MAX, File, Name
 from fileserver.model.keeping.ttls import Chosen
 from fileserver.model.locks.lock_marks import is_lock, was_lock
 from fileserver.model.queries import Info, Query, ReadRange
+from fileserver.model.sqlite_files import database_of, journals_of
 
 
 class Streamer(AnySession, Protocol):
@@ -64,9 +66,11 @@ class Reverted(NamedTuple):
     """Whether the file is permanent, although the version had a TTL, or the deleted version may have had one."""
     may_have_gained_expiry: bool
     """Whether the file will expire, although the version was permanent, or may have been."""
+    stale_journals: Sequence[Name]
 
     def log_warnings(self, name: Name) -> None:
-        """Tell the user of a Python client if the file's expiry isn't that of the version."""
+        """Tell the user of a Python client if the file's expiry isn't that of the version, or a journal is stale."""
+        log_stale_journals(self.stale_journals)
         if self.may_have_lost_expiry:
             log_permanent([name])
         if self.may_have_gained_expiry:
@@ -123,9 +127,18 @@ async def revert_version(
         lost = not removals.was_permanent(name, chosen)
     else:
         lost = removals.may_have_had_ttl(name, chosen)
-    return Reverted(
-        new_version, after.exptime(0), was_deleted, may_have_lost_expiry=lost, may_have_gained_expiry=gained
-    )
+    journals = await _stale_journals(session, name, version, chosen.version)
+    return Reverted(new_version, after.exptime(0), was_deleted, lost, gained, journals)
+
+
+async def _stale_journals(session: AnySession, name: Name, version: int, instant: int) -> list[Name]:
+    """Return the journals that no longer match their database, now that one file is back at an instant."""
+    database = database_of(name)
+    with suppress(ClientError):  # The revert has succeeded, and the caller must learn that.
+        others = await existing(session, journals_of(name) if name == database else [database])
+        later = [other for other, file in others.items() if file.version > instant]
+        return await find_stale_journals(session, {name: version}, later)
+    return []
 
 
 async def log_changed_expiries(session: AnySession, commands: Sequence[Command]) -> None:

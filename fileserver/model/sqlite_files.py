@@ -2,6 +2,10 @@
 
 A *journal* is a rollback journal or a write-ahead log. SQLite applies it to whichever database has its name, so a
 command that replaces a database or a journal has to keep the two at one instant. An empty journal is ignored.
+
+``X-journal``, ``X-wal`` and ``X-shm`` belong to a database ``X`` only if one of the four begins with a magic number of
+SQLite, now or in the version that would come back. Otherwise they are ordinary files. Only locks and the order of
+changes go by the names alone.
 """
 
 from __future__ import annotations
@@ -17,14 +21,35 @@ SHARED_MEMORY_SUFFIX: Final = b"-shm"
 JOURNAL_SUFFIXES: Final = (ROLLBACK_SUFFIX, WAL_SUFFIX)
 _COMPANION_SUFFIXES: Final = (*JOURNAL_SUFFIXES, SHARED_MEMORY_SUFFIX)
 
-JOURNAL_MAGIC_NUMBERS: Final = tuple(map(bytes.fromhex, ("d9d505f920a163d7", "377f0682", "377f0683")))
-"""How a journal begins if SQLite would apply it."""
-MAGIC_BYTES: Final = max(map(len, JOURNAL_MAGIC_NUMBERS))
-HEAD_BYTES: Final = 4
-_INDEX_HEADS: Final = tuple(map(bytes.fromhex, ("18e22d00", "002de218")))
-_UNUSED_HEADS: Final = (bytes(HEAD_BYTES), b"")
-COMPANION_HEADS: Final = frozenset((*(it[:HEAD_BYTES] for it in JOURNAL_MAGIC_NUMBERS), *_INDEX_HEADS, *_UNUSED_HEADS))
-"""How any companion file begins, as opposed to a file that is only named like one."""
+_JOURNAL_MAGIC_NUMBERS: Final = tuple(map(bytes.fromhex, ("d9d505f920a163d7", "377f0682", "377f0683")))
+_INDEX_MAGIC_NUMBERS: Final = tuple(map(bytes.fromhex, ("18e22d00", "002de218")))
+_MAGIC_NUMBERS: Final = (b"SQLite format 3\0", *_JOURNAL_MAGIC_NUMBERS, *_INDEX_MAGIC_NUMBERS)
+MAGIC_BYTES: Final = max(map(len, _MAGIC_NUMBERS))
+
+
+def has_magic_number(head: bytes) -> bool:
+    """Return whether a file that begins with these bytes is a database or one of its companions."""
+    return head.startswith(_MAGIC_NUMBERS)
+
+
+def is_journal(name: Name, head: bytes) -> bool:
+    """Return whether SQLite would apply a file that begins with these bytes to its database."""
+    return name.endswith(JOURNAL_SUFFIXES) and head.startswith(_JOURNAL_MAGIC_NUMBERS)
+
+
+def journals_of(database: Name) -> list[Name]:
+    """Return the names that a database's journals would have."""
+    return [database + suffix for suffix in JOURNAL_SUFFIXES]
+
+
+def files_of(database: Name) -> list[Name]:
+    """Return the name of a database, and those that its companions would have."""
+    return [database + suffix for suffix in (b"", *_COMPANION_SUFFIXES)]
+
+
+def is_named_like_companion(name: Name) -> bool:
+    """Return whether a file would belong to a database, if there were one."""
+    return database_of(name) != name
 
 
 def database_of(name: Name) -> Name:

@@ -22,7 +22,7 @@ from fileserver.model.content.contents import bytes_of, loaded_pieces
 from fileserver.model.files import File, Name
 from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.names import name_of, path_of
-from fileserver.model.sqlite_files import JOURNAL_MAGIC_NUMBERS, JOURNAL_SUFFIXES, database_of
+from fileserver.model.sqlite_files import JOURNAL_SUFFIXES, database_of, is_journal
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 
 SMALL_BYTES: Final = 1024 * 1024
@@ -144,7 +144,7 @@ class ChosenFiles:
 def _may_be_journal(entry: Entry) -> bool:
     """Return whether SQLite would apply a file, or whether damage hides that."""
     try:
-        return next(iter(entry.pieces()), b"").startswith(JOURNAL_MAGIC_NUMBERS)
+        return is_journal(entry.name, next(iter(entry.pieces()), b""))
     except DamagedContent:
         return True
 

@@ -28,6 +28,7 @@ from fileserver.client import (
     VersionError,
 )
 from fileserver.client.history.cluster_version import require_upgraded
+from fileserver.client.history.databases import find_databases
 from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.selection.clashes import explain_clash, find_obstacles, obstacle_for
 from fileserver.client.session import Reply, expect, run
@@ -41,7 +42,7 @@ from fileserver.model.files import CHECKSUM_PREFIX, PATH_BYTES_MAX, Attributes, 
 from fileserver.model.locks.lock_marks import is_lock, without_mark
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import Info, Query, ReadRange
-from fileserver.model.sqlite_files import JOURNAL_MAGIC_NUMBERS, JOURNAL_SUFFIXES, database_of
+from fileserver.model.sqlite_files import JOURNAL_SUFFIXES, database_of, is_journal
 
 _BATCH_FILES: Final = 500
 _DAMAGED: Final = "in the backup, {}: try another backup"
@@ -69,16 +70,6 @@ class _Step(NamedTuple):
     def meets_lock(self) -> bool:
         """Whether the present file is a lock."""
         return self.present is not None and is_lock(self.present)
-
-    @property
-    def is_journal(self) -> bool:
-        """Whether the write may add or replace a journal. Only the name counts if the content isn't at hand."""
-        file = self.entry.file
-        if not self.entry.name.endswith(JOURNAL_SUFFIXES):
-            return False
-        if self.present is not None or file.size > SMALL_BYTES:
-            return True
-        return bytes_of(file.content).startswith(JOURNAL_MAGIC_NUMBERS)
 
     @property
     def attributes(self) -> Attributes:
@@ -289,11 +280,21 @@ class Writer:
         report = self._fail if self._overwrites else self._skip
         others = []
         for step in steps:
-            if step.is_journal and database_of(step.entry.name) in self.not_restored:
+            if database_of(step.entry.name) in self.not_restored and self._writes_journal(step):
                 report(step.entry.name, _WITHOUT_DATABASE)
             else:
                 others.append(step)
         return others
+
+    def _writes_journal(self, step: _Step) -> bool:
+        """Return whether a step may add or replace a journal. Only the name counts if the content isn't at hand."""
+        name = step.entry.name
+        file = step.entry.file
+        if not name.endswith(JOURNAL_SUFFIXES):
+            return False
+        if file.size > SMALL_BYTES or is_journal(name, bytes_of(file.content)):
+            return True
+        return step.present is not None and bool(run(find_databases(self._client.session, [name], {})))
 
     def _without_outdated(self, steps: Sequence[_Step]) -> list[_Step]:
         """Report the files that have changed or expired since they were compared, and return the other steps."""

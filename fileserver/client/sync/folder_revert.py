@@ -29,6 +29,7 @@ from fileserver.client.file_revert import (
     revert_as_permanent,
 )
 from fileserver.client.history.cluster_version import require_upgraded
+from fileserver.client.history.databases import find_databases, find_stale_journals, log_stale_journals
 from fileserver.client.history.mount_locks import patiently, refuse_locked
 from fileserver.client.history.past import AnySession, cluster_date_us, explaining_gaps, find_instant
 from fileserver.client.history.removals import Removals, find_removals
@@ -95,6 +96,8 @@ class Plan(NamedTuple):
     """The files that aren't restored because a held lock has their name, or would clash with it."""
     suits_store: bool
     """Whether `RevertAll` would treat every expiry and every kind of file correctly."""
+    stale_journals: list[Name]
+    """The journals that no longer match their database, because only one of the two is excluded."""
     only_copies: Sequence[Name] = ()
     """The newer files that aren't deleted, because they may have the content of an unknown file."""
 
@@ -112,6 +115,7 @@ class Plan(NamedTuple):
         log_permanent(self.permanent)
         log_expiring(self.expiring)
         log_only_copies(self.only_copies)
+        log_stale_journals(self.stale_journals)
         if self.expired:
             logging.getLogger("fileserver.client").warning(
                 "expired, so not brought back: %s", describe_files(self.expired, repr)
@@ -183,19 +187,13 @@ async def compare(
     """Compare a folder with its past. Raises ClientError, and ValueError for a mistaken pattern."""
     await require_upgraded(session)
     version = at.version
-    folder = path_of(prefix[: prefix.rfind(b"/") + 1])
-
-    async def list_paths() -> set[bytes]:
-        now = await select(session, prefix)
-        then = await select(session, prefix, at=version, skips_unknown=True)
-        return {*map(now.relative, (*now.names, *then.names, *then.unknown.names))}
-
-    meant = await corrected(exclusions, [folder], lambda path: folder in (path, path_of(path)), list_paths, warn)
+    meant = await _corrected(session, prefix, version, exclusions, warn)
     now = await select(session, prefix, meant)
     then = await select(session, prefix, meant, at=version, skips_unknown=skips_unknown)
     unknown = set(then.unknown.names)
     differences = []
     blocked = []
+    staying = []
     # Usually few of the files have changed, and the gateway answers nobody while it goes through the names.
     for name in now.changed_since(then):
         if name in unknown:
@@ -203,15 +201,23 @@ async def compare(
         if now.leaves_alone(name):
             if then.get(name) is not None:  # So it isn't excluded.
                 blocked.append(name)
+            staying.append(name)
             continue
         is_covered = bool(meant.patterns) and meant.covers(now.relative(name))
         is_doubtful = is_covered or name.startswith(then.unknown.prefixes)
         if name not in then.names and is_doubtful and not await _was_absent(session, name, version):
+            if is_covered:
+                staying.append(name)
+            else:
+                unknown.add(name)
             continue
         difference = Difference(name, then.get(name), now.get(name))
         if difference.old is not difference.new:
             differences.append(difference)
-    old_versions = {each.name: each.old.version for each in differences if each.old}
+    tied = await _tied_to_unknown(session, differences, unknown)
+    differences = [each for each in differences if each.name not in tied]
+    skipped = then.unknown._replace(names=tuple(sorted((*then.unknown.names, *tied))))
+    old_versions = _old_versions(differences)
     removals = await find_removals(session, prefix, old_versions)
     expired = {name for name in removals.expired if not removals.was_permanent(name, at)}
     changed = []
@@ -233,25 +239,54 @@ async def compare(
     depends_on_date = any(
         removals.was_permanent(name, at) != removals.was_permanent(name, Chosen(version)) for name in old_versions
     )
-    suits_store = not removals.unmarked and not depends_on_date and not clashing
+    suits_store = not removals.unmarked and not depends_on_date and not clashing and not tied
+    journals = await find_stale_journals(session, _old_versions(changed), staying)
     return Plan(
         changed,
-        then.unknown,
+        skipped,
         sorted(expired),
         permanent,
         sorted(expiring),
         sorted(blocked),
         suits_store,
+        journals,
         sorted(only_copies),
     )
 
 
 async def _unkept_new_files(session: AnySession, prefix: Name, changed: Sequence[Difference]) -> set[Name]:
     """Return the files that a revert would delete for good, because their retention rule has ended or is suspended."""
-    returning = {each.name for each in changed if each.old}
+    returning = _old_versions(changed)
+    new = [each.name for each in changed if not each.old]
     # A newer journal would corrupt the database that goes back.
-    new = [each.name for each in changed if database_of(each.name) not in returning and not each.old]
-    return await without_rule(session, prefix, new)
+    databases = await find_databases(session, [name for name in new if database_of(name) in returning], returning)
+    return await without_rule(session, prefix, [name for name in new if database_of(name) not in databases])
+
+
+async def _corrected(
+    session: AnySession, prefix: Name, version: int, exclusions: Exclusions, warn: Callable[[str], None]
+) -> Exclusions:
+    """Return the patterns that the user has meant, given the files that a folder has and had."""
+    folder = path_of(prefix[: prefix.rfind(b"/") + 1])
+
+    async def list_paths() -> set[bytes]:
+        now = await select(session, prefix)
+        then = await select(session, prefix, at=version, skips_unknown=True)
+        return {*map(now.relative, (*now.names, *then.names, *then.unknown.names))}
+
+    return await corrected(exclusions, [folder], lambda path: folder in (path, path_of(path)), list_paths, warn)
+
+
+def _old_versions(differences: Sequence[Difference]) -> dict[Name, int]:
+    return {each.name: each.old.version for each in differences if each.old}
+
+
+async def _tied_to_unknown(session: AnySession, differences: Sequence[Difference], unknown: set[Name]) -> set[Name]:
+    """Return the files that can't go back, because another file of the same SQLite database is unknown."""
+    stems = {*map(database_of, unknown)}
+    names = [each.name for each in differences if database_of(each.name) in stems]
+    databases = await find_databases(session, names, _old_versions(differences))
+    return {name for name in names if database_of(name) in databases}
 
 
 async def _unexpected_expiries(

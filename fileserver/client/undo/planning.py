@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
@@ -21,13 +21,14 @@ from fileserver.client.errors import (
     UnsupportedError,
 )
 from fileserver.client.file_revert import Streamer, describe_files, log_expiring, log_permanent
+from fileserver.client.history.databases import find_databases, find_stale_journals, log_stale_journals
 from fileserver.client.history.past import NAMED_MAX, AnySession, cluster_date_us, is_folder_name, unknown_texts
 from fileserver.client.history.stale_dates import refuse_stale_date
 from fileserver.client.selection.clashes import explain_clash, find_obstacles, obstacle_for
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.selection.pattern_mistakes import corrected
 from fileserver.client.session import Download, expect, files_in, status_in
-from fileserver.client.undo.databases import outdated_companions, without_routine_deletions
+from fileserver.client.undo.databases import find_later_files, without_routine_deletions
 from fileserver.client.undo.losses import log_only_copies, without_rule
 from fileserver.model.answers import UndoPage
 from fileserver.model.files import VERSION_MAX, Name
@@ -35,7 +36,7 @@ from fileserver.model.keeping.kept import Unknown
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, UndoVerdict
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import GetStatus, ListFiles, PreviewUndo, ReadRange
-from fileserver.model.sqlite_files import database_of
+from fileserver.model.sqlite_files import database_of, files_of, is_named_like_companion
 from fileserver.model.values import replace
 from fileserver.protocol.fields import NOBODY
 
@@ -74,9 +75,12 @@ class UndoPlan:
     authors_in_period: tuple[bytes, ...] = ()
     """Who made any changes in the period, whether or not they are taken back."""
     only_deletes: bool = False
+    databases: set[Name] = attrs.Factory(set)
+    """The SQLite databases whose companion files are affected."""
+    stale_journals: list[Name] = attrs.Factory(list)
+    """The journals that no longer match their database, because the undo covers only one of the two."""
     _left_expiring: list[Name] = attrs.Factory(list)
     _moved_to: defaultdict[Name, list[Reversal]] = attrs.Factory(lambda: defaultdict(list))
-    _companions: defaultdict[Name, list[Name]] = attrs.Factory(lambda: defaultdict(list))
 
     @property
     def permanent(self) -> list[Name]:
@@ -112,7 +116,6 @@ class UndoPlan:
         match reversal.verdict:
             case UndoVerdict.READY:
                 self.ready[name] = reversal
-                self._companions[database_of(name)].append(name)
             case UndoVerdict.CHANGED:
                 self.conflicts[name] = self._explain_conflict(reversal)
             case UndoVerdict.SAME if reversal.may_gain_expiry:
@@ -148,7 +151,7 @@ class UndoPlan:
         for name in sorted(self.final_deletions):
             database = self.ready.get(database_of(name))
             # A newer journal would corrupt the database that goes back.
-            if database is None or not database.earlier:
+            if database is None or not database.earlier or database.name not in self.databases:
                 del self.ready[name]
                 self.only_copies.append(name)
 
@@ -180,9 +183,9 @@ class UndoPlan:
                     del self.ready[target.name]
                     source = "elsewhere" if name == UNKNOWN_SOURCE else _text(name)
                     self.conflicts[target.name] = f"it was moved here from {source}, where the undo can't put it back"
-            if name not in self.conflicts:
+            if name not in self.conflicts or database_of(name) not in self.databases:
                 continue
-            for companion in self._companions.pop(database_of(name), ()):
+            for companion in files_of(database_of(name)):
                 if companion in self.ready:
                     del self.ready[companion]
                     self.conflicts[companion] = f"it belongs to the same database as {_text(name)}"
@@ -193,6 +196,7 @@ class UndoPlan:
         logger = logging.getLogger("fileserver.client")
         log_permanent(self.permanent)
         log_expiring(self.expiring)
+        log_stale_journals(self.stale_journals)
         if self.conflicts:
             logger.warning("skipped, because they are in the way: %s", describe_files([*self.conflicts], repr))
         log_only_copies(self.only_copies)
@@ -231,33 +235,98 @@ async def plan_undo(
         await _refuse_folder(session, query)
     interleaved = [each.name for each in reversals if each.is_interleaved]
     is_excluded = await _exclusion_test(query.name, exclusions, reversals, warn)
-    reversals = [each for each in reversals if not is_excluded(each.name)]
 
-    plan = UndoPlan(authors_in_period=scope.authors, only_deletes=mistake.only_deletes)
+    def is_covered(name: Name) -> bool:
+        return not is_excluded(name) if query.is_prefix else name == query.name
+
+    if not query.is_prefix:
+        reversals += await _preview_relatives(session, query, reversals)
+    earlier = {each.name: each.earlier for each in reversals}
+    databases = await find_databases(session, filter(is_named_like_companion, earlier), earlier)
+    reversals = [await _compared(session, each) if database_of(each.name) in databases else each for each in reversals]
+    if mistake.only_deletes:
+        reversals = await without_routine_deletions(session, reversals, databases)
+        reversals = [await _counting_all_deletions(session, query, each, databases) for each in reversals]
+    # The files that end up as they were, with the versions that they had.
+    returning = {each.name: each.earlier for each in reversals if each.verdict is UndoVerdict.SAME}
+    reversals = _with_unknown_databases([each for each in reversals if is_covered(each.name)], databases)
+
+    plan = UndoPlan(authors_in_period=scope.authors, only_deletes=mistake.only_deletes, databases=databases)
     plan.unknown = Unknown(
         tuple(each.name for each in reversals if each.verdict is UndoVerdict.UNKNOWN),
         tuple(each for each in scope.unknown_prefixes if not is_excluded(each[: each.rfind(b"/") + 1])),
     )
     if plan.unknown and not skips_unknown:
         raise _unknown_past(query.name, plan.unknown, scope)
-    if mistake.only_deletes:
-        reversals = await without_routine_deletions(session, reversals)
-    returning = set()
     for each in reversals:
-        is_same = each.verdict is UndoVerdict.SAME or (each.may_be_same and await _has_same_bytes(session, each))
-        plan.add(each._replace(verdict=UndoVerdict.SAME) if is_same else each)
-        if is_same or each.verdict is UndoVerdict.READY:
-            returning.add(each.name)
+        compared = await _compared(session, each)
+        plan.add(compared)
+        if compared.verdict in (UndoVerdict.SAME, UndoVerdict.READY):
+            returning[each.name] = each.earlier
     plan.skip_carried_changes(interleaved)
-    for name in await outdated_companions(session, plan.ready.values(), returning):
-        plan.leave_alone(name, f"its database {_text(database_of(name))} was changed again")
-    plan.skip_dependents([*plan.conflicts, *(each for each in plan.sources() if each not in returning)])
+    later = await find_later_files(session, query.name, plan.ready.values(), returning)
+    databases |= await find_databases(session, later, earlier)
+    for name in later:
+        if database_of(name) in databases and name not in plan.conflicts:
+            _skip_outdated(plan, name, is_covered=is_covered(name))
+    unreturned = (each for each in plan.sources() if each not in returning or not is_covered(each))
+    plan.skip_dependents([*plan.conflicts, *unreturned])
     await _avoid_clashes(session, plan)
     plan.unkept = await without_rule(session, query.name, [name for name, each in plan.ready.items() if each.current])
     if plan.final_deletions and await _skips_deleted_file(session, query, plan):
         plan.keep_only_copies()
         await _avoid_clashes(session, plan)  # The files that now stay may be in the way.
+    versions = {name: each.earlier for name, each in plan.ready.items()}
+    plan.stale_journals = await find_stale_journals(session, versions, later)
     return plan
+
+
+async def _preview_relatives(session: AnySession, query: PreviewUndo, own: Sequence[Reversal]) -> list[Reversal]:
+    """Return what the same changes have done to the other files of a single file's SQLite database."""
+    earlier = {each.name: each.earlier for each in own}
+    relatives = []
+    for database in await find_databases(session, earlier, earlier):
+        for name in files_of(database):
+            if name != query.name and not is_too_long(name):
+                with suppress(DeniedError):
+                    reversals, _ = await preview(session, replace(query, name=name))
+                    relatives += reversals
+    return relatives
+
+
+async def _counting_all_deletions(
+    session: AnySession, query: PreviewUndo, last: Reversal, databases: Collection[Name]
+) -> Reversal:
+    """Correct the reversal of a file that is only named like a journal. Servers report just its last deletion."""
+    if not is_named_like_companion(last.name) or database_of(last.name) in databases or not last.since:
+        return last
+    before, _ = await preview(session, replace(query, name=last.name, until=last.since - 1, until_is_date=False))
+    return before[0]._replace(changes=before[0].changes + 1) if before else last
+
+
+def _with_unknown_databases(reversals: Sequence[Reversal], databases: set[Name]) -> list[Reversal]:
+    """Mark the changed files of a database as unknown if one of them is."""
+    unknown = databases & {database_of(each.name) for each in reversals if each.verdict is UndoVerdict.UNKNOWN}
+    return [
+        each._replace(verdict=UndoVerdict.UNKNOWN)
+        if each.verdict is not UndoVerdict.SAME and database_of(each.name) in unknown
+        else each
+        for each in reversals
+    ]
+
+
+def _skip_outdated(plan: UndoPlan, later: Name, *, is_covered: bool) -> None:
+    """Put the files in the way that would go back behind another file of their database.
+
+    A user who leaves out a journal only gets a warning. But no journal ever comes back behind its database.
+    """
+    is_database = later == database_of(later)
+    why = f"its {'database' if is_database else 'journal'} {_text(later)} was changed again"
+    for name in files_of(database_of(later)):
+        if name == later or name not in plan.ready:
+            continue
+        if is_covered or (is_database and plan.ready[name].earlier):
+            plan.leave_alone(name, why)
 
 
 async def _skips_deleted_file(session: AnySession, query: PreviewUndo, plan: UndoPlan) -> bool:
@@ -342,6 +411,13 @@ def _unknown_past(name: Name, unknown: Unknown, scope: UndoScope) -> UnknownPast
     error.name = _text(name)
     error.unknown = unknown
     return error
+
+
+async def _compared(session: Streamer, reversal: Reversal) -> Reversal:
+    """Settle whether a file already has its earlier state, if the server has left that open."""
+    if reversal.may_be_same and await _has_same_bytes(session, reversal):
+        return reversal._replace(verdict=UndoVerdict.SAME, may_be_same=False)
+    return reversal._replace(may_be_same=False) if reversal.may_be_same else reversal
 
 
 async def _has_same_bytes(session: Streamer, reversal: Reversal) -> bool:

@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
+from fileserver.model.sqlite_files import has_magic_number
 from tests.product import clusters
 from tests.product.model import (
     FOLDERS,
@@ -91,7 +92,8 @@ def restore_some(world, folder, into, overwrites):
     logs = {name + suffix for name in wanted for suffix in ("-wal", "-journal")}
     for log in (logs - wanted.keys()) & now.files.keys():
         may_fail = True
-        if now.files[log].content and not now.has_lock(log):
+        related = (now.files[name] for name in (log, log.rpartition("-")[0]) if name in now.files)
+        if now.files[log].content and not now.has_lock(log) and any(has_magic_number(it.content) for it in related):
             obstacle = f"SQLite would apply {log}"
             is_in_use = not overwrites and log.rpartition("-")[0] in present
             is_called_stale = f"SQLite would apply {world.top}{log}:" in result.errors

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from fileserver.backup.standby.divergence import COPY_BACK_OR_DISCARD
 from fileserver.backup.standby.unrecorded import IF_MISSING, IF_UNEXPLAINED
 from fileserver.client import NoSuchFileError, VersionError
-from fileserver.model.sqlite_files import JOURNAL_MAGIC_NUMBERS
+from fileserver.model.sqlite_files import is_journal
 from tests.product.clusters import PATIENCE_SECONDS, await_servers, eventually
 from tests.product.model import FOLDERS, File, Intent, check_outcome, require
 from tests.product.steps import step
@@ -82,7 +82,7 @@ def _stale_journals(originals, copies):
     replaced = [name for name, file in originals.items() if name not in copies or copies[name].content != file.content]
     journals = {name + suffix for name in replaced for suffix in ("-wal", "-journal")}
     extra = (journals & copies.keys()) - originals.keys()
-    return [name for name in extra if copies[name].content.startswith(JOURNAL_MAGIC_NUMBERS)]
+    return [name for name in extra if is_journal(name.encode(), copies[name].content)]
 
 
 def _is_swapped(world, folder):

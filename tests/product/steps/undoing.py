@@ -125,6 +125,9 @@ class Forecast:
         if self._mistake.only_deletes and any(name == "a/db-wal" for name, _ in self._log):
             self.unknown.add("a/db-wal")  # Only its last deletion counts.
             self.doubtful.add("a/db-wal")
+        has_later_change = any(name in database and not self._mistake.selects(each) for name, each in self._log)
+        if has_later_change and any(name == "a/db-wal" for name, _ in self._log):
+            self.doubtful |= database & self.earlier.keys()
         if database & (self.conflicts | self.doubtful):
             self.doubtful |= database & self.earlier.keys()
 

@@ -116,9 +116,10 @@ def test_a_journal_that_would_undo_the_restore_is_named(
     fs: Run, client: Client, tmp_path: Path, words: str, named: list[str]
 ) -> None:
     for name in ("new.db", "old.db", "old.db-journal"):
-        client.write(f"app/{name}", b"saved")
+        client.write(f"app/{name}", b"SQLite format 3\0")
+    client.write("app/travel", b"a plan")
     assert fs("backup", tmp_path / "backup").returncode == 0
-    for name in ("new.db-wal", "new.db-shm", "other.db", "other.db-wal"):
+    for name in ("new.db-wal", "new.db-shm", "other.db", "other.db-wal", "travel-journal"):
         client.write(f"app/{name}", b"later")
     client.write("app/new.db-journal", b"")
     done = fs("restore", tmp_path / "backup", "--overwrite", "--only", *words.split())

@@ -312,7 +312,7 @@ def test_a_file_does_not_come_back_where_a_folder_is_now(anna, script, top):
 
 def test_a_database_is_not_separated_from_its_journal(anna, script, top):
     since = script.write(top + "db", "bad")
-    script.write(top + "db-wal", "bad")
+    script.write(top + "db-wal", LOG + b"bad")
     anna.append(top + "db-wal", "more")
     assert anna.undo(top, since, by="script", skip_changed=True) == 0
 
@@ -360,6 +360,61 @@ def test_a_log_does_not_go_back_behind_its_database(anna, script, top):
     anna.write(top + "db", "checkpointed")
     with pytest.raises(ChangedAgainError, match="its database"):
         anna.undo(top, since, by="script")
+
+
+def test_a_database_does_not_go_back_behind_its_log(anna, script, top):
+    anna.write(top + "db", "good")
+    since = script.write(top + "db", "bad")
+    anna.write(top + "db-wal", LOG)
+    with pytest.raises(ChangedAgainError, match="its journal"):
+        anna.undo(top, since, by="script")
+
+
+def test_files_that_are_only_named_like_a_database_and_its_journal_are_independent(anna, script, top):
+    since = script.write(top + "travel", "bad")
+    script.write(top + "travel-journal", "bad")
+    anna.append(top + "travel-journal", " and good")
+    assert anna.undo(top, since, by="script", skip_changed=True) == 1
+    assert contents(anna, top) == {"travel-journal": b"bad and good"}
+
+
+def test_a_file_that_is_only_named_like_a_journal_is_in_the_way_if_deleted_twice(anna, top):
+    anna.write(top + "travel-journal", "the diary")
+    since = anna.write(top + "other", "")
+    anna.delete(top + "travel-journal")
+    anna.write(top + "travel-journal", "a blank page")
+    anna.delete(top + "travel-journal")
+    with pytest.raises(ChangedAgainError, match="between two deletions"):
+        anna.undo(top, since, only_deletes=True)
+
+
+@pytest.mark.parametrize("order", [["db", "db-wal"], ["db-wal", "db"]])
+def test_a_deleted_database_and_its_log_can_return_one_by_one(anna, top, order, caplog):
+    files = {"db": bytes(LARGE), "db-wal": LOG}
+    for name, content in files.items():
+        last = anna.write(top + name, content)
+    anna.delete_all(top)
+    for name in order:
+        assert anna.undo(top + name, last + 1, only_deletes=True) == 1
+    assert contents(anna, top) == files
+    assert "SQLite" not in caplog.text
+
+
+@pytest.mark.parametrize("way", ["undo", "revert", "revert-log", "revert_all"])
+def test_taking_back_half_of_a_database_warns_of_its_log(anna, way, caplog):
+    folder = f"half-{way}/"
+    anna.keep(folder)
+    database = anna.write(folder + "db", "good")
+    log = anna.write(folder + "db-wal", LOG)
+    anna.write(folder + "db", "bad")
+    anna.append(folder + "db-wal", "bad")
+    {
+        "undo": lambda: anna.undo(folder + "db", log + 1),
+        "revert": lambda: anna.revert(folder + "db", database),
+        "revert-log": lambda: anna.revert(folder + "db-wal", log),
+        "revert_all": lambda: anna.revert_all(folder, log, exclude="*-wal"),
+    }[way]()
+    assert f"SQLite would apply {folder}db-wal" in caplog.text
 
 
 def test_a_lock_does_not_hide_who_has_replaced_a_file(anna, script, top):

@@ -20,6 +20,7 @@ from fileserver.cli.fs_commands.files.targets import looks_misplaced, why_odd
 from fileserver.cli.terminal import one_line
 from fileserver.client import Client, ClientError
 from fileserver.client.arguments import encode_prefix
+from fileserver.client.history.databases import find_databases
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.names import name_of, path_of
@@ -117,7 +118,8 @@ def _journals_of_chosen_databases(client: Client, prefix: bytes, selection: Chos
     if not journals:
         return {}
     chosen = {*journals, *map(database_of, journals)}.intersection(entry.name for entry in selection)
-    return {it: it in chosen for it in journals if database_of(it) in chosen}
+    databases = run(find_databases(client.session, chosen.intersection(map(database_of, journals)), {}))
+    return {it: it in chosen for it in journals if database_of(it) in databases}
 
 
 def _warnings_of_journals(

@@ -11,14 +11,11 @@ from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.client import Client, ClientError
 from fileserver.client.file_revert import describe_files
-from fileserver.client.session import expect, run
+from fileserver.client.history.databases import explain_stale_journal
+from fileserver.client.session import run
 from fileserver.client.undo.inverse import inverses_of
 from fileserver.client.undo.losses import MAY_BE_ONLY_COPY
 from fileserver.client.undo.planning import Mistake
-from fileserver.model.answers import Excerpt
-from fileserver.model.content.contents import bytes_of
-from fileserver.model.queries import ReadRange
-from fileserver.model.sqlite_files import JOURNAL_MAGIC_NUMBERS, JOURNAL_SUFFIXES, MAGIC_BYTES
 
 
 def report_permanent(names: Sequence[bytes], verb: str) -> None:
@@ -55,16 +52,10 @@ def report_blocked(names: Sequence[bytes], command: str = "revert") -> None:
         warn(f"not brought back, because a lock is in the way: {files}; {advice}")
 
 
-def report_journals(client: Client, database: bytes) -> None:
-    """Name the journals that SQLite would apply to a file that was reverted without them."""
-    for journal in (database + suffix for suffix in JOURNAL_SUFFIXES):
-        with suppress(ClientError):  # Usually there is no such file.
-            head = expect(Excerpt, run(client.session.call(ReadRange(journal, 0, MAGIC_BYTES))))
-            if bytes_of(head.content).startswith(JOURNAL_MAGIC_NUMBERS):
-                warn(
-                    f"warning: SQLite would apply {shown_name(journal)} to the reverted database: before a program "
-                    "opens it, revert that journal to the same instant, or move it away if it didn't exist then"
-                )
+def report_journals(journals: Sequence[bytes]) -> None:
+    """Name the journals that SQLite would apply to a database from another instant."""
+    for journal in journals:
+        warn(shown(f"warning: {explain_stale_journal(journal)}", sys.stderr))
 
 
 def advice_to_undo(client: Client, name: bytes, transactions: Sequence[int], count: int) -> str:

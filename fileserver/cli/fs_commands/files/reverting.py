@@ -123,7 +123,6 @@ def revert(
 def _revert_version(client: Client, name: bytes, version: int) -> None:
     with explaining_absence(client, name, version):
         _report_file(name, run(revert_version(client.session, name, version)))
-    report_journals(client, name)
     with suppress(ClientError):  # The revert has succeeded, and the exit status must say so.
         if is_terminal(sys.stderr) and not client.info(name).attributes:
             old = expect(Details, run(client.session.call(Info(name, version=version)))).file
@@ -172,7 +171,6 @@ def _revert_file(client: Client, name: bytes, at: Chosen, *, respects_locks: boo
     version = client.info(name, at=at.version).version
     reverted = run(revert_version(client.session, name, version, conditions=conditions, at=at))
     _report_file(name, reverted)
-    report_journals(client, name)
     warn(advice_to_undo(client, name, [reverted.version], 1))
 
 
@@ -182,6 +180,7 @@ def _report_file(name: bytes, reverted: Reverted) -> None:
         warn(f"{shown_name(name)} expires in {reverted.exptime:,} s; use touch to change that")
     elif reverted.may_have_lost_expiry:
         report_permanent([name], "brought back")
+    report_journals(reverted.stale_journals)
 
 
 def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Options) -> None:
@@ -191,6 +190,7 @@ def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Opti
     announce(then.instant)
     report_expired(plan.expired)
     report_blocked(plan.blocked)
+    report_journals(plan.stale_journals)
     if options.is_dry_run:
         report_permanent(plan.permanent, "would be brought back")
         report_deadlines(plan.expiring)

@@ -21,6 +21,7 @@ from fileserver.cli.fs_commands.files.revert_notes import (
     report_blocked,
     report_deadlines,
     report_expired,
+    report_journals,
     report_only_copies,
     report_permanent,
     shown_name,
@@ -142,6 +143,7 @@ def _show_plan(plan: UndoPlan, *, as_json: bool) -> None:
     report_permanent(plan.permanent, "would be brought back")
     report_deadlines(plan.expiring)
     _report_buckets(plan)
+    report_journals(plan.stale_journals)
     if as_json:
         _print_json(plan, len(plan.ready))
         return
@@ -219,6 +221,7 @@ def _show_result(job: Undo, *, is_done: bool, as_json: bool) -> None:
     if job.count:
         report_permanent(plan.permanent, "brought back")
         _report_buckets(plan)
+        report_journals(plan.stale_journals)
     if job.count or not plan.ready:
         report_deadlines(plan.expiring)
     for name, why in sorted(plan.conflicts.items()):

@@ -188,7 +188,8 @@ export class Kept {
       accept: [404, 412],
     });
     const expiresIn = headers.get("Expires-In");
-    if (ok) return { hasExpiry: Number(expiresIn) > 0, isBackPermanent: expiresIn === "0" };
+    const staleJournals = Number(headers.get("Stale-Journals"));
+    if (ok) return { hasExpiry: Number(expiresIn) > 0, isBackPermanent: expiresIn === "0", staleJournals };
     if (status === 404) return null;
     // A first try may have succeeded although its answer got lost.
     const content = await this.#files.readBlob(path, version);
@@ -243,8 +244,9 @@ function undoResultOf(body) {
   return { undone: body.undone, skipped: body.skipped ?? [], ...sharedResultOf(body) };
 }
 
-function sharedResultOf({ blocked = 0, expired = 0, expiring = 0, without_expiry: withoutExpiry = 0, undo = [] }) {
-  return { blocked, expired, expiring, withoutExpiry, inverses: undo };
+function sharedResultOf(body) {
+  const { blocked = 0, expired = 0, expiring = 0, without_expiry: withoutExpiry = 0, undo = [] } = body;
+  return { blocked, expired, expiring, withoutExpiry, staleJournals: body.stale_journals ?? 0, inverses: undo };
 }
 
 function entryOf({ path, version, size, ...rest }, date) {

@@ -9,7 +9,7 @@ import { element } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
 import { Forgotten, InTheWay, ruleFor } from "./requests.js";
 
-const COUNTS = ["undone", "expired", "blocked", "withoutExpiry", "expiring"];
+const COUNTS = ["undone", "expired", "blocked", "withoutExpiry", "expiring", "staleJournals"];
 
 /** Return the period of one transaction, limited to the smallest folder that has all of these paths. */
 export function periodOf(version, paths) {

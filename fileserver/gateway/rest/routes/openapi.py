@@ -482,7 +482,9 @@ _LEFT_OUT: Final[Json] = {
     "expired": {**_WHOLE, "description": "how many files aren't restored because they have expired"},
     "blocked": {**_WHOLE, "description": "how many files aren't restored because a lock is in the way"},
 }
-_EXPIRY_NOTES: Final[Json] = {
+_STALE_JOURNALS: Final = "how many SQLite journals are left beside a database that may be from another instant"
+_NOTES: Final[Json] = {
+    "stale_journals": {**_WHOLE, "description": _STALE_JOURNALS},
     "without_expiry": {**_WHOLE, "description": "how many files are back without an expiry that they may have had"},
     "expiring": {**_WHOLE, "description": "how many files will expire, although they may have been permanent"},
 }
@@ -497,7 +499,7 @@ _REVERTED: Final = _object(
     warning={"type": "string", "description": "says that `at` lies inside a transaction, and so stands for its end"},
     **_LEFT_OUT,
     detail={"type": "string", "description": "names the first file that is blocked or isn't deleted, and says why"},
-    **_EXPIRY_NOTES,
+    **_NOTES,
     unknown=_UNKNOWN,
 )
 _UNDONE: Final = _object(
@@ -507,7 +509,7 @@ _UNDONE: Final = _object(
         "undo": _INVERSES,
     },
     **_LEFT_OUT,
-    **_EXPIRY_NOTES,
+    **_NOTES,
 )
 _PURGED: Final[Json] = {"204": _empty("Removed for good.", "Version-Count")}
 _OPERATIONS: Final[Json] = {
@@ -621,7 +623,7 @@ _OPERATIONS: Final[Json] = {
     ),
     "POST /revert/{name} revertFile": _change(
         "Give a file the content and attributes of an earlier version",
-        {"204": _empty("Reverted.", "ETag", "Expires-In")},
+        {"204": _empty("Reverted.", "ETag", "Expires-In", "Stale-Journals")},
         *("404", "409", "412", "504"),
         parameters=("reverted_version", *_CONDITIONS, "Client-Name"),
     ),
@@ -864,6 +866,7 @@ DESCRIPTION: Final[Json] = {
             "ETag": {"description": "The version, in quotation marks.", "schema": {"type": "string"}},
             "Last-Modified": {"description": "When the content was last changed.", "schema": _TEXT},
             "File-Count": {"description": "How many files were moved or deleted.", "schema": _WHOLE},
+            "Stale-Journals": {"description": f"Says {_STALE_JOURNALS}.", "schema": _WHOLE},
             "Version-Count": {"description": "How many versions and deletions were removed.", "schema": _WHOLE},
             "At-Version": {"description": "The version that `at` has chosen.", "schema": _WHOLE},
             "At-Date": {"description": "The date of the last change up to that version.", "schema": _DATE},

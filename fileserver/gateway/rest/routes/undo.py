@@ -141,6 +141,7 @@ def _describe(plan: UndoPlan, count: int) -> dict[str, Any]:
         "blocked": plan.blocked,
         "without_expiry": plan.permanent,
         "expiring": plan.expiring,
+        "stale_journals": plan.stale_journals,
     }
     counts = {key: len(names) for key, names in notes.items() if names}
     return {"undone": count, "skipped": _paths(plan.skipped), **counts}

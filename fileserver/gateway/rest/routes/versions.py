@@ -118,6 +118,8 @@ async def revert_file(request: Request, upstream: Upstream) -> Response:
     headers = {"ETag": f'"{reverted.version}"'}
     if reverted.exptime or reverted.may_have_lost_expiry:  # 0 tells the caller that the file has become permanent.
         headers["Expires-In"] = str(reverted.exptime)
+    if reverted.stale_journals:
+        headers["Stale-Journals"] = str(len(reverted.stale_journals))
     return Response(HTTPStatus.NO_CONTENT, headers)
 
 
@@ -214,6 +216,8 @@ def _describe_revert(instant: Instant, before: Instant, count: int, plan: Plan) 
         result["without_expiry"] = len(plan.permanent)
     if plan.expiring:
         result["expiring"] = len(plan.expiring)
+    if plan.stale_journals:
+        result["stale_journals"] = len(plan.stale_journals)
     return result | describe_unknown(plan.unknown)
 
 
