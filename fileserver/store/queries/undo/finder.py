@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterable, Iterator
 from typing import Final
 
 from fileserver.model.files import Name
-from fileserver.model.sqlite_files import database_of
+from fileserver.model.sqlite_files import is_named_like_companion
 from fileserver.store.queries.undo import from_rows
 from fileserver.store.queries.undo.from_history import HistorySteps
 from fileserver.store.queries.undo.period import FileStep, Period
@@ -16,6 +16,8 @@ from fileserver.store.tables.history.name_index import name_range
 from fileserver.store.tables.kept.row_index import RowIndex
 
 _STEPS_AT_ONCE: Final = 50
+_Found = tuple[Name, FileStep] | None
+"""A change of a file, or None to let the caller pause."""
 
 
 class TimelineFinder:
@@ -39,8 +41,9 @@ class TimelineFinder:
         """Return the changes of a file from the source that knows them; None if neither does."""
         timeline = self._new_timeline(name)
         steps = from_rows.RowSteps(self._state, self._index, name, self._period)
-        for count, step in enumerate(steps, 1):
-            self._add(step, timeline)
+        for count, found in enumerate(self._as_judged((name, step) for step in steps), 1):
+            if found is not None:
+                self._add(found[1], timeline)
             if not count % _STEPS_AT_ONCE:
                 yield None
         gaps = self._state.kept.rules.gaps_of(name, is_prefix=False)
@@ -68,7 +71,7 @@ class TimelineFinder:
         is_complete = True
         for prefix in self._prefixes:
             steps = HistorySteps(self._state, name_range(prefix, is_prefix=self._query.is_prefix), self._period)
-            for count, found in enumerate(steps, 1):
+            for count, found in enumerate(self._as_judged(steps), 1):
                 if found is not None:
                     name, step = found
                     if name not in timelines:
@@ -81,9 +84,16 @@ class TimelineFinder:
         self.is_history_complete = is_complete
         return timelines
 
+    def _as_judged(self, steps: Iterable[_Found]) -> Iterable[_Found]:
+        """Return the steps as the undo counts them. A deletion only counts if it has outlasted its transaction."""
+        return _one_per_transaction(steps) if self._query.only_deletes else steps
+
     def _new_timeline(self, name: Name) -> Timeline:
-        """SQLite deletes its companion files as a matter of routine, so only their last deletion can be a mistake."""
-        return Timeline(takes_last_only=self._query.only_deletes and database_of(name) != name)
+        """SQLite deletes its companion files as a matter of routine, so only their last deletion can be a mistake.
+
+        Only the client reads their content, so it asks again for a file that turns out not to be SQLite's.
+        """
+        return Timeline(takes_last_only=self._query.only_deletes and is_named_like_companion(name))
 
     def _suffices(self, timeline: Timeline) -> bool:
         """Return whether what an incomplete history has of a file is enough to take back its changes."""
@@ -98,3 +108,22 @@ class TimelineFinder:
         is_change = (step.before or step.after) and not step.is_expiry
         if is_change and step.author not in self.authors and self._period.contains(step.began):
             self.authors = with_author(self.authors, step.author)
+
+
+def _one_per_transaction(steps: Iterable[_Found]) -> Iterator[_Found]:
+    """Merge the changes that one transaction has made to a file. The steps come newest first."""
+    merged: dict[Name, FileStep] = {}
+    transaction = 0
+    for found in steps:
+        if found is None:
+            yield None
+            continue
+        name, step = found
+        if step.began.version != transaction:
+            yield from merged.items()
+            merged = {}
+            transaction = step.began.version
+        else:
+            yield None
+        merged[name] = merged.get(name, step)._replace(before=step.before, change=step.change)
+    yield from merged.items()
