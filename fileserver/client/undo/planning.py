@@ -7,6 +7,8 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from itertools import chain
+from os.path import commonprefix
 from typing import Final, NamedTuple
 
 import attrs
@@ -79,6 +81,8 @@ class UndoPlan:
     """The SQLite databases whose companion files are affected."""
     stale_journals: list[Name] = attrs.Factory(list)
     """The journals that no longer match their database, because the undo covers only one of the two."""
+    wider_folder: Name | None = None
+    """If files are in the way because they were moved in from outside: the folder that also has their old names."""
     _left_expiring: list[Name] = attrs.Factory(list)
     _moved_to: defaultdict[Name, list[Reversal]] = attrs.Factory(lambda: defaultdict(list))
 
@@ -271,6 +275,7 @@ async def plan_undo(
             _skip_outdated(plan, name, is_covered=is_covered(name))
     unreturned = (each for each in plan.sources() if each not in returning or not is_covered(each))
     plan.skip_dependents([*plan.conflicts, *unreturned])
+    _advise_wider_folder(plan, query, reversals)
     await _avoid_clashes(session, plan)
     plan.unkept = await without_rule(session, query.name, [name for name, each in plan.ready.items() if each.current])
     if plan.final_deletions and await _skips_deleted_file(session, query, plan):
@@ -279,6 +284,26 @@ async def plan_undo(
     versions = {name: each.earlier for name, each in plan.ready.items()}
     plan.stale_journals = await find_stale_journals(session, versions, later)
     return plan
+
+
+def _advise_wider_folder(plan: UndoPlan, query: PreviewUndo, reversals: Sequence[Reversal]) -> None:
+    """Name the folder whose undo would move files back out. Skipping them would mix two states, as after a deploy."""
+
+    def is_outside(name: Name) -> bool:
+        return not name.startswith(query.name) if query.is_prefix else name != query.name
+
+    sources = {
+        each.name: outside
+        for each in reversals
+        if each.verdict is UndoVerdict.READY and each.is_only_copy and each.name in plan.conflicts
+        if (outside := [source for source in each.sources if source != UNKNOWN_SOURCE and is_outside(source)])
+    }
+    if not sources:
+        return
+    common = commonprefix([query.name, *chain(*sources.values())]) or b""  # noqa: RUF071 - these aren't local paths
+    plan.wider_folder = common[: common.rfind(b"/") + 1]
+    for name in sources:
+        plan.conflicts[name] += f" unless it covers all of {_text(plan.wider_folder) or 'the top folder'}"
 
 
 async def _preview_relatives(session: AnySession, query: PreviewUndo, own: Sequence[Reversal]) -> list[Reversal]:

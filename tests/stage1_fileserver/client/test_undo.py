@@ -310,6 +310,27 @@ def test_a_file_does_not_come_back_where_a_folder_is_now(anna, script, top):
     assert contents(anna, top) == {"a": b"file"}
 
 
+def test_a_swap_deletes_nothing(anna, top):
+    anna.write(top + "a", "1")
+    last = anna.write(top + "b", "2")
+    with anna.transaction() as swap:
+        for old, new in (("a", "temporary"), ("b", "a"), ("temporary", "b")):
+            swap.rename(top + old, top + new)
+    assert anna.undo(top, last + 1, only_deletes=True) == 0
+    assert contents(anna, top) == {"a": b"2", "b": b"1"}
+
+
+def test_the_parent_folder_is_advised_after_a_staged_deploy(anna, top):
+    anna.write(top + "live/page", "old")
+    last = anna.write(top + "staging/page", "new")
+    anna.rename_all(top + "live/", top + "previous/")
+    anna.rename_all(top + "staging/", top + "live/")
+    with pytest.raises(ChangedAgainError, match=f"unless it covers all of {top};"):
+        anna.undo(top + "live/", last + 1)
+    anna.undo(top, last + 1)
+    assert contents(anna, top) == {"live/page": b"old", "staging/page": b"new"}
+
+
 def test_a_database_is_not_separated_from_its_journal(anna, script, top):
     since = script.write(top + "db", "bad")
     script.write(top + "db-wal", LOG + b"bad")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
@@ -285,7 +286,14 @@ def _fail_for_changed(job: Undo, *, is_dry_run: bool) -> None:
     if job.count:
         fail(f"{obstacles}, but the others are done", Exit.CONFLICT)
     outcome = "nothing would be changed" if is_dry_run else "nothing was changed"
-    fail(f"{outcome}, because {obstacles}; --skip-changed undoes the rest", Exit.CONFLICT)
+    advice = "--skip-changed undoes the rest"
+    if job.plan.wider_folder is not None:
+        folder = shlex.quote(shown_name(job.plan.wider_folder))
+        advice = (
+            f"to move files back to where they came from, undo the folder {folder} instead, first with --dry-run; "
+            "--skip-changed would mix them with the earlier files"
+        )
+    fail(f"{outcome}, because {obstacles}; {advice}", Exit.CONFLICT)
 
 
 def _files(count: int) -> str:
