@@ -18,6 +18,7 @@ _INDIFFERENT = {"work_as_anna", "provision_anna", "open_to_anyone", "set_quota",
 """These steps take a path, but the state of its file makes no difference."""
 _SPECIAL_SUBJECTS = {
     "clocks",
+    "database_mistakes",
     "former_locks",
     "governance",
     "half_undos",
@@ -299,6 +300,7 @@ SITUATIONS = {
         varied=(),
     ),
     "former-locks": Situation([write(NAME)], _file_is(_is_ordinary), steps=_steps_of("former_locks")),
+    "database-mistakes": Situation([write(NAME)], _file_is(_is_ordinary), steps=_steps_of("database_mistakes")),
     "half-undos": Situation([write(NAME)], _file_is(_is_ordinary), steps=_steps_of("half_undos")),
     "passing-time": Situation(
         [call("switch_over")],
