@@ -21,10 +21,15 @@ SHARED_MEMORY_SUFFIX: Final = b"-shm"
 JOURNAL_SUFFIXES: Final = (ROLLBACK_SUFFIX, WAL_SUFFIX)
 _COMPANION_SUFFIXES: Final = (*JOURNAL_SUFFIXES, SHARED_MEMORY_SUFFIX)
 
+_DATABASE_MAGIC_NUMBER: Final = b"SQLite format 3\0"
 _JOURNAL_MAGIC_NUMBERS: Final = tuple(map(bytes.fromhex, ("d9d505f920a163d7", "377f0682", "377f0683")))
 _INDEX_MAGIC_NUMBERS: Final = tuple(map(bytes.fromhex, ("18e22d00", "002de218")))
-_MAGIC_NUMBERS: Final = (b"SQLite format 3\0", *_JOURNAL_MAGIC_NUMBERS, *_INDEX_MAGIC_NUMBERS)
+_MAGIC_NUMBERS: Final = (_DATABASE_MAGIC_NUMBER, *_JOURNAL_MAGIC_NUMBERS, *_INDEX_MAGIC_NUMBERS)
 MAGIC_BYTES: Final = max(map(len, _MAGIC_NUMBERS))
+HEADER_BYTES: Final = 28
+"""A database's header up to the end of its change counter."""
+_ORIGINAL_PAGE_COUNT: Final = slice(16, 20)
+_FIRST_PAGE_NUMBER: Final = (1).to_bytes(4)
 
 
 def has_magic_number(head: bytes) -> bool:
@@ -35,6 +40,19 @@ def has_magic_number(head: bytes) -> bool:
 def is_journal(name: Name, head: bytes) -> bool:
     """Return whether SQLite would apply a file that begins with these bytes to its database."""
     return name.endswith(JOURNAL_SUFFIXES) and head.startswith(_JOURNAL_MAGIC_NUMBERS)
+
+
+def has_pages_to_restore(head: bytes) -> bool:
+    """Return whether a rollback journal with this header is valid, and began with a database that wasn't empty."""
+    return head.startswith(_JOURNAL_MAGIC_NUMBERS) and any(head[_ORIGINAL_PAGE_COUNT])
+
+
+def saved_header_in(journal: bytes) -> bytes | None:
+    """Return the database's old header, if this part of a rollback journal has all `HEADER_BYTES` of it."""
+    found = journal.find(_FIRST_PAGE_NUMBER + _DATABASE_MAGIC_NUMBER)
+    start = found + len(_FIRST_PAGE_NUMBER)
+    header = journal[start : start + HEADER_BYTES]
+    return header if found >= 0 and len(header) == HEADER_BYTES else None
 
 
 def journals_of(database: Name) -> list[Name]:

@@ -3,18 +3,31 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 
+from fileserver.client.errors import GoneError, NoSuchFileError
+from fileserver.client.file_revert import Streamer
 from fileserver.client.history.past import AnySession, is_folder_name
 from fileserver.client.selection.clashes import existing
-from fileserver.client.session import files_in
-from fileserver.model.files import Name
+from fileserver.client.session import expect, files_in
+from fileserver.model.answers import Excerpt
+from fileserver.model.content.contents import bytes_of
+from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.undo import Reversal, UndoVerdict
-from fileserver.model.queries import ListFiles
-from fileserver.model.sqlite_files import ROLLBACK_SUFFIX, SHARED_MEMORY_SUFFIX, database_of, journals_of
+from fileserver.model.queries import ListFiles, ReadRange
+from fileserver.model.sqlite_files import (
+    HEADER_BYTES,
+    ROLLBACK_SUFFIX,
+    SHARED_MEMORY_SUFFIX,
+    database_of,
+    has_pages_to_restore,
+    journals_of,
+    saved_header_in,
+)
 
 
 async def without_routine_deletions(
-    session: AnySession, reversals: Sequence[Reversal], databases: Collection[Name]
+    session: Streamer, reversals: Sequence[Reversal], databases: Collection[Name]
 ) -> list[Reversal]:
     """Leave out the companion files that SQLite has deleted itself, or doesn't need.
 
@@ -24,7 +37,7 @@ async def without_routine_deletions(
     by_name = {each.name: each for each in reversals}
     present = await existing(session, databases)
 
-    def is_needed(reversal: Reversal) -> bool:
+    async def is_needed(reversal: Reversal) -> bool:
         name = database_of(reversal.name)
         if name == reversal.name or name not in databases:
             return True
@@ -34,14 +47,43 @@ async def without_routine_deletions(
             return True
         database = by_name.get(name)
         if reversal.name.endswith(ROLLBACK_SUFFIX):
-            return database is not None and reversal.since >= database.since
+            if database is None or reversal.since < database.earlier:
+                return False
+            return reversal.since >= database.since or await _is_uncommitted(session, reversal, database)
         if reversal.current and reversal.verdict is not UndoVerdict.SAME:
             return False
         if database is not None:
             return reversal.since > database.earlier
         return name in present and reversal.since > present[name].version
 
-    return [*filter(is_needed, reversals)]
+    return [each for each in reversals if await is_needed(each)]
+
+
+async def _is_uncommitted(session: Streamer, journal: Reversal, database: Reversal) -> bool:
+    """Return whether a rollback journal that was deleted before its database was that of an unfinished transaction.
+
+    A commit and ``rm -r`` leave the same sequence of changes. But each commit increments a counter in the database's
+    header, and first saves the old header in the journal.
+    """
+    if not journal.earlier or not database.earlier:
+        return False
+    with suppress(NoSuchFileError, GoneError):
+        if not has_pages_to_restore(await _earlier_header(session, journal)):
+            return False
+        header = await _earlier_header(session, database)
+        with await session.download(ReadRange(journal.name, 0, VERSION_MAX, journal.earlier)) as download:
+            window = b""
+            while piece := await download.read():
+                window = window[-2 * HEADER_BYTES :] + piece
+                if saved := saved_header_in(window):
+                    return saved == header
+        return True
+    return False
+
+
+async def _earlier_header(session: AnySession, reversal: Reversal) -> bytes:
+    query = ReadRange(reversal.name, 0, HEADER_BYTES, reversal.earlier)
+    return bytes_of(expect(Excerpt, await session.call(query)).content)
 
 
 async def find_later_files(

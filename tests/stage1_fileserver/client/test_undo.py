@@ -6,7 +6,9 @@ import pickle
 import random
 import re
 import shutil
+import sqlite3
 import tempfile
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from pathlib import PurePosixPath
 from types import SimpleNamespace
@@ -354,6 +356,24 @@ def test_a_journal_that_a_commit_has_deleted_never_comes_back(anna, top):
     assert anna.undo(top, since, until=until, only_deletes=True) == 0
     assert anna.undo(top, since, only_deletes=True) == 1
     assert contents(anna, top) == {"db": b"2", "other": b""}
+
+
+@pytest.mark.parametrize("commits", [False, True])
+@pytest.mark.parametrize("rows", [20, 400])
+def test_a_journal_deleted_just_before_its_database_returns_unless_committed(anna, top, tmp_path, commits, rows):
+    with closing(sqlite3.connect(tmp_path / "db", isolation_level=None)) as database:
+        database.execute("create table t(v)")
+        database.executemany("insert into t values(zeroblob(2000))", [()] * rows)
+        database.executescript("pragma cache_size=1; begin; update t set v = randomblob(2000)")
+        (tmp_path / "journal").hardlink_to(tmp_path / "db-journal")
+        if commits:
+            database.execute("commit")
+        anna.write(top + "db-journal", (tmp_path / "journal").read_bytes())
+        last = anna.write(top + "db", (tmp_path / "db").read_bytes())
+    anna.delete(top + "db-journal")
+    anna.delete(top + "db")
+    anna.undo(top, last + 1, only_deletes=True)
+    assert {*contents(anna, top)} == ({"db"} if commits else {"db", "db-journal"})
 
 
 def test_a_file_that_is_only_named_like_a_journal_comes_back(anna, top):
