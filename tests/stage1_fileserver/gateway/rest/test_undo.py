@@ -235,3 +235,20 @@ def test_a_held_lock_is_reported(web: Web, folder: str) -> None:
     web("DELETE", f"/files/{folder}job")
     with Client([f"127.0.0.1:{web.client_port}"]) as client, client.lock(f"{folder}job"):
         assert undo(web, folder, since).json == {"undone": 0, "skipped": [], "blocked": 1, "undo": []}
+
+
+@pytest.mark.parametrize("has_key", [False, True])
+def test_taking_back_a_database_alone_reports_its_stale_journal(web: Web, has_key: bool) -> None:
+    def post(target: str) -> Answer:
+        return web("POST", target, **({"Idempotency_Key": str(uuid4())} if has_key else {}))
+
+    folder = f"kept/{uuid4()}/"
+    good = put(web, f"{folder}db", b"good")
+    put(web, f"{folder}db-wal", bytes.fromhex("377f0682"))
+    assert post(f"/undo?prefix={folder}db&since={put(web, f'{folder}db', b'bad')}").json.get("stale_journals") is None
+    since = put(web, f"{folder}db", b"bad")
+    put(web, f"{folder}db-wal", bytes.fromhex("377f0683"))
+    assert post(f"/undo?prefix={folder}db&since={since}").json["stale_journals"] == 1
+    put(web, f"{folder}db", b"bad")
+    assert post(f"/revert?prefix={folder}&at={good}&exclude=*-wal").json["stale_journals"] == 1
+    assert post(f"/revert/{folder}db?version={good}").headers["stale-journals"] == "1"
