@@ -6,7 +6,7 @@ same free memory, so it grows by a part of that at a time.
 Names and small files are always in memory, and every server has the same ones. A server that the kernel kills would
 need as much memory to start again, and its clients would go on filling the next server. So while any server has little
 memory left, clients of the cluster can only read, delete and touch files. Deletes under a retention rule take memory,
-and so does bringing those files back. So reverts and restores may use half of the reserve, or a mistake would be final.
+and so does bringing those files back. So reverts and restores may use most of the reserve, or a mistake would be final.
 
 Memory of deleted files mostly stays with the process, which uses it again. So changes are accepted, however little the
 machine has left, while the files take clearly less than they once did. That is only an estimate, so it holds only as
@@ -43,8 +43,9 @@ RESERVE_BYTES_MIN: Final = 512 << 20
 RESERVE_BYTES_MAX: Final = 1 << 30
 """The reserve is an eighth of the memory, within these limits, but never more than a quarter. It covers the requests
 that arrive before the next check, and the log that the next start has to read."""
-RECOVERY_FRACTION: Final = 1 / 2
-"""The part of the reserve that a restore or a revert must leave free."""
+RECOVERY_FRACTION: Final = 1 / 4
+"""The part of the reserve that a restore or a revert must leave free. Deleting and undeleting a small file takes about
+a KiB, and the command that does it often runs on the same machine."""
 RESUME_FACTOR: Final = 9 / 8
 RESUME_SECONDS: Final = 10
 """A refusal ends once this many reserves are free, or once the reserve itself has been free for this long."""

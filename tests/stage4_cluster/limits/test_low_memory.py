@@ -81,7 +81,7 @@ def test_a_warning_comes_first_and_kept_versions_come_back_while_writes_are_refu
         assert files.delete_all("docs/") == 20
         assert files.revert_all("docs/", version) == 20
 
-        ballast.leave_free(40)
+        ballast.leave_free(20)
         until(lambda: is_refused(lambda: files.revert("docs/19", version)))
 
         ballast.leave_free(300)

@@ -244,8 +244,8 @@ def test_a_refusal_outlasts_small_fluctuations() -> None:
     assert not is_refused(150)
 
 
-@pytest.mark.parametrize(("free_mib", "has_room"), [(200, True), (100, True), (65, True), (63, False)])
-def test_recovery_may_use_half_of_the_reserve(free_mib: int, *, has_room: bool) -> None:
+@pytest.mark.parametrize(("free_mib", "has_room"), [(200, True), (100, True), (33, True), (31, False)])
+def test_recovery_may_use_three_quarters_of_the_reserve(free_mib: int, *, has_room: bool) -> None:
     watch = MemoryWatch()
     watch.update(Memory(free_mib * MIB, 512 * MIB), 100 * MIB)
     assert watch.has_room_for_recovery is has_room
