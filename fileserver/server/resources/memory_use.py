@@ -24,6 +24,8 @@ BLOB_BYTES: Final = 700
 _CHANGE_BYTES: Final = 170
 _SLOT_BYTES: Final = 330
 """The approximate overhead of a change in the history, and of a group of changes that were applied together."""
+_PROGRAM_BYTES: Final = 40 << 20
+"""The least that a server takes for itself."""
 
 
 def memory_use(
@@ -33,14 +35,17 @@ def memory_use(
     kept_bytes = _kept_bytes(store, has_disk=has_disk)
     files_bytes = resident_bytes(store, has_disk=has_disk) - kept_bytes
     history_bytes = _history_bytes(store)
-    stored_bytes = files_bytes + kept_bytes + history_bytes
     own_bytes = private_bytes(os.getpid())
     if own_bytes is None:
         return MemoryUse(files_bytes=files_bytes, kept_bytes=kept_bytes, history_bytes=history_bytes)
 
-    # The history and kept versions share content, so the estimates may add up to more than there is.
+    # Files, kept versions and the history share content, so the estimates may add up to more than there is. Shared
+    # content counts for the first of them, because dropping a later one wouldn't free it.
     uncached_bytes = max(own_bytes - cached_bytes, 0)
-    scale = min(uncached_bytes / stored_bytes, 1) if stored_bytes else 1
+    stored_bytes_max = max(uncached_bytes - _PROGRAM_BYTES, 0)
+    files_bytes = min(files_bytes, stored_bytes_max)
+    kept_bytes = min(kept_bytes, stored_bytes_max - files_bytes)
+    history_bytes = min(history_bytes, stored_bytes_max - files_bytes - kept_bytes)
     gateway_bytes = 0
     other_bytes = 0
     if memory.is_shared:
@@ -49,10 +54,10 @@ def memory_use(
         used_bytes = memory.total_bytes - memory.free_bytes
         other_bytes = max(used_bytes - own_bytes - gateway_bytes, 0)
     return MemoryUse(
-        files_bytes=round(scale * files_bytes),
-        kept_bytes=round(scale * kept_bytes),
-        history_bytes=round(scale * history_bytes),
-        server_bytes=max(uncached_bytes - stored_bytes, 0),
+        files_bytes=files_bytes,
+        kept_bytes=kept_bytes,
+        history_bytes=history_bytes,
+        server_bytes=uncached_bytes - files_bytes - kept_bytes - history_bytes,
         gateway_bytes=gateway_bytes,
         other_programs_bytes=other_bytes,
     )
@@ -85,4 +90,5 @@ def _history_bytes(store: Store) -> int:
     history = store.history
     changes = history.next_version - history.first_version if history.limit_bytes else 0
     overhead_bytes = changes * _CHANGE_BYTES + len(history.stored_slots) * _SLOT_BYTES
-    return overhead_bytes + history.replaced.size_bytes
+    # After a mass delete, content beyond the budget leaves within seconds, whatever history_bytes says.
+    return overhead_bytes + min(history.replaced.size_bytes, history.small_bytes + history.limit_bytes)
