@@ -64,10 +64,14 @@ async def refuse_clash(session: AnySession, name: Name, version: int) -> None:
             raise ClashError(f"{explain_clash(obstacle)}: first move it away, or delete {how}")
 
 
-async def existing(session: AnySession, names: Iterable[Name]) -> dict[Name, File]:
-    """Return those of some files and folders that exist. A denial counts as no: a permission for conf/ lacks conf."""
+async def existing(session: AnySession, names: Iterable[Name], *, is_exact: bool = False) -> dict[Name, File]:
+    """Return those of some files and folders that exist. A denial counts as no: a permission for conf/ lacks conf.
+
+    A folder's first file stands for it. With ``is_exact``, only the folder's own marker does.
+    """
     names = sorted(name for name in names if not is_too_long(name))  # The order of a set differs between processes.
-    queries = [ListFiles(name, limit=1) if is_directory(name) else Info(name) for name in names]
+    folders = set() if is_exact else {*filter(is_directory, names)}
+    queries = [ListFiles(name, limit=1) if name in folders else Info(name) for name in names]
     replies: dict[Name, Reply | ClientError] = {}
     if len(queries) > 1 and isinstance(session, Session):
         replies.update(zip(names, await session.ask_all(queries), strict=True))
@@ -79,7 +83,7 @@ async def existing(session: AnySession, names: Iterable[Name]) -> dict[Name, Fil
     for name, reply in replies.items():
         if isinstance(reply, ClientError):
             continue
-        if is_directory(name):
+        if name in folders:
             for _, file in files_in(reply):
                 found[name] = file
         else:

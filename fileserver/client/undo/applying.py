@@ -143,7 +143,7 @@ class Undo:
 
     async def _drop_changed(self, batch: Sequence[Reversal]) -> bool:
         """Take the files out of the plan that no longer have the judged version. Return whether there are any."""
-        present = await existing(self._session, [each.name for each in batch])
+        present = await existing(self._session, [each.name for each in batch], is_exact=True)
         changed = [
             each for each in batch if each.current != (present[each.name].version if each.name in present else 0)
         ]

@@ -49,7 +49,7 @@ async def beyond_history(session: AnySession, unkept: Collection[Reversal]) -> l
     Small and large content each have a budget, so one kind may fit although the other doesn't.
     """
     limit_bytes = status_in(await session.call(GetStatus())).history_limit_bytes
-    present = await existing(session, (each.name for each in unkept))
+    present = await existing(session, (each.name for each in unkept), is_exact=True)
     small = {name: file.size for name, file in present.items() if file.size <= PIECE_BYTES}
     large = {name: file.size for name, file in present.items() if file.size > PIECE_BYTES}
     # The undo's own writes push its earlier changes out, whatever those have removed.

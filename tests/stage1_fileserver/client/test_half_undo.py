@@ -144,6 +144,17 @@ def test_copies_stay_if_an_original_s_name_is_taken_during_the_undo(files, top, 
     assert {*contents(files, top).values()} == {*photos.values(), b"later"}
 
 
+def test_a_folder_s_marker_comes_back_if_only_a_file_in_it_changes_during_the_undo(files, top):
+    since = files.write(f"{top}folder/", b"") + 1
+    files.delete(f"{top}folder/")
+    files.write(f"{top}folder/changed", "bad")
+    files.write(f"{top}junk", "bad")
+    plan = run(plan_undo(files.session, Mistake(top.encode(), since)))
+    files.write(f"{top}folder/changed", "later")
+    assert run(Undo(files.session, plan, skips_changed=True).run()) == 2
+    assert contents(files, top) == {"folder/": b"", "folder/changed": b"later"}
+
+
 @pytest.mark.parametrize(("count", "has_rule", "is_final"), [(2, False, False), (4, False, True), (4, True, False)])
 def test_a_dry_run_says_if_the_removed_content_can_t_come_back(files, top, undo, count, has_rule, is_final):
     if has_rule:
