@@ -53,7 +53,8 @@ class UndoDestroysRenamedFile(BuggyServer):
 class HalfAnUndoDeletesCopies(BuggyServer):
     """An undo skips a deleted file, and deletes for good what may be its only copy."""
 
-    conditions = f"{_UNDOERS} keepers=0 folders=0.3"
+    conditions = f"{_UNDOERS} folders=0.9 files=1 weights=1,0,4,0,4,0,0 think-us=100000"
+    seconds = 10
 
     def patched(self) -> AbstractContextManager[object]:
         """Delete the created files whatever is skipped."""

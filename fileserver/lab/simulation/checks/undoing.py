@@ -181,7 +181,8 @@ class _Judge:
             faults[f"doesn't restore the state before change {selected[0].version} of"] = not beginnings
             faults["destroys the only copy of"] = self._is_only_copy(replaced, selected)
             is_final = not left.version and not any(self._rule_keeps(name))
-            faults["skips a deleted file, but deletes for good"] = is_final and self._must_skip_deleted_file()
+            is_half = is_final and any(map(self._must_be_skipped, self._deleted_and_left()))
+            faults["skips a deleted file, but deletes for good"] = is_half
         return [text for text, is_true in faults.items() if is_true]
 
     def _is_rewritten(self, name: bytes) -> bool:
@@ -211,15 +212,12 @@ class _Judge:
         names = (name for name in self._changes if name not in self._made)
         return [name for name in names if any(each.is_deletion for each in self._selected(name))]
 
-    def _must_skip_deleted_file(self) -> bool:
-        """Return whether a deleted file was certainly in the way when the undo began."""
-        for name in self._deleted_and_left():
-            first = self._selected(name)[0]
-            has_conflict = any(each.version <= self._now for each in self._later_changes(name, first))
-            is_recorded = not any(each.may_be_unrecorded for each in self._changes[name])
-            if has_conflict and is_recorded and not self._needs_nothing(name):
-                return True
-        return False
+    def _must_be_skipped(self, name: bytes) -> bool:
+        """Return whether a file was certainly in the way when the undo began."""
+        first = self._selected(name)[0]
+        has_conflict = any(each.version <= self._now for each in self._later_changes(name, first))
+        is_recorded = not any(each.may_be_unrecorded for each in self._changes[name])
+        return has_conflict and is_recorded and not self._needs_nothing(name)
 
     def _may_be_kept_as_copy(self, name: bytes) -> bool:
         """Return whether a file may stay because it was created, and the undo may have skipped a deleted one."""
