@@ -76,7 +76,8 @@ def require_allowed(call: S3Call, route: str) -> None:
     if needs is _PUT and headers.get(tags.HEADER):
         sender.require("PutObjectTagging", path)
     is_change = call.request.method not in ("GET", "HEAD")
-    if is_change and headers.get("if-match", "*") != "*":  # The outcome reveals something about the content.
+    names_etag = any(headers.get(name, "*") != "*" for name in ("if-match", "if-none-match"))
+    if is_change and names_etag:  # The outcome would confirm a guess of the content.
         sender.require("GetObject", path)
 
 

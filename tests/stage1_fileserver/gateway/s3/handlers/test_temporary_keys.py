@@ -123,7 +123,8 @@ def test_a_key_that_may_only_put_can_upload_in_parts_and_read_nothing(site):
     assert error_of(s3.list_parts, **upload) == error_of(s3.abort_multipart_upload, **upload) == "AccessDenied"
     s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
     assert site.files.read("b/in/parts").content == b"part"
-    for more in ({"IfMatch": etag}, {"Tagging": "a=b"}, {"ObjectLockLegalHoldStatus": "ON"}):
+    assert error_of(s3.put_object, **target, IfNoneMatch="*") == "PreconditionFailed"
+    for more in ({"IfMatch": etag}, {"IfNoneMatch": etag}, {"Tagging": "a=b"}, {"ObjectLockLegalHoldStatus": "ON"}):
         assert error_of(s3.put_object, **target, **more) == "AccessDenied"
     with pytest.raises(ClientError, match=f"s3:GetObject on {ARN}b/in/k"):
         read(s3, "in/k")
