@@ -15,7 +15,7 @@ from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, protection_formats, tags, xml
 from fileserver.gateway.s3.api import metadata, versions
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
-from fileserver.gateway.s3.api.conditions import Checks, copy_source, write_conditionally
+from fileserver.gateway.s3.api.conditions import Checks, copy_source, parse_copy_source, write_conditionally
 from fileserver.gateway.s3.api.subresources import encryption
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier, check_size
@@ -94,6 +94,8 @@ async def copy_object(call: S3Call) -> Response:
             raise S3Error("InvalidRequest", f"To copy an object to itself, change its metadata: {_DIRECTIVE}: REPLACE.")
         if source != target:  # The source may date from a time with a higher limit.
             check_size(file.size, call.config.max_file_bytes)
+        if new_tags is None and metadata.tags_of(file.attributes):
+            _require_right_to_copy_tags(call)
         values = dict(with_flags(0, file.attributes))
         if replacement is not None:
             values = metadata.lasting_attributes(file.attributes) | replacement
@@ -131,6 +133,13 @@ async def copy_object(call: S3Call) -> Response:
 
     result, source_headers = await write_conditionally(call, copy, protection)
     return await _copy_result(call, result, source_headers)
+
+
+def _require_right_to_copy_tags(call: S3Call) -> None:
+    """Check a temporary key's policy. Tags can select lifecycle rules, so a copy mustn't be a way to set them."""
+    source, version_id = parse_copy_source(call.request)
+    call.sender.require("GetObjectTagging" if version_id is None else "GetObjectVersionTagging", source.path)
+    call.sender.require("PutObjectTagging", call.target.path)
 
 
 def metadata_edit(name: Name, file: File, attributes: Attributes, *, keeps_attributes: bool) -> tuple[Command, ...]:

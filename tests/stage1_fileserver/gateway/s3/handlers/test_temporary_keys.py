@@ -156,6 +156,38 @@ def test_objects_that_the_url_does_not_name_are_checked_too(site):
     ]
 
 
+def test_copying_tags_needs_the_rights_to_get_and_put_them(site):
+    site.client(site.parent).put_object(Bucket="b", Key="in/tagged", Tagging="a=b")
+    copy = {"Bucket": "b", "Key": "in/copy", "CopySource": "b/in/tagged"}
+    for granted, missing in (("GetObjectTagging", "PutObjectTagging"), ("PutObjectTagging", "GetObjectTagging")):
+        s3 = site.s3(allow(f"GetObject PutObject {granted}"))
+        with pytest.raises(ClientError, match=f"AccessDenied.*s3:{missing}"):
+            s3.copy_object(**copy)
+        s3.copy_object(**copy, TaggingDirective="REPLACE")
+    s3 = site.s3(allow("*Object *ObjectTagging"))
+    s3.copy_object(**copy)
+    assert s3.get_object_tagging(Bucket="b", Key="in/copy")["TagSet"] == [{"Key": "a", "Value": "b"}]
+
+
+@pytest.mark.parametrize("site", ["open"], indirect=True)
+def test_a_download_shows_tags_and_protection_only_with_their_actions(site):
+    target = {"Bucket": "locked", "Key": "k"}
+    parent = site.client(site.parent)
+    parent.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    retention = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": "2140-01-01T00:00:00Z"}
+    parent.put_object(**target, **retention, ObjectLockLegalHoldStatus="ON", Tagging="a=b")
+    shown = {
+        "GetObject": set(),
+        "GetObjectTagging": {"TagCount"},
+        "GetObjectRetention": {*retention},
+        "GetObjectLegalHold": {"ObjectLockLegalHoldStatus"},
+    }
+    for action, fields in shown.items():
+        response = site.s3(allow(f"GetObject {action}", "locked/*")).get_object(**target)
+        response["Body"].read()
+        assert {name for name in response if name.startswith(("Tag", "ObjectLock"))} == fields
+
+
 def test_listings_are_limited_by_their_prefix_and_show_metadata_only_of_readable_objects(site):
     s3 = site.s3(allow("ListBucket", "b", Condition={"StringLike": {"s3:prefix": "in/*"}}))
     assert "in/k" in [each["Key"] for each in s3.list_objects_v2(Bucket="b", Prefix="in/")["Contents"]]
