@@ -15,6 +15,7 @@ from fileserver.gateway.s3.policies import parse_json
 
 POLICY_CHARACTERS_MAX: Final = 4096
 ARN: Final = "arn:aws:s3:::"
+_ARN_FIELDS: Final = ARN.split(":")[:-1]
 _TOP_ELEMENTS: Final = frozenset(("Version", "Id", "Statement"))
 _ELEMENTS: Final = frozenset(("Sid", "Effect", "Action", "Resource", "Condition"))
 _PREFIX_KEY: Final = "s3:prefix"
@@ -85,7 +86,7 @@ def _parse_statement(found: object) -> _Statement | None:
     return _Statement(
         allows=found["Effect"] == "Allow",
         actions=tuple(_compile(each.lower()) for each in actions),
-        resources=tuple(map(_compile, resources)),
+        resources=tuple(filter(None, map(_compile_resource, resources))),
         conditions=_parse_conditions(found.get("Condition", {})),
     )
 
@@ -109,6 +110,20 @@ def _parse_conditions(found: object) -> tuple[_Patterns, ...]:
             has_wildcards = operator == "StringLike"
             conditions.append(tuple(_compile(each, has_wildcards=has_wildcards) for each in _strings(key, values)))
     return tuple(conditions)
+
+
+def _compile_resource(resource: str) -> re.Pattern[str] | None:
+    """Return None for an ARN that isn't one of S3's.
+
+    Each field before the path is matched separately. Otherwise the star in ``arn:*:s3:::b/*`` could cover another
+    bucket, with the rest of the pattern in an object's key.
+    """
+    whole = _compile(resource)
+    *fields, path = resource.split(":", len(_ARN_FIELDS))
+    if len(fields) < len(_ARN_FIELDS):
+        return whole
+    is_of_s3 = all(_compile(field).fullmatch(value) for field, value in zip(fields, _ARN_FIELDS, strict=True))
+    return _compile(ARN + path) if is_of_s3 else None
 
 
 def _compile(pattern: str, *, has_wildcards: bool = True) -> re.Pattern[str]:

@@ -58,6 +58,13 @@ def test_resources_match_paths(pattern, path, is_allowed):
     assert policy_of(allow(resource=ARN + pattern)).allows("s3:GetObject", ARN + path) is is_allowed
 
 
+@pytest.mark.parametrize("start", ["arn:*:s3:::", "arn:aws:s3:*:*:", "arn:aws:*:::"])
+def test_a_wildcard_before_the_path_covers_no_other_bucket(start):
+    policy = policy_of(allow(resource=f"{start}b/*"))
+    assert policy.allows("s3:PutObject", f"{ARN}b/k")
+    assert not policy.allows("s3:PutObject", f"{ARN}other/:s3:::b/k")
+
+
 def test_many_wildcards_do_not_backtrack():
     assert not policy_of(allow(resource=ARN + "*a" * 1000 + "b")).allows("s3:GetObject", ARN + "a" * 1024)
 
