@@ -34,7 +34,13 @@ from fileserver.gateway.s3.signatures import (
     signature_of,
     sts_signature,
 )
-from fileserver.gateway.s3.temporary_keys import TOKEN_HEADER, TemporaryKey, looks_temporary, parse_token
+from fileserver.gateway.s3.temporary_keys import (
+    DURATION_SECONDS_MAX,
+    TOKEN_HEADER,
+    TemporaryKey,
+    looks_temporary,
+    parse_token,
+)
 from fileserver.gateway.upstreams import Principal, Upstream, Upstreams
 from fileserver.host.process.programs import as_typed
 from fileserver.model.access.users import ANYONE, WITHOUT_USERS
@@ -47,6 +53,8 @@ from fileserver.protocol.requests import ReportSignature
 _REFUSAL_SECONDS: Final = 0.25
 """How long a wrong signature waits for its answer, so that a client in a loop costs the server little."""
 _KEYS_MAX: Final = 10_000
+_REMAINING_SECONDS_MAX: Final = DURATION_SECONDS_MAX + 3600
+"""For a temporary key. The margin is for the clock of the server that has issued it."""
 _GivenSignature: TypeAlias = FormSignature | SignatureV4 | None
 """The signature of a form or of a request to STS; None for the usual one."""
 
@@ -219,8 +227,12 @@ def _unexpired_key(token: str, credentials: str) -> TemporaryKey | None:
     key = parse_token(token)
     if key is None or key.access_key not in credentials:
         return None
-    if time.time() >= key.expires_at:
+    remaining_seconds = key.expires_at - time.time()
+    if remaining_seconds <= 0:
         raise S3Error("ExpiredToken", "The provided token has expired. Get a new temporary key from STS.")
+    if remaining_seconds > _REMAINING_SECONDS_MAX:
+        why = "The token expires in more than a week, so a server's clock is or was wrong. Get a new key from STS."
+        raise S3Error("ExpiredToken", why)
     return key
 
 

@@ -20,7 +20,7 @@ from fileserver.gateway.s3.errors import S3Error, new_request_id
 from fileserver.gateway.s3.policies import ACCOUNT
 from fileserver.gateway.s3.session_policies import parse_session_policy
 from fileserver.gateway.s3.signatures import is_signed
-from fileserver.gateway.s3.temporary_keys import new_key
+from fileserver.gateway.s3.temporary_keys import DURATION_SECONDS_MAX, new_key
 from fileserver.host.process.programs import as_typed
 from fileserver.model.access.users import ANYONE
 from fileserver.model.queries import ListFiles
@@ -31,7 +31,6 @@ _ACTIONS: Final = (_IDENTITY, "AssumeRole", "GetFederationToken", "GetSessionTok
 _BODY_BYTES_MAX: Final = 64 * 1024
 """A policy's character can take twelve bytes in a form."""
 _DEFAULT_SECONDS: Final = 3600
-_SECONDS_MAX: Final = 7 * 24 * 3600
 _UNSUPPORTED: Final = {
     "policyarns": "PolicyArns isn't supported, since there are no managed policies. Pass the statements as Policy.",
     "serialnumber": "SerialNumber isn't supported, since there is no MFA.",
@@ -113,8 +112,8 @@ def _issue_key(sender: Requester, parent: str, parameters: dict[str, str]) -> st
 
 def _duration_seconds(parameters: dict[str, str]) -> int:
     text = parameters.get("durationseconds", str(_DEFAULT_SECONDS))
-    if not (re.fullmatch("[0-9]{1,9}", text) and 1 <= int(text) <= _SECONDS_MAX):
-        why = f"DurationSeconds must be from 1 to {_SECONDS_MAX}, which is a week, not {text[:20]!a}."
+    if not (re.fullmatch("[0-9]{1,9}", text) and 1 <= int(text) <= DURATION_SECONDS_MAX):
+        why = f"DurationSeconds must be from 1 to {DURATION_SECONDS_MAX}, which is a week, not {text[:20]!a}."
         raise S3Error("ValidationError", why)
     return int(text)
 

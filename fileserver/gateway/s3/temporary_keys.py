@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from fileserver.gateway.s3.session_policies import POLICY_CHARACTERS_MAX
 
 TOKEN_HEADER: Final = "x-amz-security-token"
+DURATION_SECONDS_MAX: Final = 7 * 24 * 3600
 _ACCESS_KEY_PREFIX: Final = "ASIA"
 """Amazon's temporary keys begin like this too."""
 _TOKEN_PREFIX: Final = "quintet1."

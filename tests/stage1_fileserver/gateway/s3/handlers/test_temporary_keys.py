@@ -12,6 +12,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from fileserver.client import Client
+from fileserver.gateway.s3.temporary_keys import new_key
 from tests.support.s3.buckets import error_of
 from tests.support.s3.raw_requests import raw
 from tests.support.without_raft import server_without_raft
@@ -226,6 +227,13 @@ def test_a_key_and_its_urls_expire(site):
     assert error_of(read, s3=s3, key="in/k") == error_of(site.client(key, "sts").get_caller_identity) == "ExpiredToken"
     for status, body in map(site.get, urls):
         assert (status, b"ExpiredToken" in body) == (400, True)
+
+
+def test_a_key_from_a_clock_that_was_a_year_ahead_does_not_work_for_a_year(site):
+    key = new_key("anna", int(time.time()) + 365 * 24 * 3600, None, bytes(8))
+    secret = key.secret(site.parent["SecretAccessKey"].encode()).decode()
+    s3 = site.client({"AccessKeyId": key.access_key, "SecretAccessKey": secret, "SessionToken": key.token})
+    assert error_of(read, s3=s3, key="in/k") == "ExpiredToken"
 
 
 def test_a_key_ends_with_the_key_that_requested_it(site):
