@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -14,11 +15,25 @@ from botocore.config import Config
 
 def s3_client(port: int, user: str, key: str, authority: Path | None = None) -> closing[Any]:
     """Return a client of an S3 port, with TLS if there is an authority. Its keys are given, so it looks for none."""
-    config = Config(signature_version="s3v4", retries={"total_max_attempts": 1}, proxies={})
+    return _client("s3", port, authority, user, key)
+
+
+def temporary_s3_client(port: int, user: str, key: str, policy: object, authority: Path | None = None) -> closing[Any]:
+    """Return a client like `s3_client`, but with a temporary key that the user has requested."""
+    with _client("sts", port, authority, user, key) as sts:
+        issued = sts.get_federation_token(Name="test", Policy=json.dumps(policy))["Credentials"]
+    return _client("s3", port, authority, issued["AccessKeyId"], issued["SecretAccessKey"], issued["SessionToken"])
+
+
+def _client(
+    service: str, port: int, authority: Path | None, user: str, key: str, token: str | None = None
+) -> closing[Any]:
+    version = "s3v4" if service == "s3" else "v4"
+    config = Config(signature_version=version, retries={"total_max_attempts": 1}, proxies={})
     url = f"{'https' if authority else 'http'}://127.0.0.1:{port}"
-    keys = {"aws_access_key_id": user, "aws_secret_access_key": key}
+    keys = {"aws_access_key_id": user, "aws_secret_access_key": key, "aws_session_token": token}
     return closing(
-        boto3.client("s3", "us-east-1", endpoint_url=url, verify=authority and str(authority), config=config, **keys)
+        boto3.client(service, "us-east-1", endpoint_url=url, verify=authority and str(authority), config=config, **keys)
     )
 
 
