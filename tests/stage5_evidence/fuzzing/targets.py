@@ -15,6 +15,7 @@ from tests.stage5_evidence.fuzzing.fuse_targets import FUSE
 from tests.stage5_evidence.fuzzing.peer_targets import CODEC, FRAMES, HELLO
 from tests.stage5_evidence.fuzzing.policy_targets import POLICY, TAGS
 from tests.stage5_evidence.fuzzing.target import Target
+from tests.stage5_evidence.fuzzing.temporary_key_targets import SESSION_POLICY, SESSION_TOKEN
 
 TARGETS: Final[dict[str, Target]] = {
     target.name: target
@@ -22,6 +23,7 @@ TARGETS: Final[dict[str, Target]] = {
         *(PARSER, MEMCACHED, HTTP, CONFIG),
         *(CORS, FORM, FORM_POLICY),
         *(POLICY, TAGS),
+        *(SESSION_POLICY, SESSION_TOKEN),
         *(HELLO, FRAMES, CODEC),
         *(ENTRIES, COMMANDS, CONTENTS),
         *(LOG, HARD_STATE, SNAPSHOT),

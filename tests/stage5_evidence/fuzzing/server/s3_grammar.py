@@ -131,6 +131,13 @@ _FIELDS: Final = {
     "boundary": Field((b"b", b'"b"'), TEXTS),
     "condition": Field((b'{"bucket": "a"}',), (b"{}", b"[]", b"[" * 9000, b'"', b'{"\\ud800": "\\ud800"}', *WORDS)),
     "expiration": Field((b"2999-01-01T00:00:00Z",), (b"0001-01-01T00:00:00+23:59", *_TIMESTAMPS)),
+    "sts_action": Field((b"AssumeRole", b"GetFederationToken", b"GetSessionToken"), in_url(_KEY).extreme),
+    "duration": Field((b"900",), (*in_url(templates.NUMBER).extreme, *around(604_800))),
+    "sts_parameter": Field(
+        (b"RoleArn", b"RoleSessionName", b"Name", b"ExternalId", b"Tags.member.1.Key"),
+        (b"Policy", b"policy", b"PolicyArns.member.1.arn", b"SerialNumber", b"Action", b"", b"%ff", b"&" * 70_000),
+    ),
+    "session_token": Field((b"other",), (*(b"quintet1." + b64encode(word + b" 9 0") for word in WORDS), *TEXTS)),
     "expires": Field((b"<soon>",), in_url(templates.NUMBER).extreme),
 }
 
@@ -141,6 +148,11 @@ def _request(line: str, *headers: str, body: str = "") -> str:
     given = {header.partition(":")[0].replace("Transfer-Encoding", "Content-Length") for header in headers}
     lines = [f"{line} HTTP/1.1", *headers, *(header for header in usual if header.partition(":")[0] not in given)]
     return "\r\n".join([*lines, "Host: localhost", "Connection: close", "", body])
+
+
+def _sts(body: str, *headers: str) -> str:
+    form = "Content-Type: application/x-www-form-urlencoded"
+    return _request("POST /", form, "x-amz-content-sha256: <sha256>", *headers, body=body)
 
 
 def _presigned(line: str, name: str, value: str) -> str:
@@ -174,6 +186,12 @@ def _signed_by_root(conditions: str, expiration: str = "2999-01-01T00:00:00Z") -
 
 
 _MOVED_HEADERS: Final = ("x-amz-meta-a", "x-amz-tagging", "if-match", "if-unmodified-since", "content-md5", "range")
+_SESSION_POLICY: Final = (
+    '{"Statement": {"Effect": "Allow", "Action": {action}, "Resource": "arn:aws:s3:::a{in_json}*"}}'
+)
+_TEMPORARY: Final = (
+    'x-amz-security-token: <token for {"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*/1"}}>'
+)
 _TAG: Final = "<Tag><Key>{in_xml}</Key><Value>{in_xml}</Value></Tag>"
 _IN_UPLOAD: Final = "/a/parts?uploadId=<upload>"
 _COMPLETION: Final = (
@@ -198,8 +216,15 @@ _REQUESTS: Final = (
     _request("GET /a?list-type=2&continuation-token={token}&fetch-owner=true"),
     _request("GET /a?versions&key-marker={word}&version-id-marker={word}"),
     # STS, and MinIO's extensions
-    _request("GET /?Action={word}"),
-    _request("POST /", "Content-Type: application/x-www-form-urlencoded", body="Action=GetCallerIdentity&{text}"),
+    _request("GET /?Action={sts_action}&DurationSeconds={duration}", "x-amz-content-sha256: <sha256>"),
+    _sts("Action=GetCallerIdentity&{text}"),
+    _sts("Action={sts_action}&{sts_parameter}={word}"),
+    _sts(f"Action=AssumeRole&Policy={_SESSION_POLICY}"),
+    _sts("Action={sts_action}", _TEMPORARY),
+    _request("GET /a/1", f"x-amz-security-token: <token for {_SESSION_POLICY}>"),
+    _request("GET /a/1", "x-amz-security-token: {session_token}"),
+    _request("{any_method} /a/{key}?{subresource}", _TEMPORARY),
+    _request("PUT /a/1", "x-amz-copy-source: {source}", _TEMPORARY),
     _request("GET /a?list-type=2&metadata=true&prefix={word}"),
     _request("GET /a/1", "x-minio-{metadata}: {text}"),
     # Policies and tags

@@ -13,10 +13,13 @@ from hashlib import md5, sha256
 from typing import Final
 from urllib.parse import parse_qsl, quote
 
+from fileserver.gateway.s3.temporary_keys import new_key
 from tests.stage5_evidence.fuzzing.server.templates import KEYS
 
 _SIGNER: Final = re.compile(rb"\r\nAuthorization: <signed by (\w+)>")
 _URL_SIGNATURE: Final = b"&X-Amz-Signature=<signature of the URL>"
+_TOKEN: Final = re.compile(rb"<token for (.*)>(?=\r\n)")
+_FOR_STS: Final = re.compile(rb"GET /\?Action=|POST / ")
 _POLICY: Final = re.compile(rb"<policy>(.*)</policy>", re.DOTALL)
 _CHUNK: Final = re.compile(rb"chunk-signature=<signature>\r\n(.*?)\r\n", re.DOTALL)
 
@@ -24,7 +27,7 @@ _CHUNK: Final = re.compile(rb"chunk-signature=<signature>\r\n(.*?)\r\n", re.DOTA
 def finished(request: bytes) -> bytes:
     """Replace the placeholders of a request, as far as mutations have left them intact."""
     now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()).encode()
-    scope = now[:8] + b"/us-east-1/s3/aws4_request"
+    scope = now[:8] + b"/us-east-1/%b/aws4_request" % (b"sts" if _FOR_STS.match(request) else b"s3")
     head, separator, body = request.partition(b"\r\n\r\n")
     if policy := _POLICY.search(body):
         encoded = b64encode(policy[1])
@@ -41,7 +44,12 @@ def finished(request: bytes) -> bytes:
         head = head.replace(placeholder, value)
     signer = _SIGNER.search(head)
     user = signer[1] if signer else b""
-    key = b"AWS4" + KEYS.get(b"root" if _URL_SIGNATURE in head else user, b"wrong")
+    secret = KEYS.get(b"root" if _URL_SIGNATURE in head else user, b"wrong")
+    if token := _TOKEN.search(head):
+        temporary = new_key(user.decode() or "anyone", int(time.time()) + 600, token[1].decode("latin-1"), bytes(8))
+        head = head.replace(token[0], temporary.token.encode())
+        user, secret = temporary.access_key.encode(), temporary.secret(secret)
+    key = b"AWS4" + secret
     for part in scope.split(b"/"):
         key = hmac.digest(key, part, "sha256")
 
@@ -59,7 +67,7 @@ def finished(request: bytes) -> bytes:
     names, canonical = _canonical(_SIGNER.sub(b"", head))
     signature = sign(b"AWS4-HMAC-SHA256", _hashed(canonical))
     if signer:
-        fields = b"Credential=%b/%b, SignedHeaders=%b, Signature=%b" % (signer[1], scope, names, signature)
+        fields = b"Credential=%b/%b, SignedHeaders=%b, Signature=%b" % (user, scope, names, signature)
         head = head.replace(signer[0], b"\r\nAuthorization: AWS4-HMAC-SHA256 " + fields)
     return head + separator + _CHUNK.sub(sign_chunk, body)
 
