@@ -29,7 +29,7 @@ from tests.product.limits import small_limits
 from tests.product.model import DAY_SECONDS, require
 from tests.product.recipes import RECIPES
 from tests.support import forms
-from tests.support.s3_clients import s3_client
+from tests.support.s3_clients import s3_client, temporary_s3_client
 
 _WRONG_VERSION = 10**12
 _MARK = {"quintet-lock": "1"}
@@ -486,8 +486,18 @@ class S3(Gateway):
         elif how == "form":
             body = forms.form_body(self._s3.generate_presigned_post(**place)["fields"], content)
             self._send(300, "POST", f"/{place['Bucket']}", body, **{"Content-Type": forms.CONTENT_TYPE})
+        elif how == "temporary":
+            self._put_with_temporary_key(path, content)
         else:
             self._upload_part(place, content, is_completed=how == "multipart")
+
+    def _put_with_temporary_key(self, path, content):
+        login = self.login
+        policy = {"Statement": {"Effect": "Allow", "Action": "s3:PutObject", "Resource": f"arn:aws:s3:::{path}"}}
+        with temporary_s3_client(
+            login.address(300)[1], login.user, login.key or "no key", policy, login.authority
+        ) as s3:
+            s3.put_object(**self._object(path), Body=content)
 
     def _presign_upload(self, place):
         """Return a URL with a signed header in its query, and a parameter for responses, as JavaScript's SDKs do."""

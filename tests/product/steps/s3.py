@@ -43,7 +43,7 @@ def _configure(world, operation, **arguments):
     assume(is_admin)
 
 
-@step(weight=3, how=("multipart", "form", "link", "aborted"), name=NAMES, size=SIZES)
+@step(weight=3, how=("multipart", "form", "link", "temporary", "aborted"), name=NAMES, size=SIZES)
 def upload(world, how, name, size):
     check_way(world, "s3")
     data, old = world.data(size), world.model.tree.files.get(name, EMPTY)
