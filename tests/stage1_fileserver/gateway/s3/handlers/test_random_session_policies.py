@@ -142,7 +142,8 @@ def is_denied(s3, operation, arguments):
         response = getattr(s3, operation)(**arguments)
     except ClientError as error:
         status = error.response["ResponseMetadata"]["HTTPStatusCode"]
-        assert status < 500, error
+        if status >= 500:
+            raise
         return status == 403
     if "Body" in response:
         response["Body"].read()
