@@ -8,9 +8,12 @@ from fileserver.gateway.s3 import protection_formats, tags
 from fileserver.gateway.s3.api import versions
 from fileserver.gateway.s3.api.call import S3Call
 from fileserver.gateway.s3.api.conditions import parse_copy_source
+from fileserver.gateway.s3.api.deletions import IF_DATE, IF_SIZE
 from fileserver.gateway.s3.errors import S3Error
 
 _ONLY_OBJECTS: Final = "A temporary key with a policy can only get, put, copy, delete, tag and list objects."
+_REVEALING_CONDITIONS: Final = ("if-match", "if-none-match", "if-unmodified-since", IF_SIZE, IF_DATE)
+"""Their outcome confirms a guess about the object, even if the change then fails for a wrong checksum."""
 
 
 class _Needs(NamedTuple):
@@ -76,8 +79,7 @@ def require_allowed(call: S3Call, route: str) -> None:
     if needs is _PUT and headers.get(tags.HEADER):
         sender.require("PutObjectTagging", path)
     is_change = call.request.method not in ("GET", "HEAD")
-    names_etag = any(headers.get(name, "*") != "*" for name in ("if-match", "if-none-match"))
-    if is_change and names_etag:  # The outcome would confirm a guess of the content.
+    if is_change and any(headers.get(name, "*").strip('"') != "*" for name in _REVEALING_CONDITIONS):
         sender.require("GetObject", path)
 
 

@@ -295,7 +295,7 @@ def _parse(call: S3Call, element: Element) -> _Deletion:
         date = element.findtext("LastModifiedTime")
         deletion = _Deletion.of(target, conditions, size, date, element.findtext("VersionId") or None)
         call.sender.require("DeleteObject" if deletion.version_id is None else "DeleteObjectVersion", target.path)
-        if etag not in (None, "*"):
+        if etag not in (None, "*") or size is not None or date is not None:
             call.sender.require("GetObject", target.path)
     except S3Error as error:
         return _Deletion(bucket, error=error)

@@ -55,8 +55,9 @@ async def post_object(call: S3Call, form: Form) -> Response:
     headers = _headers_of(fields) | {"host": request.headers.get("host", ""), "transfer-encoding": "chunked"}
     put = attrs.evolve(request, method="PUT", headers=headers, receive=partial(_receive, form, sizes), trailers={})
     put_call = attrs.evolve(call, request=put, target=Location.of(bucket, fields["key"]), query={})
+    put_object = handler_for(put_call)  # A temporary key learns about ACLs only where it may put.
     await acls.require_true(put_call, request.headers.get(acls.HEADER, ""))
-    stored = await handler_for(put_call)(put_call)
+    stored = await put_object(put_call)
     return _success(put_call, fields, stored.headers)
 
 

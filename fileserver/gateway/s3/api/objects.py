@@ -122,10 +122,10 @@ async def copy_object(call: S3Call) -> Response:
             commands = metadata_edit(target.name, file, given, keeps_attributes=keeps_all)
         else:
             commands = (Check(source.name, file.version), Copy(source.name, target.name, given, keeps_all))
-        if keeps_all or new_tags is not None:
+        if new_tags is not None or (keeps_all and call.sender.policy is None):
             reply = await call.commit(*checks, *commands)
         else:
-            # The attributes repeat the tags of the source, which can change although its version doesn't.
+            # The attributes or a policy's decision depend on the source's tags, which can change within a version.
             same_tags = CheckTags(source.name, file.version, tags_checksum(file.attributes))
             reply = await call.commit(same_tags, *checks, *commands)
         made = file._replace(version=expect(int, reply), attributes=attributes, modified_us=time.time_ns() // 1000)

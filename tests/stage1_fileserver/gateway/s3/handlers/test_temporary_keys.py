@@ -3,15 +3,21 @@
 import json
 import time
 from contextlib import ExitStack, closing
+from hashlib import sha256
 from urllib.parse import urlsplit
 
 import boto3
 import pytest
 import urllib3
+from botocore.auth import S3SigV4Auth, SigV4Auth
+from botocore.awsrequest import AWSRequest
 from botocore.config import Config
+from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
 from fileserver.client import Client
+from fileserver.gateway.s3.api.actions import ACTIONS
+from fileserver.gateway.s3.api.routing import ROUTE_KEYS
 from fileserver.gateway.s3.temporary_keys import new_key
 from tests.support.s3.buckets import error_of
 from tests.support.s3.raw_requests import raw
@@ -253,6 +259,126 @@ def test_a_key_ends_with_the_key_that_requested_it(site):
     assert read(last, "in/k")
     users.remove("anna")
     assert {error_of(read, s3=each, key="in/k") for each in (first, of_old_key, last)} == {"InvalidAccessKeyId"}
+
+
+def send(site, key, method, path, headers=(), body=b""):
+    """Return the response to a signed request that no SDK would send."""
+    request = AWSRequest(method, f"http://{site.server.address(1, 's3')}{path}", dict(headers), body)
+    credentials = Credentials(key["AccessKeyId"], key["SecretAccessKey"], key.get("SessionToken"))
+    S3SigV4Auth(credentials, "s3", "us-east-1").add_auth(request)
+    return raw(site.server, method, path, request.headers.items(), body)
+
+
+def send_route(site, key, route, folder):
+    """Send a request for a route, about the object ``k`` in a folder."""
+    method, kind, *parameters = route.split()
+    path = {"service": "/", "bucket": "/b", "object": f"/b/{folder}/k"}[kind]
+    values = {"partNumber": "1", "uploadId": "0" * 48, "file": f"b%2F{folder}%2Fk"}
+    query = "&".join(f"{name}={values.get(name, '')}" for name in parameters)
+    headers = {"x-amz-copy-source": "b/in/k"} if method == "COPY" else {}
+    bodies = {
+        "POST bucket delete": f"<Delete><Object><Key>{folder}/k</Key></Object></Delete>",
+        "POST object uploadId": "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>a</ETag></Part>"
+        "</CompleteMultipartUpload>",
+        "PUT object tagging": "<Tagging><TagSet/></Tagging>",
+    }
+    body = bodies.get(route, "").encode()
+    return send(site, key, method.replace("COPY", "PUT"), f"{path}?{query}".rstrip("?"), headers, body)
+
+
+def test_no_route_lets_a_key_out_of_its_folder(site):
+    key = site.key(allow("*"))
+    before = site.files.log()[-1]
+    for route in ROUTE_KEYS - {"POST bucket"}:  # Forms have their own test.
+        status, _, body = send_route(site, key, route, "out")
+        assert status == (200 if route == "POST bucket delete" else 403), route
+        assert b"AccessDenied" in body or route.startswith("HEAD"), route
+    assert site.files.log()[-1] == before
+
+
+@pytest.mark.slow  # Each refusal is delayed.
+@pytest.mark.parametrize("route", sorted(ACTIONS.keys() - {"POST bucket"}))
+def test_a_rotation_closes_a_route_although_the_gateway_remembers_the_old_key(site, route):
+    key = site.key({"Effect": "Allow", "Action": "*", "Resource": "*"})
+    assert send_route(site, key, route, "in")[0] != 403
+    site.files.users.new_key("anna")
+    assert send_route(site, key, route, "in")[0] == 403
+
+
+@pytest.mark.parametrize("path", ["in/../out/k", "in%2F..%2Fout%2Fk", "in/%2E%2E/out/k", "in//../out/k"])
+def test_dots_in_a_key_do_not_leave_its_folder(site, path):
+    key = site.key(allow("*"))
+    assert send(site, key, "GET", f"/b/{path}")[0] == 404
+    assert send(site, key, "PUT", "/b/in/copy", {"x-amz-copy-source": f"b/{path}"})[0] == 404
+    assert send(site, key, "DELETE", f"/b/{path}")[0] == 204
+    assert site.files.read("b/out/k").content == b"b/out/k"
+
+
+def test_an_upload_of_another_object_is_out_of_reach_despite_its_id(site):
+    parent = site.client(site.parent)
+    upload_id = parent.create_multipart_upload(Bucket="b", Key="out/k")["UploadId"]
+    s3 = site.s3(allow("*"))
+    upload = {"Bucket": "b", "Key": "in/k", "UploadId": upload_id}
+    assert error_of(s3.upload_part, **upload, PartNumber=1) == "NoSuchUpload"
+    assert error_of(s3.list_parts, **upload) == error_of(s3.abort_multipart_upload, **upload) == "NoSuchUpload"
+    parent.abort_multipart_upload(Bucket="b", Key="out/k", UploadId=upload_id)
+
+
+def test_a_condition_confirms_no_guess_about_an_object_that_the_key_may_not_get(site):
+    key = site.key(allow("PutObject DeleteObject"))
+    etag = site.client(site.parent).head_object(Bucket="b", Key="in/k")["ETag"]
+    date = "Sun, 06 Nov 1994 08:49:37 GMT"
+    for method, header, value in (
+        ("PUT", "If-None-Match", etag),
+        ("PUT", "If-Unmodified-Since", date),
+        ("DELETE", "x-amz-if-match-size", "1"),
+        ("DELETE", "x-amz-if-match-last-modified-time", date),
+    ):
+        assert send(site, key, method, "/b/in/k", {header: value})[0] == 403, header
+    objects = [{"Key": "in/k", "Size": 1}, {"Key": "in/k", "LastModifiedTime": date}]
+    result = site.client(key).delete_objects(Bucket="b", Delete={"Objects": objects})
+    assert [each["Code"] for each in result["Errors"]] == ["AccessDenied"] * 2
+    for anything in ("*", '"*"'):
+        assert send(site, key, "PUT", "/b/in/k", {"If-None-Match": anything})[0] == 412
+
+
+def test_a_missing_object_is_reported_only_where_the_key_may_get(site):
+    s3 = site.s3(allow("GetObject"))
+    assert [error_of(read, s3, key) for key in ("in/none", "out/none")] == ["NoSuchKey", "AccessDenied"]
+
+
+def put_in_signed_chunks(site, key, path, chunks, chunk_secret):
+    """Upload as the SDKs for Java and Go do without TLS, and return the status."""
+    headers = {
+        "Content-Encoding": "aws-chunked",
+        "X-Amz-Content-SHA256": "STREAMING-AWS4-HMAC-SHA256-PAYLOAD",
+        "X-Amz-Decoded-Content-Length": str(sum(map(len, chunks))),
+    }
+    request = AWSRequest("PUT", f"http://{site.server.address(1, 's3')}{path}", headers)
+    credentials = Credentials(key["AccessKeyId"], key["SecretAccessKey"], key["SessionToken"])
+    SigV4Auth(credentials, "s3", "us-east-1").add_auth(request)
+    signature = request.headers["Authorization"].rpartition("=")[2]
+    signer = SigV4Auth(Credentials(key["AccessKeyId"], chunk_secret), "s3", "us-east-1")
+    preamble = "AWS4-HMAC-SHA256-PAYLOAD", request.context["timestamp"], signer.credential_scope(request)
+    body = b""
+    for chunk in (*chunks, b""):
+        text = "\n".join((*preamble, signature, sha256().hexdigest(), sha256(chunk).hexdigest()))
+        signature = signer.signature(text, request)
+        body += b"%x;chunk-signature=%b\r\n%b\r\n" % (len(chunk), signature.encode(), chunk)
+    return raw(site.server, "PUT", path, request.headers.items(), body)[0]
+
+
+@pytest.mark.parametrize("chunk_bytes", [8192, 1 << 20])
+def test_the_chunks_of_an_upload_are_signed_with_the_temporary_secret(site, chunk_bytes):
+    key = site.key(allow("PutObject"))
+    chunks = b"a" * chunk_bytes, b"end"
+    assert put_in_signed_chunks(site, key, "/b/in/k", chunks, site.parent["SecretAccessKey"]) == 403
+    assert put_in_signed_chunks(site, key, "/b/out/k", chunks, key["SecretAccessKey"]) == 403
+    assert [site.files.read(path).text for path in ("b/in/k", "b/out/k")] == ["b/in/k", "b/out/k"]
+    assert put_in_signed_chunks(site, key, "/b/in/k", chunks, key["SecretAccessKey"]) == 200
+    stored = site.files.read("b/in/k")
+    assert stored.content == b"".join(chunks)
+    assert "quintet1" not in str(site.client(site.parent).head_object(Bucket="b", Key="in/k"))
 
 
 def test_a_token_counts_only_with_its_own_key(site):
