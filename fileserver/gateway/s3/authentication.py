@@ -79,6 +79,11 @@ class Requester:
         """Return whether the policy, if any, allows one of S3's actions on a bucket or an object."""
         return self.policy is None or self.policy.allows(f"s3:{action}", ARN + path, prefix)
 
+    async def yield_to_others(self) -> None:
+        """Let other requests run between the objects of a long one. A policy can take milliseconds for each."""
+        if self.policy is not None:
+            await asyncio.sleep(0)
+
     def require(self, action: str, path: str, prefix: str | None = None) -> None:
         """Raise AccessDenied unless the sender `may`."""
         if not self.may(action, path, prefix):

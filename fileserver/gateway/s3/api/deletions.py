@@ -262,7 +262,10 @@ async def delete_objects(call: S3Call) -> Response:
         why = f"Name 1 to {_OBJECTS_MAX} objects, each with a key and no other elements than {', '.join(_FIELDS)}."
         raise S3Error("MalformedXML", why)
     await versions.require_bucket_or_versions(call, call.target)
-    deletions = [_parse(call, each) for each in elements]
+    deletions = []
+    for element in elements:
+        deletions.append(_parse(call, element))
+        await call.sender.yield_to_others()
     rules = await call.rules(call.target)
     valid = [each for each in deletions if each.error is None and not each.removes_version(rules)]
     removals = [each for each in deletions if each.error is None and each.removes_version(rules)]

@@ -160,19 +160,28 @@ class Listing:
         self._max_keys: Final = number("max-keys", call.query.get("max-keys", str(_KEYS_MAX)))
         self.count: Final = min(self._max_keys, _KEYS_MAX)
         self._encoding: Final = url_encoding(call)
-        self._wants_metadata: Final = call.query.get("metadata") == "true"
+        self._keys_with_metadata: Final[set[str]] = set()
+        self._keys_with_tags: Final[set[str]] = set()
 
-    def describe(self, key: str, file: File, *, is_version: bool = False) -> str:
-        """Return the elements that describe an object. MinIO's further ones need the right to get them."""
+    async def choose_metadata(self, page: KeyPage[T], get_action: str) -> None:
+        """Decide which objects of a page get MinIO's further elements. Those need the right to get them."""
+        call = self._call
+        if call.query.get("metadata") != "true":
+            return
+        for key, _ in page.entries:
+            path = f"{call.target.bucket}/{key}"
+            if call.sender.may(get_action, path):
+                self._keys_with_metadata.add(key)
+            if call.sender.may(f"{get_action}Tagging", path):
+                self._keys_with_tags.add(key)
+            await call.sender.yield_to_others()
+
+    def describe(self, key: str, file: File) -> str:
+        """Return the elements that describe an object."""
         description = _description(file)
-        if not self._wants_metadata:
-            return description
-        sender = self._call.sender
-        path = f"{self._call.target.bucket}/{key}"
-        get = "GetObjectVersion" if is_version else "GetObject"
-        if sender.may(get, path):
+        if key in self._keys_with_metadata:
             description += _metadata_of(file)
-        if sender.may(f"{get}Tagging", path):
+        if key in self._keys_with_tags:
             tag_text = urlencode(tags.parse(tags_of(file.attributes)))
             description += xml.field("UserTags", tag_text or None)
         return description
@@ -188,6 +197,7 @@ class Listing:
             except DeniedError:
                 if not page.was_allowed:  # Otherwise the policy allows listing only a part of the bucket.
                     raise
+        await self.choose_metadata(page, "GetObject")
         return page
 
     def key_field(self, name: str, key: str | None) -> str:

@@ -30,6 +30,7 @@ async def list_versions(call: S3Call) -> Response:
     page = await _read_page(call, listing, key, await _first_id_listed(call, key, version))
     if not page.has_seen_files:
         await call.require_bucket(call.target)
+    await listing.choose_metadata(page, "GetObjectVersion")
     next_version = None
     if page.is_truncated and page.entries:
         last_key, last_version = page.entries[-1]
@@ -85,7 +86,7 @@ def _entry(listing: Listing, key: str, version: Version) -> str:
     if version.is_deletion:
         description = xml.field("LastModified", xml_date(file.modified_us))
     else:
-        description = listing.describe(key, file, is_version=True)
+        description = listing.describe(key, file)
     return xml.element(
         "DeleteMarker" if version.is_deletion else "Version",
         listing.key_field("Key", key),

@@ -1,11 +1,18 @@
 """What the policy of a temporary key allows, and the tokens that carry it."""
 
+import asyncio
 import json
+from unittest.mock import AsyncMock
+from xml.etree.ElementTree import fromstring
 
 import pytest
 
 from fileserver.gateway.s3.api.actions import ACTIONS
+from fileserver.gateway.s3.api.call import Location
+from fileserver.gateway.s3.api.deletions import delete_objects
+from fileserver.gateway.s3.api.listings import KeyPage, Listing
 from fileserver.gateway.s3.api.routing import ROUTE_KEYS
+from fileserver.gateway.s3.authentication import Requester
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.session_policies import ARN, parse_session_policy
 from fileserver.gateway.s3.temporary_keys import looks_temporary, new_key, parse_token
@@ -67,6 +74,26 @@ def test_a_wildcard_before_the_path_covers_no_other_bucket(start):
 
 def test_many_wildcards_do_not_backtrack():
     assert not policy_of(allow(resource=ARN + "*a" * 1000 + "b")).allows("s3:GetObject", ARN + "a" * 1024)
+
+
+async def turns_during(work):
+    """Return how often another task can run before some work is done."""
+    task = asyncio.create_task(work)
+    turns = 0
+    while not task.done():
+        await asyncio.sleep(0)
+        turns += 1
+    await task
+    return turns
+
+
+def test_other_requests_run_while_a_policy_is_evaluated_for_many_objects():
+    sender = Requester(AsyncMock(), policy=policy_of(allow("s3:ListBucket")))
+    call = AsyncMock(sender=sender, target=Location.of("b", ""), query={"metadata": "true"})
+    call.document.return_value = fromstring(f"<Delete>{'<Object><Key>k</Key></Object>' * 100}</Delete>")
+    assert asyncio.run(turns_during(delete_objects(call))) >= 100
+    page = KeyPage("b/", "", "", 100, "", [("k", None)] * 100)
+    assert asyncio.run(turns_during(Listing(call).choose_metadata(page, "GetObject"))) >= 100
 
 
 def test_a_denial_wins_and_actions_ignore_case():

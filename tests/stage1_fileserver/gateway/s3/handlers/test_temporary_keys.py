@@ -210,6 +210,13 @@ def test_listings_are_limited_by_their_prefix_and_show_metadata_only_of_readable
     urls = [s3.generate_presigned_url("list_objects_v2", {"Bucket": "b", "Prefix": each}) for each in ("in/k", "out/k")]
     assert [b">red<" in site.get(url)[1] for url in urls] == [True, False]
 
+    s3 = site.s3(allow("ListBucketVersions", "b"), allow("GetObjectVersion"), allow("GetObject", "b/out/*"))
+    s3.meta.events.register("before-sign.s3.ListObjectVersions", ask_for_metadata)
+    urls = [
+        s3.generate_presigned_url("list_object_versions", {"Bucket": "b", "Prefix": each}) for each in ("in", "out")
+    ]
+    assert [b">red<" in site.get(url)[1] for url in urls] == [True, False]
+
 
 @with_and_without_users
 @pytest.mark.parametrize("version", ["s3v4", "s3"])
