@@ -73,6 +73,8 @@ def require_allowed(call: S3Call, route: str) -> None:
     action = needs.for_version if names_version and needs.for_version else needs.action
     sender.require(action, path, call.query.get("prefix", "") if needs.has_prefix else None)
 
+    if route == "GET object attributes":
+        sender.require(f"{action}Attributes", path)
     if route.startswith("COPY "):
         source, version_id = parse_copy_source(call.request)
         sender.require("GetObject" if version_id is None else "GetObjectVersion", source.path)

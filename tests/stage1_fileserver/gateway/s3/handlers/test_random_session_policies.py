@@ -19,7 +19,7 @@ PREFIXES = ("", "t", "t/", "t/a", "t/*", "t2/")
 ACTIONS = """GetObject GetObjectVersion PutObject DeleteObject DeleteObjectVersion GetObjectTagging PutObjectTagging
     DeleteObjectTagging GetObjectVersionTagging PutObjectVersionTagging DeleteObjectVersionTagging AbortMultipartUpload
     ListMultipartUploadParts ListBucket ListBucketVersions ListBucketMultipartUploads GetBucketLocation
-    ListAllMyBuckets""".split()  # noqa: SIM905 - a list would take 18 lines
+    ListAllMyBuckets GetObjectAttributes GetObjectVersionAttributes""".split()  # noqa: SIM905 - a list takes 20 lines
 WIDE_ACTIONS = ("*", "s3:*", "s3:*", "S3:get*", "s3:*Object", "s3:*Tagging", "s?:List*", "s3:*Version*")
 ARN_STARTS = (*[ARN] * 8, "arn:*:s3:::", "arn:aws:s3:*:*:", "arn:aws:kms:::")
 NO_ACTION = ("no policy can allow this",)
@@ -106,7 +106,8 @@ def random_requests(random):
     yield "list_multipart_uploads", listing, [("ListBucketMultipartUploads", bucket, prefix)]
 
     yield random.choice(("get_object", "head_object")), target | version, [get_version]
-    yield "get_object_attributes", target | version | {"ObjectAttributes": ["ETag"]}, [get_version]
+    get_attributes = (f"GetObject{suffix}Attributes", path)
+    yield "get_object_attributes", target | version | {"ObjectAttributes": ["ETag"]}, [get_version, get_attributes]
     yield "get_object_tagging", target | version, [(f"GetObject{suffix}Tagging", path)]
     yield "put_object_tagging", target | version | {"Tagging": {"TagSet": []}}, [(f"PutObject{suffix}Tagging", path)]
     yield "delete_object_tagging", target | version, [(f"DeleteObject{suffix}Tagging", path)]
