@@ -47,6 +47,7 @@ from fileserver.model.errors import SHORTAGES, Reason
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File, date_of
 from fileserver.model.keeping.kept import NULL_ID, Protection, RetentionMode, RuleState, Version
 from fileserver.model.queries import Info
+from fileserver.model.s3.version_ids import format_id
 
 _Step: TypeAlias = Check | Delete | MarkDeleted
 IF_SIZE: Final = "x-amz-if-match-size"
@@ -141,7 +142,7 @@ async def delete_object(call: S3Call) -> Response:
         await _delete_current(call, deletion)
         named = {}
     if deletion.marker_id is not None:
-        return Response(204, versions.marker_headers(versions.format_id(deletion.marker_id)))
+        return Response(204, versions.marker_headers(format_id(deletion.marker_id)))
     return Response(204, named)
 
 
@@ -396,5 +397,5 @@ def _report(element: Element, deletion: _Deletion) -> str:
     if (error := deletion.error) is not None:
         return xml.element("Error", fields, xml.fields(Code=error.code, Message=error.message))
     if deletion.marker_id is not None:
-        fields += xml.fields(DeleteMarker=True, DeleteMarkerVersionId=versions.format_id(deletion.marker_id))
+        fields += xml.fields(DeleteMarker=True, DeleteMarkerVersionId=format_id(deletion.marker_id))
     return xml.element("Deleted", fields)

@@ -15,11 +15,12 @@ from fileserver.gateway.s3.api.listings import (
     start_name,
 )
 from fileserver.gateway.s3.api.metadata import xml_date
-from fileserver.gateway.s3.api.versions import find_version, id_of, parse_id
+from fileserver.gateway.s3.api.versions import find_version, parse_id
 from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX
 from fileserver.model.keeping.kept import NULL_ID, Version
 from fileserver.model.names import name_of
 from fileserver.model.queries import ListAllVersions
+from fileserver.model.s3.version_ids import id_of
 
 
 async def list_versions(call: S3Call) -> Response:

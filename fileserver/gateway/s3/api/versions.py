@@ -19,31 +19,20 @@ from fileserver.model.files import MICROSECONDS, VERSION_MAX, File, Name
 from fileserver.model.keeping.kept import LATEST_ID, NULL_ID, RuleState, Version
 from fileserver.model.keeping.lifecycle import first_abort, first_expiry
 from fileserver.model.queries import FindVersion, ListFiles
+from fileserver.model.s3.version_ids import NULL, format_id, id_of
 
 ID_HEADER: Final = "x-amz-version-id"
 MARKER_HEADER: Final = "x-amz-delete-marker"
-_NULL: Final = "null"
 _YEAR_10000_US: Final = 253_402_300_800 * MICROSECONDS
 """HTTP has no form for later dates."""
 _is_id: Final = re.compile(r"v[0-9a-f]{16}").fullmatch
-"""The letter keeps YAML and spreadsheets from reading an id as a number."""
-
-
-def format_id(version_id: int) -> str:
-    """Return an id, or `NULL_ID`, as clients see it."""
-    return _NULL if version_id == NULL_ID else f"v{version_id:016x}"
-
-
-def id_of(version: Version) -> str:
-    """Return the id of a version as clients see it."""
-    return format_id(NULL_ID if version.is_null else version.id)
 
 
 def parse_id(text: str | None, parameter: str = "versionId") -> int | None:
     """Read what `format_id` returned, if there is any text. Raises S3Error."""
     if text is None:
         return None
-    if text == _NULL:
+    if text == NULL:
         return NULL_ID
     if not (_is_id(text) and 0 < int(text[1:], 16) < VERSION_MAX):
         raise invalid_argument(parameter, text, "Invalid version id specified")
@@ -201,7 +190,7 @@ async def written_headers(call: S3Call, result: Reply) -> dict[str, str]:
                 headers = {ID_HEADER: format_id(expect(int, result))}
             if (version := await find_version(call, name, expect(int, result))) is not None:
                 headers = await version_headers(call, version)
-    return {header: text for header, text in headers.items() if text != _NULL}
+    return {header: text for header, text in headers.items() if text != NULL}
 
 
 async def abort_headers(call: S3Call, began_us: int) -> dict[str, str]:

@@ -13,7 +13,7 @@ from base64 import b64encode
 from hashlib import md5
 from typing import Final, NamedTuple
 
-from fileserver.gateway.s3.api.versions import format_id
+from fileserver.model.s3.version_ids import format_id
 
 PORTS: Final = ("s3", "http")
 _DELETED_MAX: Final = 1000
