@@ -41,7 +41,7 @@ from raftnode.network.tls.files import TlsFiles
 SECTIONS: Final = {
     "Files and folders": ("ls", "cat", "put", "get", "cp", "mv", "rm", "mkdir", "du", "info", "share", "mount"),
     "Single files, for scripts": ("read", "write", "append", "cas", "incr", "delete", "touch", "stat", "list", "lock"),
-    "History": ("log", "versions", "undo", "revert", "keep", "purge"),
+    "History": ("log", "versions", "undo", "revert", "keep", "purge", "notify"),
     "Backups": ("backup", "restore", "copy"),
     "Users and security": ("login", "logout", "users", "quota", "domain", "certificates"),
     "The cluster": ("status", "health", "top", "members", "leader", "verify", "stop"),
@@ -76,6 +76,7 @@ MODULES: Final = {
     "lock": ("lock",),
     "login": ("login", "logout"),
     "mount": ("mount",),
+    "notify": ("notify",),
 }
 """Where in :mod:`fileserver.cli.fs_commands` the commands are that this module doesn't define."""
 

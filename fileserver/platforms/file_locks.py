@@ -19,6 +19,14 @@ if sys.platform == "win32":
         """Raise OSError, as a file system without locks does."""
         raise OSError(errno.ENOSYS, "Windows has no advisory locks")
 
+    def claim(path: Path) -> int:
+        """Open a lock file, which is ours until the descriptor is closed. Raises BlockingIOError if it is taken."""
+        try:
+            path.unlink(missing_ok=True)
+        except PermissionError as error:
+            raise BlockingIOError(errno.EAGAIN, "the file is open", str(path)) from error
+        return os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL)
+
     def remove_if_abandoned(path: Path) -> None:
         """Remove a file. Raises OSError if its writer still has it open."""
         path.unlink()
@@ -40,6 +48,21 @@ else:
     def lock(descriptor: int, *, waits: bool) -> None:
         """Lock a file exclusively until it is closed. Raises BlockingIOError if it is taken, or another OSError."""
         fcntl.flock(descriptor, fcntl.LOCK_EX if waits else fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    def claim(path: Path) -> int:
+        """Open a lock file, which is ours until the descriptor is closed. Raises BlockingIOError if it is taken."""
+        try:
+            descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o666)
+        except PermissionError:
+            if not path.exists():
+                raise
+            descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)  # A command under sudo has created it.
+        try:
+            lock(descriptor, waits=False)
+        except OSError:
+            os.close(descriptor)
+            raise
+        return descriptor
 
     def remove_if_abandoned(path: Path) -> None:
         """Remove a file, unless it is empty and so may be about to get its lock. Raises OSError if it is locked."""

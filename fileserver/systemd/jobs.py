@@ -1,4 +1,4 @@
-"""Backups, mounts and copies as services. Each job has logins of its own, where it remembers the members."""
+"""Backups, mounts, copies and webhooks as services. Each job has logins of its own, where it remembers the members."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ from fileserver.systemd.unit import adapted, mounts_for, quoted, shipped, this_p
 _BACKUP: Final = "quintet-backup"
 _MOUNT: Final = "quintet-mount"
 _COPY: Final = "quintet-copy"
+_NOTIFY: Final = "quintet-notify"
 _LOGIN: Final = "quintet-login"
 _NEEDRESTART: Final = Path("/etc/needrestart/conf.d/quintet.conf")
 
@@ -42,6 +43,16 @@ class JobLogin:
     def path(self) -> Path:
         """The job owns this file's directory, but not the parent, so it can't redirect what root writes there."""
         return login_path(self.home)
+
+
+@attrs.frozen
+class NotifyFiles:
+    """The position of a webhook's job, and its copies of the receiver's settings."""
+
+    state: Path
+    url: Path
+    authorization: Path
+    ca: Path
 
 
 @attrs.frozen
@@ -241,6 +252,32 @@ def copy_job(prefix: str, arguments: Sequence[str]) -> Job:
     lines["Environment"] += f" QUINTET_TO_LOGIN={standby.path}"
     lines["StateDirectory"] = f"StateDirectory={' '.join(state)}"
     return attrs.evolve(job, units={f"{name}.service": adapted(f"{_COPY}.service", lines)})
+
+
+def plan_notify(name: str, arguments: Sequence[str]) -> Job:
+    """Return the job that posts events from boot on. Change nothing."""
+    job = notify_job(name, arguments)
+    service.check_installable(this_program("fs"), _NOTIFY, *job.units)
+    return job
+
+
+def notify_job(name: str, arguments: Sequence[str]) -> Job:
+    """Return a webhook, without checking the machine."""
+    lines = _lines(name, arguments)
+    lines["Environment"] += f" QUINTET_TO_URL_FILE={notify_files(name).url}"
+    lines["StateDirectory"] = f"StateDirectory={name}/quintet"
+    return Job(name, _NOTIFY, {f"{name}.service": adapted(f"{_NOTIFY}@.service", lines)}, [])
+
+
+def notify_name(prefix: str, url: str) -> str:
+    """Return the name of the job for a prefix and a URL, which may contain a secret."""
+    return f"{_NOTIFY}@{_instance(prefix, '{}/')}-{sha256(os.fsencode(url)).hexdigest()[:8]}"
+
+
+def notify_files(name: str) -> NotifyFiles:
+    """Return where a webhook's job keeps its files, which only it can read."""
+    directory = login_path(f"/var/lib/{name}").parent
+    return NotifyFiles(*(directory / each for each in ("state.json", "url", "authorization", "receiver-ca.pem")))
 
 
 def mount_name(directory: Path) -> str:

@@ -7,6 +7,9 @@ import socket
 from contextlib import suppress
 from typing import Final
 
+CAUGHT_UP: Final = "at version"
+RETRYING: Final = "trying again: "
+"""How the status of a job that follows a cluster begins. ``--service`` waits for these."""
 _SEND_SECONDS: Final = 5.0
 
 

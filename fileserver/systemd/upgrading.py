@@ -18,17 +18,22 @@ from fileserver.systemd import jobs, service
 from fileserver.systemd.requirements import ServiceError
 from fileserver.systemd.unit import command_in, this_program
 
-_JOB_UNITS: Final = ("quintet-backup.service", "quintet-mount@?*.service", "quintet-copy*.service")
+_JOB_UNITS: Final = (
+    "quintet-backup.service",
+    "quintet-mount@?*.service",
+    "quintet-copy*.service",
+    "quintet-notify@?*.service",
+)
 
 
 def installed_jobs(units: Path) -> Iterator[jobs.Job]:
     """Yield the jobs that ``--service`` has installed for this installation, with the units that it would write now."""
     for path in sorted(each for pattern in _JOB_UNITS for each in units.glob(pattern)):
         arguments = _arguments_in(path)
-        job = _job_for(arguments)
+        job = _job_for(path.stem, arguments)
         if job is None or job.name != path.stem:
             continue
-        if arguments[1] != "copy" and "\nExecStartPre=" not in _text_of(path):
+        if arguments[1] in ("backup", "mount") and "\nExecStartPre=" not in _text_of(path):
             # Releases before 0.8.0 didn't record where the job's credentials came from.
             command = shlex.join(["sudo", "quintet-fs", *arguments[:2], "--service", *arguments[2:]])
             print(f"{path.name} won't follow a new token or CA until you run: {command}")
@@ -56,7 +61,7 @@ def _arguments_in(path: Path) -> list[str]:
     return command[len(program) :]
 
 
-def _job_for(arguments: Sequence[str]) -> jobs.Job | None:
+def _job_for(name: str, arguments: Sequence[str]) -> jobs.Job | None:
     match arguments:
         case [_, "backup", *options] if directory := _path_in(options, "--into"):
             return jobs.backup_job(directory, arguments)
@@ -64,6 +69,8 @@ def _job_for(arguments: Sequence[str]) -> jobs.Job | None:
             return jobs.mount_job(Path(mount_point), _path_in(options, "--spool"), arguments)
         case [_, "copy", *_, "--", prefix]:
             return jobs.copy_job(prefix, arguments)
+        case [_, "notify", *_]:
+            return jobs.notify_job(name, arguments)
     return None
 
 

@@ -26,6 +26,7 @@ FOLDERS = {
         "host",
         "mount",
         "gateway",
+        "webhooks",
         "store",
         "backup",
         "server",

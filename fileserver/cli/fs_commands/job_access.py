@@ -96,6 +96,11 @@ class JobAccess:
         self.login = login.with_members(status.addresses.values())
 
     @property
+    def client(self) -> Client:
+        """The client of the user who installs the job."""
+        return self._client
+
+    @property
     def session(self) -> Session:
         """The connection of the user who installs the job."""
         return self._client.session

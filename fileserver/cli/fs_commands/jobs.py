@@ -1,4 +1,4 @@
-"""``--service`` of ``backup``, ``mount`` and ``copy``: give the job its logins, and start it under systemd."""
+"""``--service`` of ``backup``, ``mount``, ``copy`` and ``notify``: give the job its logins, and start it."""
 
 from __future__ import annotations
 
@@ -13,15 +13,16 @@ import click
 
 from fileserver.backup.series import Series
 from fileserver.cli.common import fail, warn
-from fileserver.cli.fs_commands.backups.standby import CAUGHT_UP, RETRYING
 from fileserver.cli.fs_commands.backups.target import target_access, warn_of_missing_settings
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.job_access import JobAccess, Need
+from fileserver.cli.fs_commands.positions import move_to, state_at
 from fileserver.cli.outcome import reporting
 from fileserver.cli.service_option import PATIENCE_SECONDS, explained, print_warnings
 from fileserver.client import ClientError, DeniedError
 from fileserver.client.arguments import encode_prefix
 from fileserver.config import Address
+from fileserver.config.text_files import decode_text
 from fileserver.host.durable_file import write_durably
 from fileserver.host.process.exit_status import Exit
 from fileserver.local_cluster import login_file
@@ -29,9 +30,14 @@ from fileserver.local_cluster.login_file import Login
 from fileserver.model.names import name_of
 from fileserver.store.tables.imports import SKIPPED_VERSIONS
 from fileserver.systemd import jobs, service
+from fileserver.systemd.notify import CAUGHT_UP, RETRYING
+from fileserver.webhooks import state_file
+from fileserver.webhooks.receiver import read_authorization
+from fileserver.webhooks.source import current_state
+from fileserver.webhooks.state_file import State, StateFileError
 from raftnode.network.tls.files import TlsFiles
 
-_NOT_PASSED_ON: Final = ("--service", "--json", "--to", "--to-ca", "--to-cert")
+_NOT_PASSED_ON: Final = ("--service", "--json", "--to", "--to-ca", "--to-cert", "--auth-file", "--set-position")
 _POLL_SECONDS: Final = 0.5
 
 
@@ -152,8 +158,74 @@ def _refuse_second_standby(unit: str, place: jobs.JobLogin, new: Login) -> None:
             )
 
 
+def install_notify(
+    cluster: ClusterAccess,
+    prefix: str,
+    url: str,
+    auth_file: Path | None,
+    ca_file: Path | None,
+    position: int | str | None,
+    *,
+    as_json: bool,
+) -> None:
+    """Install the present command as a webhook, and wait until it is watching. Otherwise end the program."""
+    with reporting(as_json=as_json) as outcome, explained(), ExitStack() as stack:
+        job_name = jobs.notify_name(prefix, url)
+        files = jobs.notify_files(job_name)
+        options = [f"--state={files.state}"]
+        copies = {files.url: url, files.authorization: "", files.ca: ""}
+        if auth_file:
+            options.append(f"--auth-file={files.authorization}")
+            copies[files.authorization] = read_authorization(auth_file)
+        if ca_file:
+            options.append(f"--to-ca={files.ca}")
+            copies[files.ca] = decode_text(ca_file.read_bytes())
+        job = jobs.plan_notify(job_name, [*_arguments(cluster), *options, "--", prefix])
+        cluster.apply_login_before_sudo()
+        name = encode_prefix(os.fsencode(prefix))
+        access = JobAccess(Need(cluster, "read", name), job.logins[0], stack)
+        wanted = _position_for_job(access, name, files.state, position)
+        job = access.watched(job)
+        unit = f"{job.name}.service"
+        has_copies = all(_text_in(path) == text for path, text in copies.items())
+        outcome.changed = wanted is not None or not has_copies or not _is_in_place(job, [access])
+        if outcome.changed:
+            job.prepare()
+            for path, text in copies.items():
+                write_durably(path, text, 0o600, is_personal=True)
+            if wanted is not None:
+                service.stop(unit)
+                move_to(files.state, wanted)
+            _install(job, [access])
+        print(f"{_wait_until_caught_up(unit)}\n{unit} posts the changes, and starts at boot")
+        if outcome.changed:
+            print_warnings(unit)
+
+
+def _position_for_job(access: JobAccess, prefix: bytes, path: Path, position: int | str | None) -> State | None:
+    """Return what the job's state file has to be set to, if anything. Never let a job that works lose its position."""
+    try:
+        saved = state_file.load(path)
+    except StateFileError as error:
+        fail(str(error))
+    if position is not None:
+        wanted = state_at(access.client, prefix, position)
+        return None if wanted == saved else wanted
+    current = current_state(access.client, prefix)
+    if saved is not None and saved.cluster_id != current.cluster_id:
+        fail(
+            f"the job's position belongs to the cluster {saved.cluster_id}, but this one is {current.cluster_id}: "
+            "add `--set-position 0` to report all existing files, or `--set-position now` to skip them"
+        )
+    return None if saved else current
+
+
+def _text_in(path: Path) -> str | None:
+    return path.read_bytes().decode(errors="replace") if path.is_file() else None
+
+
 def _wait_until_caught_up(unit: str) -> str:
-    """Show the progress of the first copy, which may take hours, and return the service's status after it."""
+    """Show a job's progress, since a first copy may take hours, and return its status once it follows the cluster."""
     state = service.state(unit)
     invocation = state.invocation
     shown = ""
@@ -185,6 +257,8 @@ def _arguments(cluster: ClusterAccess) -> Iterator[str]:
             continue
         if value is True:
             yield name
+        elif isinstance(value, tuple):
+            yield from (f"{name}={each}" for each in value)
         elif isinstance(value, Path):
             yield f"{name}={value.resolve()}"
         else:

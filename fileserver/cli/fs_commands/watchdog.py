@@ -16,7 +16,8 @@ from typing import Final, NoReturn
 
 from fileserver.cli.common import warn
 from fileserver.cli.fs_commands import rotation
-from fileserver.client import ClientError, DeniedError
+from fileserver.cli.fs_commands.connection import ClusterAccess
+from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.options import ClientOptions
 from fileserver.client.session import CertificateRefusedError, Session, run
 from fileserver.host.process.exit_status import Exit
@@ -52,6 +53,19 @@ def watching_access(
         threading.Thread(target=watch, name="watchdog", daemon=True).start()
     try:
         yield
+    finally:
+        finished.set()
+
+
+@contextmanager
+def staying_connected(cluster: ClusterAccess, client: Client, prefix: bytes) -> Iterator[None]:
+    """Keep the members in a cluster's login up to date, and exit if that cluster locks the job out."""
+    finished = threading.Event()
+    following = cluster.follow_members(client.session, until=finished.is_set)
+    threading.Thread(target=run, args=(following,), name="members", daemon=True).start()
+    try:
+        with watching_access(cluster.client_options(), prefix):
+            yield
     finally:
         finished.set()
 

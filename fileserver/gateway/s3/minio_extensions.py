@@ -28,7 +28,7 @@ _ADVICE: Final = {
     "x-minio-fanout-list": "Upload the object once, and copy it to the other keys.",
     "x-minio-source-": _REPLICATION,
     "replication-": _REPLICATION,
-    "events": "Watch for changes with bin/fs log --follow, or through the HTTP port.",
+    "events": "Post events to a URL with bin/fs notify, or watch with bin/fs log --follow.",
     "lambdaArn": "Download the object, and transform it yourself.",
     "minio-inventory": "List the bucket instead.",
     "qos": "Limit a user's request rate with bin/fs users.",

@@ -19,10 +19,11 @@ from fileserver.backup.standby.unrecorded import IF_MISSING, IF_UNEXPLAINED, Con
 from fileserver.cli.common import AddressList, PathOption, fail, warn
 from fileserver.cli.fs_commands.backups import standby
 from fileserver.cli.fs_commands.backups.reporting import Bar, counted, fail_if_lost, path_in_backup, told_how_far
-from fileserver.cli.fs_commands.backups.target import staying_connected, target_access, warn_of_missing_settings
+from fileserver.cli.fs_commands.backups.target import target_access, warn_of_missing_settings
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.json_output import JSON, print_json
+from fileserver.cli.fs_commands.watchdog import staying_connected
 from fileserver.cli.terminal import is_terminal, one_line
 from fileserver.client import Client, ClientError
 from fileserver.client.arguments import encode_prefix

@@ -19,9 +19,6 @@ from fileserver.client.session import run
 from fileserver.config import Address
 from fileserver.systemd import notify
 
-CAUGHT_UP: Final = "at version"
-RETRYING: Final = "trying again: "
-"""How the status of the service begins. ``--service`` waits for these."""
 _LOOK_SECONDS: Final = 0.5
 _REPORT_SECONDS: Final = 10.0
 _HEARTBEAT_SECONDS: Final = 5.0
@@ -95,9 +92,9 @@ def _print(standby: Standby, *, as_json: bool) -> None:
     deleted = standby.sender.deleted
     state = "catching up"
     if report is not None:
-        state = f"{CAUGHT_UP} {report.version}, {report.behind_seconds:.1f} s behind"
+        state = f"{notify.CAUGHT_UP} {report.version}, {report.behind_seconds:.1f} s behind"
     text = f"{state}: {copied:,} copied, {deleted:,} deleted"
-    notify.status(f"{RETRYING}{standby.problem}" if standby.problem else text)
+    notify.status(f"{notify.RETRYING}{standby.problem}" if standby.problem else text)
     if as_json:
         version = report.version if report else None
         behind = round(report.behind_seconds, 3) if report else None

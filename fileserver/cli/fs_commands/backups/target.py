@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 from fileserver.backup.missing_settings import missing_settings
 from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.connection import ClusterAccess
-from fileserver.client import Client, ClientError
+from fileserver.client import ClientError
 from fileserver.client.options import setting
 from fileserver.client.session import Session, run
 from fileserver.config import Address
@@ -41,21 +38,6 @@ def target_access(
     if asks_for_token or target.token_file or setting("to-token"):
         target.user = setting("to-user")
     return target
-
-
-@contextmanager
-def staying_connected(cluster: ClusterAccess, client: Client, prefix: bytes) -> Iterator[None]:
-    """Keep the members in a cluster's login up to date, and exit if that cluster locks the copy out."""
-    from fileserver.cli.fs_commands.watchdog import watching_access  # noqa: PLC0415 - few commands need it
-
-    finished = threading.Event()
-    following = cluster.follow_members(client.session, until=finished.is_set)
-    threading.Thread(target=run, args=(following,), name="members", daemon=True).start()
-    try:
-        with watching_access(cluster.client_options(), prefix):
-            yield
-    finally:
-        finished.set()
 
 
 def warn_of_missing_settings(source: Session, target: Session, prefix: bytes) -> None:

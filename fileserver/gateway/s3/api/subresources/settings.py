@@ -38,6 +38,7 @@ _DOCUMENTS: Final[dict[str, tuple[str, dict[str, str]]]] = {
     "object annotation": ("ListObjectAnnotationsOutput", {"AnnotationCount": "0"}),
 }
 """The root and the fields of the settings that have a default."""
+_ADVICE: Final = {"bucket notification": " Post events to a URL with bin/fs notify instead."}
 READABLE: Final = (*_ERRORS, *_DOCUMENTS)
 WRITABLE: Final = (*_DOCUMENTS,)
 DELETABLE: Final = (*_ERRORS,)
@@ -59,7 +60,7 @@ async def put_setting(setting: str, call: S3Call) -> Response:
     document = await call.document(root)
     default = {root: "", **fields}
     if document is None or any(default.get(each.tag) != (each.text or "").strip() for each in document.iter()):
-        raise S3Error("NotImplemented", f"The {setting} can't be changed.")
+        raise S3Error("NotImplemented", f"The {setting} can't be changed.{_ADVICE.get(setting, '')}")
     return await confirm(call, 200)
 
 

@@ -1,0 +1,163 @@
+"""Read changes and their details from a cluster, and refuse to go on if some could be missing unnoticed.
+
+Watches and listings silently leave out what their user can't read, and another cluster's versions would make a position
+skip files. So both conditions are checked around every connection and after every page.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from typing import Final
+
+from fileserver.client import Client, ClientError, DeniedError
+from fileserver.client.results import Change, ListedFile
+from fileserver.client.selection.choosing import may_read_all
+from fileserver.client.session import Reply, run, status_in
+from fileserver.client.watches.watch import Watcher
+from fileserver.model.answers import Details, EventPage, FoundVersion
+from fileserver.model.files import File, Name
+from fileserver.model.keeping.kept import Version
+from fileserver.model.queries import FindVersion, GetStatus, Info, Log, Query
+from fileserver.model.s3.version_ids import id_of
+from fileserver.webhooks.backlog import CREATED, Event
+from fileserver.webhooks.payloads import Description
+from fileserver.webhooks.state_file import State
+
+_PAGE_FILES: Final = 5000
+_WAIT_SECONDS: Final = 1.0
+
+
+class WrongCluster(Exception):
+    """The position doesn't belong to this cluster's versions."""
+
+
+def now_us() -> int:
+    """Return the local date."""
+    return time.time_ns() // 1000
+
+
+def current_state(client: Client, prefix: Name) -> State:
+    """Return the position that skips all changes so far. Raises ClientError."""
+    _require_permission(client, prefix)
+    with closing(client.watch(prefix, with_content=False)) as watch:
+        return State(status_in(run(client.session.call(GetStatus()))).cluster_id, watch.version)
+
+
+def _require_permission(client: Client, prefix: Name) -> None:
+    if not run(may_read_all(client.session, prefix)):
+        shown = prefix.decode(errors="replace")
+        raise DeniedError(
+            f"the user can't read all of {shown}, so events would be missing: "
+            f"sign in as one with `--read {shown}`, or grant that with `bin/fs users change`"
+        )
+
+
+class Source:
+    """The changes after a position. Its methods raise ClientError and WrongCluster, and can be repeated."""
+
+    def __init__(self, client: Client, prefix: Name, state: State) -> None:
+        self._client: Final = client
+        self._prefix: Final = prefix
+        self._cluster_id: Final = state.cluster_id
+        self._watcher: Final = Watcher(client.session, prefix, state.version, with_content=False)
+        self._connection: int | None = None
+        """The watcher's count of disconnections while it has the connection that `connect` has made."""
+        self._is_checked = False
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether `receive` may be called. The watcher would otherwise reconnect by itself, without the checks."""
+        return self._is_checked and self._connection == self._watcher.disconnections
+
+    def connect(self) -> None:
+        """Resume the watch."""
+        watcher = self._watcher
+        self._is_checked = False
+        while self._connection != watcher.disconnections:
+            self._check()
+            watcher.is_loaded = True  # A change of permissions also ends a watch, so try the history first.
+            run(watcher.start())
+            if watcher.is_loaded:
+                self._connection = watcher.disconnections
+        self._check()
+        self._is_checked = True
+
+    def receive(self) -> tuple[list[Change], int]:
+        """Wait briefly, and return the next changes with the version up to which they are complete."""
+        feed = self._watcher.feed
+        if not feed.changes:
+            run(self._watcher.receive(self._watcher.driver.now() + _WAIT_SECONDS))
+        self._require_same_cluster()
+        changes = [feed.take() for _ in range(len(feed.changes))]
+        assert feed.resume_after is not None, "the watch has begun"
+        return changes, feed.resume_after
+
+    def files(self) -> Iterator[ListedFile]:
+        """Yield all files, holding only one page at a time."""
+        after = b""
+        while True:
+            page = self._client.list(self._prefix, after=after, limit=_PAGE_FILES)
+            self._check()
+            yield from page
+            if len(page) < _PAGE_FILES:
+                return
+            after = page[-1].name
+
+    def describe(self, events: Sequence[Event]) -> list[Description]:
+        """Look up the versions of some events. Another thread may call this."""
+        found: dict[Event, Description] = {}
+        for event, reply in zip(events, self._ask([FindVersion(it.name, it.version) for it in events]), strict=True):
+            if isinstance(reply, FoundVersion):
+                found[event] = _from_version(event, reply.version)
+        # Without a retention rule, only the history knows deletions and replaced versions.
+        rest = [each for each in events if each not in found]
+        queries = [Info(it.name, version=it.version) if it.kind == CREATED else _log_of(it) for it in rest]
+        for event, reply in zip(rest, self._ask(queries), strict=True):
+            found[event] = _from_history(event, reply)
+        return [found[each] for each in events]
+
+    def _ask(self, queries: Sequence[Query]) -> list[Reply | ClientError]:
+        replies = run(self._client.session.ask_all(queries))
+        self._require_same_cluster()
+        for reply in replies:
+            if isinstance(reply, DeniedError):
+                raise reply
+        return replies
+
+    def _check(self) -> None:
+        try:
+            _require_permission(self._client, self._prefix)
+        finally:
+            self._require_same_cluster()  # This explains a denial too.
+
+    def _require_same_cluster(self) -> None:
+        found = self._client.session.servers.cluster_id
+        if found not in (None, self._cluster_id):
+            raise WrongCluster(f"the position belongs to the cluster {self._cluster_id}, but this one is {found}")
+
+
+def _log_of(event: Event) -> Log:
+    return Log(event.version, event.version, event.name)
+
+
+def _from_version(event: Event, version: Version) -> Description:
+    date_us = version.since_us or _date_of(version.file) or event.seen_us
+    file = None if version.is_deletion else version.file
+    version_id = "" if version.is_null else id_of(version)
+    return Description(date_us, file, version_id, version.client.decode(errors="replace"))
+
+
+def _from_history(event: Event, reply: Reply | ClientError) -> Description:
+    match reply:
+        case Details(file=file):
+            return Description(_date_of(file) or event.seen_us, file)
+        case [EventPage(events=[logged]), *_]:
+            # The log has the age in whole seconds, so for a change that was seen at once, that date is more exact.
+            return Description(min(event.seen_us, now_us() + logged.clock_us))
+    return Description(event.seen_us)
+
+
+def _date_of(file: File) -> int:
+    return max(file.modified_us, file.renamed_us)
