@@ -31,7 +31,7 @@ _STOP_SECONDS: Final = 2.0
 """How long a stop waits for the reply to a POST, so that the next start needn't repeat it."""
 
 
-class Progress(NamedTuple):
+class DeliveryStatus(NamedTuple):
     """What the notifier is doing."""
 
     position: int
@@ -98,11 +98,13 @@ class Notifier:
         if self._posting.acquire(timeout=_STOP_SECONDS):
             self._posting.release()
 
-    def progress(self) -> Progress:
+    def progress(self) -> DeliveryStatus:
         """Return the position, and what holds it back."""
         problems = (self._receiver_problem.text, self._cluster_problem.text)
         with self._changed:
-            return Progress(self._backlog.position, len(self._backlog), self._delivered, self._has_watched, *problems)
+            return DeliveryStatus(
+                self._backlog.position, len(self._backlog), self._delivered, self._has_watched, *problems
+            )
 
     def _repeat(self, step: Callable[[], None]) -> None:
         try:

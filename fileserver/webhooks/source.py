@@ -23,7 +23,7 @@ from fileserver.model.queries import FindVersion, GetStatus, Info, Log, Query
 from fileserver.model.s3.version_ids import id_of
 from fileserver.webhooks.backlog import CREATED, Event
 from fileserver.webhooks.payloads import Description
-from fileserver.webhooks.state_file import State
+from fileserver.webhooks.state_file import SavedPosition
 
 _PAGE_FILES: Final = 5000
 _WAIT_SECONDS: Final = 1.0
@@ -38,11 +38,11 @@ def now_us() -> int:
     return time.time_ns() // 1000
 
 
-def current_state(client: Client, prefix: Name) -> State:
+def current_state(client: Client, prefix: Name) -> SavedPosition:
     """Return the position that skips all changes so far. Raises ClientError."""
     _require_permission(client, prefix)
     with closing(client.watch(prefix, with_content=False)) as watch:
-        return State(status_in(run(client.session.call(GetStatus()))).cluster_id, watch.version)
+        return SavedPosition(status_in(run(client.session.call(GetStatus()))).cluster_id, watch.version)
 
 
 def _require_permission(client: Client, prefix: Name) -> None:
@@ -57,7 +57,7 @@ def _require_permission(client: Client, prefix: Name) -> None:
 class Source:
     """The changes after a position. Its methods raise ClientError and WrongCluster, and can be repeated."""
 
-    def __init__(self, client: Client, prefix: Name, state: State) -> None:
+    def __init__(self, client: Client, prefix: Name, state: SavedPosition) -> None:
         self._client: Final = client
         self._prefix: Final = prefix
         self._cluster_id: Final = state.cluster_id

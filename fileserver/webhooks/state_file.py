@@ -20,14 +20,14 @@ class StateFileError(Exception):
     """The file is in use, or isn't a state file."""
 
 
-class State(NamedTuple):
+class SavedPosition(NamedTuple):
     """A position, and the cluster whose versions it counts."""
 
     cluster_id: str | None
     version: int
 
 
-def load(path: Path) -> State | None:
+def load(path: Path) -> SavedPosition | None:
     """Return the saved state, if any. Raises StateFileError and OSError."""
     if not path.exists():
         return None
@@ -40,13 +40,13 @@ def load(path: Path) -> State | None:
     with suppress(ValueError, RecursionError):
         match json.loads(text):
             case {"cluster_id": str() | None as cluster_id, "version": int(version)} if 0 <= version < VERSION_MAX:
-                return State(cluster_id, version)
+                return SavedPosition(cluster_id, version)
     raise StateFileError(
         f"{path} is damaged, or isn't a state file: name another file, or delete it and use --set-position"
     )
 
 
-def save(path: Path, state: State) -> None:
+def save(path: Path, state: SavedPosition) -> None:
     """Replace the saved state. Raises OSError."""
     write_durably(path, json.dumps(state._asdict()) + "\n", is_personal=True)
 

@@ -34,7 +34,7 @@ from fileserver.systemd.notify import CAUGHT_UP, RETRYING
 from fileserver.webhooks import state_file
 from fileserver.webhooks.receiver import read_authorization
 from fileserver.webhooks.source import current_state
-from fileserver.webhooks.state_file import State, StateFileError
+from fileserver.webhooks.state_file import SavedPosition, StateFileError
 from raftnode.network.tls.files import TlsFiles
 
 _NOT_PASSED_ON: Final = ("--service", "--json", "--to", "--to-ca", "--to-cert", "--auth-file", "--set-position")
@@ -202,7 +202,7 @@ def install_notify(
             print_warnings(unit)
 
 
-def _position_for_job(access: JobAccess, prefix: bytes, path: Path, position: int | str | None) -> State | None:
+def _position_for_job(access: JobAccess, prefix: bytes, path: Path, position: int | str | None) -> SavedPosition | None:
     """Return what the job's state file has to be set to, if anything. Never let a job that works lose its position."""
     try:
         saved = state_file.load(path)

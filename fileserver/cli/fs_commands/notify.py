@@ -27,10 +27,10 @@ from fileserver.platforms import support
 from fileserver.systemd import notify as manager
 from fileserver.webhooks import state_file
 from fileserver.webhooks.backlog import CREATED, REMOVED, Backlog, Filter
-from fileserver.webhooks.notifier import Notifier, Progress
+from fileserver.webhooks.notifier import DeliveryStatus, Notifier
 from fileserver.webhooks.receiver import Receiver, Url
 from fileserver.webhooks.source import Source, WrongCluster, current_state
-from fileserver.webhooks.state_file import State, StateFileError
+from fileserver.webhooks.state_file import SavedPosition, StateFileError
 
 _SAVE_SECONDS: Final = 1.0
 
@@ -144,14 +144,14 @@ def _locked(path: Path) -> Iterator[None]:
         fail(f"--state: {path}: {error.strerror}")
 
 
-def _begin(client: Client, prefix: Name) -> State:
+def _begin(client: Client, prefix: Name) -> SavedPosition:
     state = current_state(client, prefix)
     if not client.list(prefix, limit=1):
         warn(f"no file's name begins with {prefix.decode(errors='replace')} yet")
     return state
 
 
-def _supervise(notifier: Notifier, path: Path, saved: State, *, as_json: bool) -> None:
+def _supervise(notifier: Notifier, path: Path, saved: SavedPosition, *, as_json: bool) -> None:
     """Save the position and update the service's status, until a signal or a failure."""
     saver = _Saver(path, saved)
     has_announced = False
@@ -178,7 +178,7 @@ def _supervise(notifier: Notifier, path: Path, saved: State, *, as_json: bool) -
 class _Saver:
     """Saves a position if it has changed. A full disk is no reason to stop, since it only causes repeated events."""
 
-    def __init__(self, path: Path, saved: State) -> None:
+    def __init__(self, path: Path, saved: SavedPosition) -> None:
         self.problem = ""
         self._path: Final = path
         self._saved = saved
@@ -198,7 +198,7 @@ class _Saver:
             self.problem = ""
 
 
-def _status(progress: Progress, saving_problem: str) -> str:
+def _status(progress: DeliveryStatus, saving_problem: str) -> str:
     if not progress.has_watched:
         return f"{manager.RETRYING}{progress.cluster_problem}" if progress.cluster_problem else "connecting"
     counts = f"{manager.CAUGHT_UP} {progress.position}: {progress.delivered:,} delivered, {progress.waiting:,} waiting"

@@ -10,12 +10,12 @@ from fileserver.client import Client
 from fileserver.model.files import Name
 from fileserver.webhooks import state_file
 from fileserver.webhooks.source import current_state
-from fileserver.webhooks.state_file import State
+from fileserver.webhooks.state_file import SavedPosition
 
 NOW: Final = "now"
 
 
-def state_at(client: Client, prefix: Name, position: int | str) -> State:
+def state_at(client: Client, prefix: Name, position: int | str) -> SavedPosition:
     """Return the state for a version or `NOW` in the client's cluster. Raises ClientError."""
     current = current_state(client, prefix)
     if not isinstance(position, int):
@@ -28,7 +28,7 @@ def state_at(client: Client, prefix: Name, position: int | str) -> State:
     return current._replace(version=position)
 
 
-def move_to(path: Path, state: State) -> bool:
+def move_to(path: Path, state: SavedPosition) -> bool:
     """Change a state file that no command is using, and return whether it differed. Raises StateFileError, OSError."""
     previous = state_file.load(path)
     if state != previous:
