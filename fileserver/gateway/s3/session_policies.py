@@ -7,6 +7,7 @@ isn't understood is refused, because ignoring a restriction would grant more tha
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from functools import lru_cache
 from typing import Final, NamedTuple
 
@@ -21,8 +22,11 @@ _ELEMENTS: Final = frozenset(("Sid", "Effect", "Action", "Resource", "Condition"
 _PREFIX_KEY: Final = "s3:prefix"
 _ESCAPES: Final = {"${*}": "*", "${?}": "?", "${$}": "$"}
 _split_into_symbols: Final = re.compile(r"\$\{[^}]*\}|.", re.DOTALL).findall
+_has_special_character: Final = re.compile(r"[*?$]").search
 
-_Patterns = tuple[re.Pattern[str], ...]
+_Pattern = Callable[[str], object]
+"""Returns something true if a text matches."""
+_Patterns = tuple[_Pattern, ...]
 
 
 class _Statement(NamedTuple):
@@ -93,7 +97,7 @@ def _parse_statement(found: object) -> _Statement | None:
 
 def _is_of_other_service(action: str) -> bool:
     service, colon, _ = action.lower().partition(":")
-    return bool(colon) and "${" not in action and not _compile(service).fullmatch("s3")
+    return bool(colon) and "${" not in action and not _compile(service)("s3")
 
 
 def _parse_conditions(found: object) -> tuple[_Patterns, ...]:
@@ -112,7 +116,7 @@ def _parse_conditions(found: object) -> tuple[_Patterns, ...]:
     return tuple(conditions)
 
 
-def _compile_resource(resource: str) -> re.Pattern[str] | None:
+def _compile_resource(resource: str) -> _Pattern | None:
     """Return None for an ARN that isn't one of S3's.
 
     Each field before the path is matched separately. Otherwise the star in ``arn:*:s3:::b/*`` could cover another
@@ -120,13 +124,23 @@ def _compile_resource(resource: str) -> re.Pattern[str] | None:
     """
     whole = _compile(resource)
     *fields, path = resource.split(":", len(_ARN_FIELDS))
-    if len(fields) < len(_ARN_FIELDS):
+    if len(fields) < len(_ARN_FIELDS) or fields == _ARN_FIELDS:
         return whole
-    is_of_s3 = all(_compile(field).fullmatch(value) for field, value in zip(fields, _ARN_FIELDS, strict=True))
+    is_of_s3 = all(_compile(field)(value) for field, value in zip(fields, _ARN_FIELDS, strict=True))
     return _compile(ARN + path) if is_of_s3 else None
 
 
-def _compile(pattern: str, *, has_wildcards: bool = True) -> re.Pattern[str]:
+def _compile(pattern: str, *, has_wildcards: bool = True) -> _Pattern:
+    """Avoid a regular expression for a name or a prefix, since compiling one takes longer than a small request."""
+    stem = pattern.removesuffix("*") if has_wildcards else pattern
+    if _has_special_character(stem):
+        return _translate(pattern, has_wildcards=has_wildcards).fullmatch
+    if stem == pattern:
+        return lambda text: text == stem
+    return lambda text: text.startswith(stem)
+
+
+def _translate(pattern: str, *, has_wildcards: bool) -> re.Pattern[str]:
     """Translate ``*``, ``?`` and the escapes into a regular expression.
 
     Between two stars, the first match is always as good as any later one. Atomic groups forbid trying others, which
@@ -151,7 +165,7 @@ def _compile(pattern: str, *, has_wildcards: bool = True) -> re.Pattern[str]:
 
 
 def _matches(patterns: _Patterns, text: str) -> bool:
-    return any(each.fullmatch(text) for each in patterns)
+    return any(each(text) for each in patterns)
 
 
 def _strings(name: str, value: object) -> list[str]:
