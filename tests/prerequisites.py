@@ -62,6 +62,12 @@ BUNDLES: Final = {
     "s3-programs": Bundle(
         _programs_from_pypi, ["ansible==12.3.0", "awscli==1.46.3", "barman==3.19.1", "boto3", "psycopg2-binary"]
     ),
+    "s3-libraries": Bundle(
+        _programs_from_pypi,
+        ["pyiceberg[pyarrow,sql-sqlite]==0.12.0", "minio==7.2.20"],
+        search_paths={},
+        defaults={"S3_LIBRARIES_PYTHON": "bin/python"},
+    ),
     "generators": Bundle(_programs_from_pypi, ["openapi-generator-cli==7.26.0", "openapi-python-client==0.29.1"]),
     # The clients from openapi-python-client need an httpx below 0.29.
     "httpx": Bundle(_libraries_from_pypi, ["httpx==0.28.1", "httpcore==1.0.9"], {"PYTHONPATH": "."}),
@@ -71,6 +77,7 @@ BUNDLES: Final = {
         ["typescript@7.1.2", "axe-core@4.14.1", "aws-sdk@2", "minio@8", *(f"@aws-sdk/{name}@3" for name in _AWS_SDK)],
         {"PATH": "node_modules/.bin", "NODE_PATH": "node_modules"},
     ),
+    "companion": Bundle(_from_npm, ["@uppy/companion@6.2.2"], {"NODE_PATH": "node_modules"}),
 }
 
 

@@ -4,7 +4,6 @@ import json
 import os
 import re
 import shutil
-import socket
 import subprocess
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -17,6 +16,7 @@ from tests.support.clusters import ROOT
 from tests.support.markers import needs
 from tests.support.processes import Process
 from tests.support.programs import awaited
+from tests.support.s3.scripts import script_runner
 from tests.support.s3_clients import s3_client
 
 PATH = os.pathsep.join([os.environ["PATH"], *map(str, Path("/usr/lib/postgresql").glob("*/bin"))])
@@ -62,36 +62,8 @@ def s3(servers, leader, key):
 
 @pytest.fixture
 def run(servers, s3, key, tmp_path):
-    """Run a script as anna. Requests to any other host go to a proxy that refuses connections."""
-    with socket.socket() as dead_end:
-        dead_end.bind(("127.0.0.1", 0))
-        proxy = f"http://127.0.0.1:{dead_end.getsockname()[1]}"
-        environment = {
-            "PATH": PATH,
-            "HOME": str(tmp_path),
-            "LC_ALL": "C.UTF-8",
-            "AWS_ENDPOINT_URL": s3.meta.endpoint_url,
-            "AWS_CA_BUNDLE": str(servers.tls.ca),
-            "AWS_DEFAULT_REGION": "us-east-1",
-            "AWS_ACCESS_KEY_ID": "anna",
-            "AWS_SECRET_ACCESS_KEY": key,
-            "AWS_EC2_METADATA_DISABLED": "true",
-            "CHECKPOINT_DISABLE": "1",
-            "TG_TF_PATH": "tofu",
-            "TG_NON_INTERACTIVE": "true",
-            "http_proxy": proxy,
-            "https_proxy": proxy,
-            "no_proxy": "127.0.0.1",
-        }
-
-        def run_script(script):
-            command = ["sh", "-ec", script]
-            done = subprocess.run(
-                command, cwd=tmp_path, env=environment, input="", text=True, capture_output=True, check=False
-            )
-            assert done.returncode == 0, done.stdout + done.stderr
-            return done.stdout + done.stderr
-
+    variables = {"PATH": PATH, "TG_TF_PATH": "tofu", "TG_NON_INTERACTIVE": "true"}
+    with script_runner(tmp_path, s3.meta.endpoint_url, servers.tls.ca, key, **variables) as run_script:
         yield run_script
 
 
