@@ -51,6 +51,7 @@ from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings, is_valid_bu
 
 REGION: Final = "us-east-1"
 OWNERSHIP_HEADER: Final = "x-amz-object-ownership"
+_ONLY_FOR_OBJECTS: Final = ("list-type", "delimiter", "encoding-type")
 _BUCKETS_MAX: Final = 10_000
 _DATED_AT_ONCE: Final = 250
 """The tasks that begin together share one turn of the gateway."""
@@ -62,6 +63,14 @@ async def list_buckets(call: S3Call) -> Response:
     This listing has no URL encoding, so it leaves out names that would make the document invalid.
     """
     query = call.query
+    if meant_for_objects := next((each for each in _ONLY_FOR_OBJECTS if each in query), None):
+        # The sender would take the answer for an empty bucket, and a sync would then delete its own files.
+        why = (
+            f"This request has {meant_for_objects}, so it lists objects, but it names no bucket. If the bucket is in "
+            "the host name, that whole name is one of the cluster's own: use path-style addresses, or remove the name "
+            "from http_hosts or with bin/fs domain NAME --off."
+        )
+        raise S3Error("InvalidRequest", why)
     prefix = query.get("prefix", "")
     after = key_in_token(query.get("continuation-token", ""))
     count = number("max-buckets", query.get("max-buckets", str(_BUCKETS_MAX)), 1, _BUCKETS_MAX)
