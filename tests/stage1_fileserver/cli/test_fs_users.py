@@ -86,12 +86,15 @@ def test_odd_users_neither_break_nor_disguise_the_list(fs_as: Run, root: str, al
 def test_anyone_can_come_back_and_leaves_public_files(fs: Run, fs_as: Run, root: str, alone: Address) -> None:
     def make_public(*permissions: tuple[bytes, bytes]) -> None:
         with Client([alone], auth=("root", root)) as client:
-            run(client.session.call(Proposal((SetBucket(b"b/", -1, BucketSettings({}, permissions).encoded),))))
+            for bucket in (b"b/", b"c/"):
+                own = tuple(each for each in permissions if each[1].startswith(bucket))
+                run(client.session.call(Proposal((SetBucket(bucket, -1, BucketSettings({}, own).encoded),))))
 
-    make_public((b"get", b"b/public/"))
+    make_public((b"get", b"b/public/"), (b"get", b"c/one/"), (b"get", b"c/two/"))
     done = fs_as("root", root, "users", "remove", "anyone")
     make_public()
     assert (done.returncode, b"b/public/ stays public" in done.stderr) == (0, True)
+    assert b"c/one/ stays public, like 1 more in that bucket" in done.stderr
     done = fs_as("root", root, "users", "add", "anyone", "--write", "inbox/")
     assert (done.returncode, done.stdout) == (0, b"")
     assert fs("write", "inbox/a", "1").returncode == 0

@@ -34,6 +34,7 @@ from fileserver.model.answers import Status
 from fileserver.model.commands import Proposal, RevokeSecrets, SetKey
 from fileserver.model.errors import Reason
 from fileserver.model.queries import GetRights
+from fileserver.model.s3.buckets import bucket_of
 
 _ANYONE: Final = ANYONE.decode()
 _FOR_BACKUPS: Final = ("backup", "backup_keys")
@@ -434,9 +435,13 @@ def _remove(client: Client, name: str, *, if_exists: bool) -> bool:
 def _warn_of_public_files(client: Client) -> None:
     """Warn that buckets' policies, although listed under anyone, stay when that user is removed."""
     with suppress(DeniedError):
-        if public := client.users.public():
-            prefix = shown_prefix(public[0][1])
-            warn(f"warning: {prefix} stays public until you delete its bucket's policy with an S3 client")
+        by_bucket: dict[bytes, set[bytes]] = {}
+        for _, prefix in client.users.public():
+            by_bucket.setdefault(bucket_of(prefix), set()).add(prefix)
+        for prefixes in by_bucket.values():
+            others = f", like {len(prefixes) - 1:,} more in that bucket," if len(prefixes) > 1 else ""
+            first = shown_prefix(min(prefixes))
+            warn(f"warning: {first} stays public{others} until you delete its bucket's policy with an S3 client")
 
 
 @click.command()
