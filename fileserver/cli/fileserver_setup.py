@@ -167,8 +167,15 @@ def init(
             f"{config.servers[0].client} --user {founding.ADMIN_NAME} --fingerprint {fingerprint(_authority(config))}"
         )
         print(f"on your own machine: {as_typed('bin/fs login')} {login}")
-        scheme = "https" if config.tls_of("http") else "http"
-        print(f"to create a bucket, sign in as {founding.ADMIN_NAME} at {scheme}://{config.servers[0].http}/")
+        _print_addresses(config, founding.ADMIN_NAME)
+
+
+def _print_addresses(config: ClusterConfig, admin: str) -> None:
+    """Print each as ``label: value``, like all lines of ``init``, because scripts read them."""
+    labels = {"http": f"web page (sign in as {admin} to create a bucket)", "s3": "S3"}
+    for port, label in labels.items():
+        if address := config.servers[0].addresses.get(port):
+            print(f"{label}: {'https' if config.tls_of(port) else 'http'}://{address}")
 
 
 @click.command()

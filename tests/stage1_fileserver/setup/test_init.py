@@ -40,8 +40,9 @@ def contents(directory):
 def test_what_init_prints_and_writes(machine):
     machine.directory.mkdir(mode=0o755)
     (machine.directory / "lost+found").mkdir()
-    admin, join, login, page, start = machine.prepare("init").stdout.decode().splitlines()
-    assert page.startswith("to create a bucket, sign in as admin at https://")
+    admin, join, login, page, s3, start = machine.prepare("init").stdout.decode().splitlines()
+    assert page.startswith("web page (sign in as admin to create a bucket): https://")
+    assert s3.startswith("S3: https://")
     pin = sha256(ssl.PEM_cert_to_DER_cert((machine.directory / "ca.pem").read_text())).hexdigest()
     assert login.endswith(f"bin/fs login {machine.address} --user admin --fingerprint sha256:{pin}")
     assert start.endswith(f"bin/fileserver --dir {machine.directory}")
