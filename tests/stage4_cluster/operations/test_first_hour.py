@@ -113,7 +113,7 @@ def reader():
 
 def test_the_readme_and_then_the_first_hour(reader):
     assert int(reader.type("id -u")) != 0
-    start, conversation, kill, restart, fs, s3, python, _one_server, _undo, _sudo, mount = BLOCK.findall(README)
+    start, conversation, kill, restart, upload, fs, s3, python, _one, _undo, _sudo, mount = BLOCK.findall(README)
     cluster = reader.start_cluster(start)
     converse(reader, conversation, kill)
     run_python = f".venv/bin/python -c {shlex.quote(python)}"
@@ -122,6 +122,7 @@ def test_the_readme_and_then_the_first_hour(reader):
 
     assert "first-hour.md" in reader.type(fs)
     has_mounted = use_mount(reader, mount)
+    upload_through_s3(reader, upload)
     use_s3(reader, s3)
     copies = [reader.start(run_python) for _ in range(2)]
     assert {copy.stdout.read() for copy in copies} == {"created invoice 2\n", "created invoice 3\n"}
@@ -165,6 +166,13 @@ def use_mount(reader, block):
     assert reader.start(script, wrapper).wait() == 0
     assert reader.type("bin/fs read manual/first-hour.md") == FIRST_HOUR + "edited\n"
     return True
+
+
+def upload_through_s3(reader, block):
+    if shutil.which("aws"):
+        shutil.copy(ROOT / "LICENSE", reader.home)
+        assert reader.start(block, wrapper=()).wait() == 0
+        assert reader.type("bin/fs read inbox/LICENSE") == (ROOT / "LICENSE").read_text()
 
 
 def use_s3(reader, block):
