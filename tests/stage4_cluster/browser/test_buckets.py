@@ -57,13 +57,13 @@ def test_the_top_level_shows_each_buckets_settings(page, s3, client):
     s3.put_bucket_versioning(Bucket="drafts", VersioningConfiguration={"Status": "Enabled"})
     page.goto("/#/files/")
     expect(badges(page, "site/")).to_have_text(["Public"])
-    expect(badges(page, "drafts/")).to_have_text(["Keeps versions"])
+    expect(badges(page, "drafts/")).to_have_text(["Versioning"])
     expect(badges(page, "plain/")).to_have_count(0)
 
     expire_after_days(s3, "drafts", 7)
     client.users.set_quota("drafts/", bytes_max=2048)
     client.write("drafts/a", bytes(512))
-    expect(badges(page, "drafts/")).to_have_text(["Keeps versions", "Expiring", "25% used of 2.0 KB"])
+    expect(badges(page, "drafts/")).to_have_text(["Versioning", "Expiring", "25% used of 2.0 KB"])
 
 
 def test_a_refused_bucket_name_can_be_corrected(page, s3):
@@ -76,8 +76,49 @@ def test_a_refused_bucket_name_can_be_corrected(page, s3):
         expect(page.get_by_role("alert")).to_contain_text(problem)
     page.get_by_label("Name", exact=True).fill("my-photos/")
     page.keyboard.press("Enter")
-    expect(page.get_by_text("This bucket is private, and has no retention rule")).to_be_visible()
+    expect(page).to_have_url(re.compile("/my-photos/$"))
     assert "my-photos" in [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
+
+
+def start_creating(page, name):
+    page.goto("/#/files/")
+    button(page, "New bucket").click()
+    page.get_by_label("Name", exact=True).fill(name)
+
+
+def create(page, name):
+    button(page, "Create").click()
+    expect(page).to_have_url(re.compile(f"/{name}/$"))
+
+
+def test_a_new_bucket_has_seven_days_of_versioning_unless_that_is_changed(page, s3, client):
+    start_creating(page, "usual")
+    expect(page.get_by_role("dialog")).to_contain_text("an S3 client must delete them too")
+    create(page, "usual")
+    assert [rule.days for rule in client.rules("usual/")] == [7]
+    assert s3.get_bucket_versioning(Bucket="usual")["Status"] == "Enabled"
+
+    start_creating(page, "longer")
+    page.get_by_label("Days to keep").fill("1y")
+    button(page, "Create").click()
+    expect(page.get_by_role("alert")).to_contain_text("a whole number of days")
+    page.get_by_label("Days to keep").fill("30")
+    create(page, "longer")
+    assert [rule.days for rule in client.rules("longer/")] == [30]
+
+    start_creating(page, "scratch")
+    page.get_by_role("checkbox", name="Versioning, so").uncheck()
+    create(page, "scratch")
+    expect(page.get_by_text("This bucket is private, and versioning is off")).to_be_visible()
+    assert not client.rules("scratch/")
+
+
+def test_a_new_bucket_does_not_shorten_a_rule_that_covers_its_name(page, client):
+    client.keep("yearly-", days=365)
+    start_creating(page, "yearly-2027")
+    create(page, "yearly-2027")
+    expect(page.locator("#notices")).to_contain_text("kept for 365 days")
+    assert [rule.days for rule in client.rules("yearly-2027/")] == [365]
 
 
 def test_a_retention_and_a_legal_hold_are_shown_on_their_version(page, s3):
@@ -157,8 +198,8 @@ def test_custom_settings_are_shown_and_survive_other_changes(page, s3, client):
     settings = page.get_by_role("region", name="Settings")
     expect(settings).to_contain_text("arn:aws:s3:::custom/www/*")
     expect(settings).to_contain_text("tidy: for tmp/, deletes files after 7 days")
-    expect(settings.get_by_role("button")).to_have_text(["Set retention", "Protect versions", "Set quota"])
-    for action, outcome in (("Set retention", "kept for 5 days"), ("Set quota", "of 5.0 GB used")):
+    expect(settings.get_by_role("button")).to_have_text(["Set versioning", "Protect versions", "Set quota"])
+    for action, outcome in (("Set versioning", "kept for 5 days"), ("Set quota", "of 5.0 GB used")):
         button(page, action).click()
         page.locator("dialog input").first.fill("5")
         page.keyboard.press("Enter")
@@ -265,7 +306,7 @@ def test_a_stale_dialog_asks_before_it_shortens_what_another_admin_has_set(page,
         client.write("shared/a", content)
     expire_after_days(s3, "shared", 7)
     page.goto("/#/bucket/shared/")
-    open_dialog(page, "Change retention")
+    open_dialog(page, "Change versioning")
     client.keep("shared/", days=365)
     submit(page, "60")
     expect(page.get_by_role("dialog")).to_contain_text("were kept for 365 days, and will be kept for 60 days")
@@ -282,7 +323,7 @@ def test_a_bucket_that_changes_during_the_question_keeps_its_files(page, client)
     page.goto("/#/bucket/busy/")
     for change, problem in (
         (lambda: client.write("busy/b", "2"), "has just written busy/b"),
-        (lambda: client.keep("busy/"), "has just set a retention rule"),
+        (lambda: client.keep("busy/"), "has just turned on versioning"),
         (lambda: page.request.put("/rules?prefix=busy/&days=30&lock=true"), "protected for 30 days"),
     ):
         open_dialog(page, "Delete this bucket")
@@ -297,7 +338,7 @@ def test_a_number_with_a_unit_or_a_comma_is_refused_rather_than_misread(page, s3
     s3.create_bucket(Bucket="typed")
     page.goto("/#/bucket/typed/")
     for action, text, problem in (
-        ("Set retention", "1y", "a number of days"),
+        ("Set versioning", "1y", "a number of days"),
         ("Set quota", "500 MB", "choose its unit"),
         ("Set quota", "1,5", "choose its unit"),
         ("Set expiry", "6m", "a whole number of days"),

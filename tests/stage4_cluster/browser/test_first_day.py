@@ -155,7 +155,7 @@ def run_in_shell(directory, settings, command):
 
 def configure_bucket(page):
     press(page, "Settings", "link")
-    press(page, "Set retention")
+    press(page, "Change versioning")
     check_view(page)
     enter(page, "Days after a version is replaced or deleted", "30\n")
     press(page, "Set quota")

@@ -389,7 +389,7 @@ def test_every_view_fits_its_window(cluster: ProcessCluster, visit: Visit, optio
         f"#/file/{name}?history": main.get_by_role("list", name="Versions").get_by_role("button"),
         "#/admin": main.get_by_role("button", name="Add a user"),
         "#/changes": main.get_by_role("link", name="end.txt"),
-        "#/bucket/views/": main.get_by_role("button", name="Set retention"),
+        "#/bucket/views/": main.get_by_role("button", name="Set versioning"),
     }
     for address, sign in signs_of_content.items():
         page.goto(page.url.partition("#")[0] + address)

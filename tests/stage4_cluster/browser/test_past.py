@@ -72,7 +72,7 @@ def test_adds_a_rule_and_restores_deleted_files(server: testing.Cluster, page: P
         http(server, "PUT", f"/files/bin/{name}", b"12345")
     page.goto(f"{server.url()}/#/files/bin/")
     button(page, "History").click()
-    button(page, "Set retention").click()
+    button(page, "Set versioning").click()
     page.get_by_label("Days after").fill("30")
     button(page, "Save").click()
     expect(page.get_by_text("Versions in bin/ are kept for 30 days: 0 kept versions")).to_be_visible()
@@ -97,16 +97,16 @@ def test_adds_a_rule_and_restores_deleted_files(server: testing.Cluster, page: P
     expect(page.get_by_role("heading", name="No deleted files")).to_be_visible()
     assert [http(server, "GET", f"/files/bin/{name}") for name in ("a", "b", "sub/c")] == [b"12345"] * 3
     for answer, days in (("Cancel", 30), ("Save and remove", 3)):
-        button(page, "Change retention").click()
+        button(page, "Change versioning").click()
         page.get_by_label("Days after").fill("3")
         page.keyboard.press("Enter")
         expect(page.get_by_role("dialog")).to_contain_text("were kept for 30 days, and will be kept for 3 days")
         expect(page.get_by_role("dialog")).to_contain_text("Saving removes 0 kept versions")
         button(page, answer).click()
         expect(page.get_by_text(f"Versions in bin/ are kept for {days} days")).to_be_visible()
-    button(page, "Change retention").click()
-    button(page, "End the rule").click()
-    expect(page.get_by_text("This bucket's retention rule has ended. It still has 3 kept versions")).to_be_visible()
+    button(page, "Change versioning").click()
+    button(page, "Turn off").click()
+    expect(page.get_by_text("Versioning was turned off. This bucket still has 3 kept versions")).to_be_visible()
 
 
 def test_reverts_a_folder_to_an_earlier_state_and_undoes_that(server: testing.Cluster, page: Page) -> None:
@@ -159,7 +159,7 @@ def test_locks_a_rule_after_asking(server: testing.Cluster, page: Page) -> None:
     page.goto(f"{server.url()}/#/files/vault/")
     button(page, "History").click()
     for answer in ("Cancel", "Save and protect"):
-        button(page, "Set retention").click()
+        button(page, "Set versioning").click()
         page.get_by_label("Protect the versions, so").check()
         button(page, "Save").click()
         expect(page.get_by_role("dialog")).to_contain_text("needs a number of days")
@@ -167,8 +167,8 @@ def test_locks_a_rule_after_asking(server: testing.Cluster, page: Page) -> None:
         button(page, "Save").click()
         button(page.get_by_role("dialog", name="Protect the versions?"), answer).click()
     expect(page.get_by_text("They are protected for 30 days")).to_be_visible()
-    button(page, "Change retention").click()
-    expect(button(page, "End the rule")).to_have_count(0)
+    button(page, "Change versioning").click()
+    expect(button(page, "Turn off")).to_have_count(0)
     page.get_by_label("Days after").fill("3")
     button(page, "Save").click()
     expect(page.get_by_text("can only be lengthened")).to_be_visible()

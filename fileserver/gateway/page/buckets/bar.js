@@ -70,7 +70,7 @@ export class BucketBar {
     this.element.hidden = !bucket || !this.settings.isKnown;
     if (this.element.hidden) return;
     const badges = this.settings.badgesOf(bucket);
-    setText(this.#hint, badges.length === 0 ? "This bucket is private, and has no retention rule." : "");
+    setText(this.#hint, badges.length === 0 ? "This bucket is private, and versioning is off." : "");
     showBadges(this.#badges, badges);
     this.#link.href = bucketAddress(bucket);
     this.#connect.hidden = !(this.#page.rights.isAdmin || this.#administered === bucket);

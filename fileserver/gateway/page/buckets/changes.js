@@ -128,8 +128,8 @@ async function confirmExpiry(buckets, bucket, days) {
   return confirmDanger(`Delete files after ${plural(days, "day")}?`, "Let files expire", [
     `This applies to all future files, and to the ${describeUsage(usage)} in the bucket. ${now}`,
     details.versioned
-      ? "The retention rule keeps the last version of an expired file, within its own limits."
-      : "No retention rule keeps versions here, so expired files are gone for good.",
+      ? "Versioning keeps the last version of an expired file, within its own limits."
+      : "Versioning is off, so expired files are gone for good.",
   ]);
 }
 

@@ -2,24 +2,70 @@
 
 import { folderAddress } from "../addresses.js";
 import { pathField } from "../files/questions.js";
-import { ask } from "../parts/dialogs.js";
+import { ask, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
+import { isCount, numberField, numberIn } from "../parts/numbers.js";
+import { describeRule, loadRules } from "../past/rule.js";
 
 const NAME_RULE = "Use 3 to 63 lower-case letters, digits, hyphens and dots.";
+const DEFAULT_DAYS = 7;
+const COST =
+  "Old versions use disk space and quota for that long, and an S3 client must delete them too before it can delete " +
+  "the bucket.";
 
-/** Ask for the name of a new bucket, create it and open it. */
-export async function createBucket({ buckets }) {
+/** Ask for the name and the versioning of a new bucket, create it and open it. */
+export async function createBucket(page) {
   const field = pathField("new-name", "", 0);
   const name = () => field.value.trim().replace(/\/$/, "");
+  const bucket = () => `${name()}/`;
+  const days = numberField("versioning-days", DEFAULT_DAYS);
+  const onchange = () => (days.disabled = !isVersioned.checked);
+  const isVersioned = element("input", { type: "checkbox", checked: true, onchange });
+  const versioning = element(
+    "div",
+    { class: "versioning", hidden: !page.rights.isAdmin },
+    element("label", { class: "choice" }, isVersioned, "Versioning, so that mistakes can be undone"),
+    element("label", { for: days.id }, "Days to keep replaced and deleted files"),
+    days,
+    element("p", { class: "hint" }, COST),
+  );
+  field.addEventListener("input", async () => {
+    const typed = bucket();
+    const isOffered = await isAdminOf(page, typed).catch(() => false);
+    if (typed === bucket()) versioning.hidden = !isOffered;
+  });
+  const check = () => {
+    // The server checks the rest. These characters could lead the request to another route.
+    if (!/^[^/.][^/]*$/.test(name())) return "Enter a name that has no slash, and doesn't start with a dot.";
+    return isVersioned.checked && !isCount(numberIn(days)) ? "Enter a whole number of days, such as 7." : null;
+  };
   const pressed = await ask({
     title: "New bucket",
-    content: [element("label", { for: field.id }, "Name"), field, element("p", { class: "hint" }, NAME_RULE)],
+    content: [element("label", { for: field.id }, "Name"), field, element("p", { class: "hint" }, NAME_RULE), versioning],
     buttons: [{ name: "create", text: "Create", kind: "main" }],
-    // The server checks the rest. These characters could lead the request to another route.
-    check: () => (/^[^/.][^/]*$/.test(name()) ? null : "Enter a name that has no slash, and doesn't start with a dot."),
-    run: () => buckets.create(`${name()}/`),
+    check,
+    run: async () => {
+      await page.buckets.create(bucket());
+      if (isVersioned.checked) await turnOnVersioning(page, bucket(), numberIn(days));
+    },
   });
-  if (pressed) location.hash = folderAddress(`${name()}/`);
+  if (pressed) location.hash = folderAddress(bucket());
+}
+
+/** Return whether the user may set a bucket's versioning. For an admin of only some files, that depends on its name. */
+async function isAdminOf({ rights, kept }, bucket) {
+  return rights.isAdmin || (rights.mayChange(bucket) && (await kept.rules(bucket)).isAdmin);
+}
+
+/** Give a new bucket its rule. A rule that already covers its name stays in effect, since it may keep more. */
+async function turnOnVersioning(page, bucket, days) {
+  try {
+    const rules = await loadRules(page, bucket);
+    if (rules.rule?.state === "keeping") notify(`Versioning was on already. ${describeRule(rules, "bucket")}`);
+    else if (rules.isAdmin) await page.kept.setRule(bucket, { days, versions: null }, false);
+  } catch (error) {
+    notify(`The bucket was created, but check its versioning under Settings: ${error.message}`, { isProblem: true });
+  }
 }
 
 /** Return what an empty top level shows. */
@@ -31,7 +77,7 @@ export function firstSteps(page) {
       "ol",
       { class: "steps" },
       step("Create a bucket.", "It holds the files of one application or team."),
-      step("Choose its settings.", "A retention rule lets you undo mistakes, and a quota limits its size."),
+      step("Choose its settings.", "Versioning lets you undo mistakes, and a quota limits its size."),
       step("Connect an application.", "It gets an S3 key that reaches only this bucket."),
     ),
     element("button", { class: "main", onclick: () => createBucket(page) }, "Create the first bucket"),

@@ -79,7 +79,7 @@ async function listIfUnchanged({ buckets, files }, bucket, oldDetails, oldEntrie
     throw new Error(`Nothing was deleted, because a client has just written ${someOf(written)}. Stop it, and try again.`);
   }
   if (details.has_rules && !oldDetails.has_rules) {
-    throw new Error("Nothing was deleted, because somebody has just set a retention rule. Check it, and try again.");
+    throw new Error("Nothing was deleted, because somebody has just turned on versioning. Check it, and try again.");
   }
   return entries;
 }
@@ -94,6 +94,7 @@ async function confirmEmptying(name, entries, { has_rules: hasRules }, remains) 
     title: `Empty and delete ${name}?`,
     content: [
       element("p", {}, `Only an empty bucket can be deleted, so this first deletes ${lost}. This can't be undone.`),
+      hasRules ? element("p", { class: "hint" }, "An S3 client would have to delete the bucket's versions too.") : "",
       ...remains,
       element("label", { for: field.id }, "Type the bucket's name to confirm"),
       field,

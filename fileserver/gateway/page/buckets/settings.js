@@ -74,8 +74,8 @@ function retentionBadge({ versioned, locked_days: lockedDays, object_lock: hasOb
     const title = "Versions are kept, and S3 clients can protect them.";
     return { symbol: "shield", text: "Object Lock", title };
   }
-  const title = "A retention rule keeps replaced and deleted versions.";
-  return versioned && { symbol: "history", text: "Keeps versions", title };
+  const title = "Replaced and deleted files are kept as versions.";
+  return versioned && { symbol: "history", text: "Versioning", title };
 }
 
 function publicBadge({ public: extent }) {

@@ -56,7 +56,7 @@ export class BucketView {
   #usage = element("p", { class: "hint" });
   #files = element("a", { class: "button" }, icon("files"), "Browse files");
   #note = element("p", { class: "note warn", role: "status", hidden: true });
-  #retention = new Setting("Retention", () => this.#changeRule({}));
+  #versioning = new Setting("Versioning", () => this.#changeRule({}));
   #protection = new Setting("Protection", () => this.#changeRule({ protects: true }));
   #publicAccess = new Setting("Public access", () => this.#change(changePublicAccess));
   #quota = new Setting("Quota", () => this.#change(changeQuota));
@@ -72,7 +72,7 @@ export class BucketView {
       element(
         "ul",
         { class: "settings" },
-        [this.#retention, this.#protection, this.#publicAccess, this.#quota, this.#expiry].map((each) => each.element),
+        [this.#versioning, this.#protection, this.#publicAccess, this.#quota, this.#expiry].map((each) => each.element),
       ),
     ),
     this.#userSpace,
@@ -161,7 +161,7 @@ export class BucketView {
     const { is_admin: isAdmin, policy, lifecycle } = details;
     const bucket = this.#bucket;
     const hasOwnRule = rules.rule?.prefix === bucket;
-    this.#retention.show(describeRule(rules, "bucket"), isAdmin && (hasOwnRule ? "Change retention" : "Set retention"));
+    this.#versioning.show(describeRule(rules, "bucket"), isAdmin && (hasOwnRule ? "Change versioning" : "Set versioning"));
     this.#protection.show(describeProtection(details), isAdmin && !details.locked_days && "Protect versions");
 
     const hasPolicy = Boolean(policy?.text);

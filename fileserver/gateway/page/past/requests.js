@@ -51,7 +51,7 @@ export class InTheWay extends Error {
 export class Forgotten extends Error {
   constructor({ unknown: { files, prefixes } = { files: [], prefixes: [] } }) {
     const what = files.length > 0 ? `the earlier state of ${someOf(files)}` : "the earlier state";
-    super(`This can't be undone, because neither a retention rule nor the history has ${what}.`);
+    super(`This can't be undone, because neither versioning nor the history has kept ${what}.`);
     /** Whether whole folders are unknown, so that a smaller one may be known. */
     this.isAboutFolders = prefixes.length > 0;
   }

@@ -1,4 +1,4 @@
-/** Shows the rule that keeps a folder's versions and what it costs, and lets admins change it. */
+/** Shows a folder's retention rule and what it costs, and lets admins change it. As in S3, it is called versioning. */
 
 import { isBucket } from "../buckets/requests.js";
 import { shownPath } from "../files/paths.js";
@@ -35,13 +35,13 @@ export function describeRules(rules, folder) {
 /** Say what is kept of a "folder" or "bucket", and what that costs. */
 export function describeRule({ rule, own, hasInner }, noun) {
   const cost = (of) => `${plural(of.kept_versions, "kept version")}, ${size(of.kept_bytes)}`;
-  const inner = hasInner ? ", but some parts of it have rules" : "";
-  if (!rule && own) return `This ${noun}'s retention rule has ended. It still has ${cost(own)}.`;
-  if (!rule) return `No retention rule keeps this ${noun}'s versions${inner}.`;
+  const inner = hasInner ? ", except in some parts of it" : "";
+  if (!rule && own) return `Versioning was turned off. This ${noun} still has ${cost(own)}.`;
+  if (!rule) return `Versioning is off for this ${noun}${inner}.`;
   const where = rule.prefix === "" ? "of all files" : `in ${shownPath(rule.prefix)}`;
   // The server reports 0 to users who may read only a part of what the rule covers.
   const held = rule.prefix === own?.prefix || rule.kept_versions ? `: ${cost(rule)}` : "";
-  if (rule.state === "suspended") return `Keeping versions ${where} is suspended${held}.`;
+  if (rule.state === "suspended") return `Versioning ${where} is suspended${held}.`;
   return `Versions ${where} are kept ${describeLimits(rule)}${held}.`;
 }
 
@@ -80,7 +80,7 @@ function confirmProtection({ state }, limits) {
   return confirmDanger("Protect the versions?", "Save and protect", [
     `Replaced and deleted versions will be protected ${describeLimits(limits)}, even if the disks fill up.`,
     "Until then, they count towards quotas, and their bucket can't be deleted.",
-    "Afterwards, only the operator on a server's machine can shorten or end the retention rule.",
+    "Afterwards, only the operator on a server's machine can shorten versioning or turn it off.",
     isUnrestricted && loophole,
   ]);
 }
@@ -100,23 +100,23 @@ export async function changeRule({ kept, cluster }, folder, rules, { protects = 
     if (numberIn(days) === 0) return "Give more than 0 days, or leave the field empty.";
     if (locks() && numberIn(days) === null) return "Protection needs a number of days.";
     if (wasLocked && (numberIn(days) ?? Infinity) < (own.days ?? Infinity)) {
-      return `The versions are protected ${describeLimits(own)}, so the retention rule can only be lengthened.`;
+      return `The versions are protected ${describeLimits(own)}, so that period can only be lengthened.`;
     }
     if (lock.checked && numberIn(versions) !== null) return "Protection keeps every version, so leave their number empty.";
     return null;
   };
   const protection = "Protect the versions, so that not even admins can remove them";
-  const ending = own && !wasLocked ? [{ name: "end", text: "End the rule" }] : [];
+  const ending = own && !wasLocked ? [{ name: "end", text: "Turn off" }] : [];
   const pressed = await ask({
-    title: `Retention rule for ${shownPath(folder) || "all files"}`,
+    title: `Versioning for ${shownPath(folder) || "all files"}`,
     content: [
       element("p", {}, describeRules(rules, folder)),
-      element("p", { class: "hint" }, "A retention rule lets you undo changes. S3 calls this versioning."),
+      element("p", { class: "hint" }, "Versioning keeps replaced and deleted files, so that you can undo changes."),
       element("label", { for: days.id }, "Days after a version is replaced or deleted"),
       days,
       element("label", { for: versions.id }, "Versions of each file"),
       versions,
-      element("p", { class: "hint" }, "Versions beyond these limits are removed for good. Ending a rule removes none."),
+      element("p", { class: "hint" }, "Versions beyond these limits are removed for good. Turning it off removes none."),
       element("label", { class: "choice" }, lock, protection),
     ],
     buttons: [...ending, { name: "save", text: "Save", kind: "main" }],
@@ -127,7 +127,7 @@ export async function changeRule({ kept, cluster }, folder, rules, { protects = 
   await attempt(async () => {
     if (pressed === "end") {
       await kept.endRule(folder);
-      notify("The retention rule has ended");
+      notify("Turned off versioning");
       return;
     }
     // Another admin may have lengthened or protected the rule while the dialog was open.
@@ -136,6 +136,6 @@ export async function changeRule({ kept, cluster }, folder, rules, { protects = 
     const extendsLock = current.own?.locked && (limits.days ?? Infinity) > (current.own.days ?? Infinity);
     if ((locks() || extendsLock) && !(await confirmProtection(cluster, limits))) return;
     await kept.setRule(folder, limits, locks());
-    notify(`Saved the retention rule, which keeps versions ${describeLimits(limits)}`);
+    notify(`Versioning keeps versions ${describeLimits(limits)}`);
   });
 }

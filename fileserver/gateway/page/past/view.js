@@ -127,7 +127,7 @@ export class PastView {
 
   #showRules(rules) {
     const onclick = () => this.#act(() => changeRule(this.#page, this.#folder, rules));
-    const text = rules.rule?.prefix === this.#folder ? "Change retention" : "Set retention";
+    const text = rules.rule?.prefix === this.#folder ? "Change versioning" : "Set versioning";
     this.#rule.hidden = false;
     fill(this.#rule, element("span", {}, describeRules(rules, this.#folder)), rules.isAdmin && element("button", { onclick }, text));
   }
@@ -139,7 +139,7 @@ export class PastView {
       setText(this.#summary, `Loading: ${count(entries.length)} so far…`);
     }
     entries.sort((one, other) => other.atMs - one.atMs || naturalOrder(one, other));
-    this.#showEntries(entries, "No deleted files", "Files that are deleted under a retention rule appear here.");
+    this.#showEntries(entries, "No deleted files", "Files that are deleted while versioning is on appear here.");
     setText(this.#summary, plural(entries.length, "deleted file"));
     if (entries.length > 0) this.#offer("Undo all deletions", () => this.#undoAll(entries));
   }
@@ -201,7 +201,7 @@ export class PastView {
     this.#showEntries(
       [],
       "That state isn't known",
-      rule ? `This folder is completely known from ${from} on.` : "Earlier states are only known under a retention rule.",
+      rule ? `This folder is completely known from ${from} on.` : "Earlier states are only known while versioning is on.",
       rule && element("a", { class: "button", href }, "Show the earliest state"),
     );
   }
@@ -210,8 +210,8 @@ export class PastView {
     const { kept } = this.#page;
     const hint =
       rule?.state === "keeping"
-        ? "The retention rule keeps what is replaced, so you can undo this."
-        : "No retention rule keeps what is replaced, so it may be impossible to undo this.";
+        ? "Versioning keeps what is replaced, so you can undo this."
+        : "Versioning is off, so it may be impossible to undo this.";
     const pressed = await ask({
       title: `Revert ${shownPath(folder) || "all files"}?`,
       content: [

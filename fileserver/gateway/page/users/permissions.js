@@ -13,7 +13,7 @@ const LEVEL_NAMES = { read: "Read", write: "Write", admin: "Admin" };
 const MEANINGS = {
   read: "Can read",
   write: "Can read, write and delete",
-  admin: "Can do everything, including managing users and retention, with",
+  admin: "Can do everything, including managing users and versioning, with",
 };
 
 /** "write shop/", "admin all files". */
