@@ -42,7 +42,7 @@ def test_no_file_is_lost_or_made_permanent(page, text, tmp_path):
         fs = shlex.join([sys.executable, "-m", "fileserver", "fs", "--servers", *server.servers])
 
         def localized(commands):
-            return "\n".join(commands).replace("bin/fs", fs).replace("localhost:8180", server.url())
+            return re.sub("bin/fs|quintet-fs", fs, "\n".join(commands)).replace("localhost:8180", server.url())
 
         def run(commands):
             """Return each file's path with whether it expires."""

@@ -1,4 +1,4 @@
-"""Run the commands of docs/minio.md against a real MinIO. Only the addresses are replaced."""
+"""Run the commands of docs/minio.md against MinIO and a cluster from ``init``. Only the addresses are replaced."""
 
 import os
 import re
@@ -16,11 +16,12 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from fileserver.client import Client
-from fileserver.testing import cluster
 from tests.support import ports
 from tests.support.clusters import ROOT, program_command
+from tests.support.prepared_servers import Site
 from tests.support.processes import Process
+from tests.support.s3.public_bucket import S3_OFFSET
+from tests.support.s3_clients import s3_client
 
 pytestmark = pytest.mark.slow
 
@@ -41,9 +42,10 @@ class Migration:
 
     def command(self, words):
         (script,) = [block for block in BLOCKS if words in block]
-        script = script.replace("http://localhost:9000", self.old.meta.endpoint_url)
-        script = script.replace("http://localhost:8380", self.new.meta.endpoint_url)
-        return ["sh", "-ec", script.replace("bin/fs", shlex.join(program_command("fs")))]
+        (trust,) = [block for block in BLOCKS if "RCLONE_CA_CERT" in block]
+        script = (trust + script).replace("http://localhost:9000", self.old.meta.endpoint_url)
+        script = script.replace("https://10.0.0.1:8380", self.new.meta.endpoint_url)
+        return ["sh", "-ec", script.replace("quintet-fs", shlex.join(program_command("fs")))]
 
     def follow(self, words):
         """Run the block that contains these words, and return its output."""
@@ -74,10 +76,11 @@ def migration(tmp_path, monkeypatch):
         if not shutil.which(program):
             pytest.skip(f"{program} isn't installed")
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
-    with cluster() as servers, Client(servers.servers, auth=servers.operator) as operator, ExitStack() as stack:
-        token = operator.users.add("root", admin=[""])
-        operator.users.new_key("root", key=SECRET)
-        operator.users.remove("anyone")
+    with Site(tmp_path) as site, ExitStack() as stack:
+        server = site.found()
+        server.start()
+        server.wait_for_voters(1)
+        admin = stack.enter_context(site.admin(server))
         environment = {
             **OFFLINE,
             "PATH": os.environ["PATH"],
@@ -86,10 +89,6 @@ def migration(tmp_path, monkeypatch):
             "MINIO_CI_CD": "1",
             "MINIO_ROOT_USER": "root",
             "MINIO_ROOT_PASSWORD": SECRET,
-            "ROOT_KEY": SECRET,
-            "QUINTET_SERVERS": str(servers.address(1)),
-            "QUINTET_USER": "root",
-            "QUINTET_TOKEN": token,
         }
         reserved = ports.reserve()
         stack.callback(reserved.release)
@@ -98,10 +97,15 @@ def migration(tmp_path, monkeypatch):
         minio = stack.enter_context(Process(command, env=environment))
         stack.callback(minio.kill)
         old = stack.enter_context(connect(address))
-        new = stack.enter_context(connect(servers.address(1, "s3")))
+        new = stack.enter_context(
+            s3_client(server.port + S3_OFFSET, "admin", admin.users.new_key("admin"), site.tls.ca)
+        )
         prepared = Migration(old, new, environment)
+        login = [*program_command("fs"), "login", server.address, "--user", "admin", "--ca", site.tls.ca]
+        subprocess.run(login, env=environment | {"QUINTET_TOKEN": site.admin_token}, check=True)
+        prepared.follow("users add photos-admin")
         prepared.follow("COPY_KEY=")
-        environment["COPY_KEY"] = operator.users.new_key("copy-photos")
+        environment["COPY_KEY"] = admin.users.new_key("copy-photos")
         yield prepared
 
 
@@ -156,6 +160,16 @@ def test_passes_change_nothing_after_the_switch(migration, tool):
     assert contents(migration.new, with_tags=True) == before
 
 
+def test_the_application_reads_the_copy_with_its_new_key(migration, tmp_path):
+    migration.old.create_bucket(Bucket="photos")
+    migration.put("cat.jpg")
+    migration.follow("mc alias set old")
+    key = migration.follow("users key shop").split()[-1]
+    port = int(migration.new.meta.endpoint_url.rpartition(":")[2])
+    with s3_client(port, "shop", key, tmp_path / "ca.pem") as application:
+        assert application.get_object(Bucket="photos", Key="cat.jpg")["Body"].read() == b"old"
+
+
 def test_settings_are_copied_and_a_private_bucket_stays_private(migration):
     old, new = migration.old, migration.new
     old.create_bucket(Bucket="photos")
@@ -171,8 +185,8 @@ def test_settings_are_copied_and_a_private_bucket_stays_private(migration):
 
 
 def test_objects_whose_retention_has_ended_arrive(migration):
-    for s3 in (migration.old, migration.new):
-        s3.create_bucket(Bucket="photos", ObjectLockEnabledForBucket=True)
+    migration.old.create_bucket(Bucket="photos", ObjectLockEnabledForBucket=True)
+    migration.follow("mc mb --with-lock")
     migration.put("overwritten", b"1st")
     migration.follow("rclone config")
     soon = datetime.now(UTC) + timedelta(seconds=4)
@@ -187,8 +201,8 @@ def test_objects_whose_retention_has_ended_arrive(migration):
 
 
 def test_mc_copies_retentions_into_a_bucket_with_object_lock(migration):
-    for s3 in (migration.old, migration.new):
-        s3.create_bucket(Bucket="photos", ObjectLockEnabledForBucket=True)
+    migration.old.create_bucket(Bucket="photos", ObjectLockEnabledForBucket=True)
+    migration.follow("mc mb --with-lock")
     migration.put("locked", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=FUTURE)
     migration.follow("mc alias set old")
     old, new = (s3.get_object_retention(Bucket="photos", Key="locked") for s3 in (migration.old, migration.new))
@@ -211,7 +225,8 @@ def test_keys_with_a_leading_slash_are_found_and_repaired(migration):
     copied = contents(migration.new, with_tags=True)["avatars/1.png"]
 
     command = migration.command("mc admin trace")
-    with Process(command, env=migration.environment, stdout=subprocess.PIPE, start_new_session=True) as trace:
+    options = {"env": migration.environment, "cwd": migration.environment["HOME"]}
+    with Process(command, **options, stdout=subprocess.PIPE, start_new_session=True) as trace:
         try:
             while not select.select([trace.stdout], [], [], 0.1)[0]:
                 migration.old.head_object(Bucket="photos", Key="/avatars/1.png")
@@ -219,6 +234,6 @@ def test_keys_with_a_leading_slash_are_found_and_repaired(migration):
         finally:
             os.killpg(trace.pid, signal.SIGKILL)
 
-    migration.follow("bin/fs mv")
+    migration.follow("quintet-fs mv")
     migration.follow("mc version enable")
     assert contents(migration.new, with_tags=True) == {"/avatars/1.png": copied}
