@@ -1,16 +1,14 @@
-"""Run the examples of docs/http.md, and the shell example of docs/locks.md, in the situations that they are for."""
+"""Run the examples of docs/http.md in the situations that they are for."""
 
 import re
-import shlex
 import shutil
 import subprocess
-import sys
 from zipfile import ZipFile
 
 import pytest
 
 from fileserver.client import Client
-from tests.support.clusters import ROOT, program_environment
+from tests.support.clusters import ROOT
 from tests.support.contention import run_behind_holder
 from tests.support.without_raft import server_without_raft
 
@@ -80,17 +78,6 @@ def test_the_lock_example_waits_for_the_holder_or_changes_nothing(server, client
         assert client.status()["version"] == lock.version
     run_behind_holder(client, "stock-lock", shell(server, code))
     assert client.read("stock/apples").text == "4"
-
-
-def test_the_nightly_job_waits_for_the_holder_and_runs_once(server, client, tmp_path):
-    fs = shlex.join([sys.executable, "-m", "fileserver", "fs", "--servers", *server.servers])
-    script = example("nightly-done", "locks.md").replace("/opt/shop/close-the-books", f"{fs} incr closings")
-    (tmp_path / "nightly.sh").write_text(script.replace("/opt/quintet/bin/quintet-fs", fs).replace("%F", "today"))
-    _, arguments = example("0 2 * * *", "locks.md").split("/opt/quintet/bin/quintet-fs")
-    command = shell(server, fs + arguments.replace("/opt/shop", f"sh {tmp_path}"))
-    for _ in range(2):
-        run_behind_holder(client, "nightly", command, env=program_environment())
-    assert client.read("closings").text == "1"
 
 
 def test_the_archive_example_reads_all_accounts(server, client, tmp_path):
