@@ -49,6 +49,7 @@ _OTHER_SOURCES = {
     "openapi-python-client": "pip install openapi-python-client",
     "pydantic": "pip install pydantic",
     "s5cmd": "install it from conda-forge",
+    "terraform": "install it from conda-forge",
     "terragrunt": "install it from conda-forge",
     "tofu": "install OpenTofu",
     "tsc": "npm install -g typescript",

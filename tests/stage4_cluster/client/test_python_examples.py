@@ -149,7 +149,12 @@ except browser.exceptions.ClientError as error:
     ),
 }
 """By the page, and a piece of text that only one of its blocks has."""
-ELSEWHERE = [("memcached.md", "FailoverCache"), ("memcached.md", "SignedInClient"), ("s3.md", "import boto3")]
+ELSEWHERE = [
+    ("memcached.md", "FailoverCache"),
+    ("memcached.md", "SignedInClient"),
+    ("s3.md", "import boto3"),
+    ("s3-web.md", "generate_presigned_url"),
+]
 """``memcached/test_memcached_examples.py`` and ``test_s3_recipes.py`` run these."""
 EXAMPLES = [
     (page.name, textwrap.dedent(match[3]))

@@ -1,4 +1,4 @@
-"""Follow the recipes of docs/s3.md with the real programs, where they are installed. Only the port is replaced."""
+"""Follow the recipes of docs/s3.md with the real programs, where they are installed. Only the address is replaced."""
 
 import json
 import os
@@ -14,10 +14,11 @@ import pytest
 
 from fileserver.client import Client, NoSuchFileError
 from fileserver.testing import cluster
-from tests.support.clusters import noise
+from tests.support.clusters import ROOT, noise
 from tests.support.markers import needs
+from tests.support.prepared_servers import Site
 from tests.support.programs import awaited
-from tests.support.s3.guide import PAGE, Reader
+from tests.support.s3.guide import PAGE, Reader, SecureReader
 
 SLOW_RESOURCE = """
 variable "run" {}
@@ -33,21 +34,21 @@ TOFU_PLUGINS = os.environ.get("TOFU_PLUGIN_DIR")
 """A directory with the provider registry.terraform.io/hashicorp/aws, which the tests never download."""
 
 
-@pytest.fixture(scope="module")
-def servers():
-    with cluster() as running:
-        yield running
+@pytest.fixture
+def site(tmp_path):
+    with Site(tmp_path) as prepared:
+        yield prepared
 
 
 @pytest.fixture
-def reader(servers, tmp_path):
-    return Reader(servers, tmp_path)
+def reader(site, tmp_path):
+    return SecureReader(site, tmp_path / "home")
 
 
 @pytest.fixture
-def client(servers):
-    with Client(servers.servers) as connected:
-        yield connected
+def client(site, reader):
+    with site.admin(site.machines[0]) as admin:
+        yield admin
 
 
 @pytest.mark.slow
@@ -56,30 +57,57 @@ def test_aws_cli(reader, client):
     version = tuple(map(int, re.search(r"aws-cli/(\d+)\.(\d+)", reader.run("aws --version")).groups()))
     if version < (1, 29) or (2, 0) <= version < (2, 13):
         pytest.skip("this aws CLI ignores AWS_ENDPOINT_URL, and would contact Amazon")
-    output = reader.follow("aws s3 sync")
-    assert f" {len(PAGE)} s3.md\n" in output
-    assert PAGE.decode() in output
+    output = reader.follow("aws s3 mb")
+    assert output.startswith("make_bucket: shop\n")
+    assert output.endswith(" 6 hello.txt\nhello\n")
 
+    assert "AccessDenied" in reader.run(reader.block("list-object-versions").splitlines()[0] + " || true")
+    reader.follow("users change anna")
     assert "DeleteMarkers" in reader.follow("list-object-versions")
-    client.write("manual/later", "new")
-    reader.follow("bin/fs undo")
-    assert (client.read("manual/docs/s3.md").content, client.read("manual/later").content) == (PAGE, b"new")
+    client.write("shop/later", "new")
+    reader.follow("quintet-fs undo")
+    assert (client.read("shop/hello.txt").content, client.read("shop/later").content) == (b"hello\n", b"new")
+    reader.follow("NoncurrentDays")
+
+    assert reader.follow("DefaultRetention").endswith('"COMPLIANCE"\n')
+    target = "--bucket vault --key hello.txt"
+    version = f"$(aws s3api head-object {target} --query VersionId --output text)"
+    assert "AccessDenied" in reader.run(f"! aws s3api delete-object {target} --version-id {version}")
+    assert '"ON"' in reader.run(reader.block("put-object-legal-hold") + f"aws s3api get-object-legal-hold {target}")
 
 
 @pytest.mark.slow
-@pytest.mark.quintet
-def test_boto3_with_a_user(quintet_cluster, tmp_path):
-    reader = Reader(quintet_cluster, tmp_path)
-    output = reader.run(reader.block("users key") + reader.python("import boto3"))
-    assert output.endswith("PreconditionFailed\n")
-    with Client(quintet_cluster.servers, auth=quintet_cluster.operator) as operator:
-        assert operator.read("shop/price").content == b"4"
-        assert operator.log()[-1].client == "anna"
+def test_boto3_with_a_user(reader, client):
+    assert reader.run(reader.python("import boto3")) == "PreconditionFailed\n"
+    assert client.read("shop/price").content == b"4"
+    assert client.log()[-1].client == "anna"
 
 
+@pytest.mark.slow
+def test_boto3_without_tls_or_users(tmp_path):
+    with cluster() as servers:
+        reader = Reader(servers, tmp_path)
+        assert reader.run(reader.python("import boto3")) == "PreconditionFailed\n"
+
+
+@pytest.mark.slow
+@needs("curl")
+def test_presigned_urls(reader, client):
+    section = (ROOT / "docs" / "s3-web.md").read_text().partition("## Presigned URLs")[2]
+    signing, transfers = re.findall(r"(?s)```\w+\n(.*?)```", section)[:2]
+    client.write("shop/", "")
+    (reader.home / "photo.jpg").write_text("a cat")
+    upload, download = map(shlex.quote, reader.run(shlex.join([sys.executable, "-c", signing])).split())
+    reader.run(f"UPLOAD_URL={upload} DOWNLOAD_URL={download}\n{transfers}")
+    assert (reader.home / "copy.jpg").read_text() == client.read("shop/photo.jpg").text == "a cat"
+
+
+@pytest.mark.slow
 @needs("restic")
 def test_restic(reader, client):
-    reader.run(f"{reader.restic_settings()}; restic init; restic backup docs; restic restore latest --target restored")
+    client.users.change("anna", write=["backups/"])
+    commands = ("init", "backup docs", "restore latest --target restored")
+    reader.run("\n".join([reader.restic_settings(), *(f"restic --cacert ca.pem {each}" for each in commands)]))
     assert (reader.home / "restored" / "docs" / "s3.md").read_bytes() == PAGE
     assert len(client.list("backups/snapshots/")) == 1
 
@@ -101,19 +129,26 @@ def test_a_restic_backup_outlasts_the_leader(tmp_path):
         assert "no errors were found" in reader.run(f"{settings}\nrestic check --read-data")
 
 
+@pytest.mark.slow
 @needs("rclone")
 def test_rclone(reader, client):
     output = reader.follow("rclone sync")
     assert "1 matching files" in output
-    assert "could not be checked" not in reader.run("rclone check docs quintet:shared/docs")
-    assert client.read("shared/docs/s3.md").content == PAGE
+    *_, sync, check = reader.block("rclone sync").splitlines()
+    trust = rclone_trust(reader)
+    assert "could not be checked" not in reader.run(f"{trust}rclone check docs quintet:shop/docs")
+    assert client.read("shop/docs/s3.md").content == PAGE
 
-    client.write("shared/docs/s3.md", PAGE.swapcase())  # The size stays the same, and the MD5 is gone.
-    _, sync, check = reader.block("rclone sync").splitlines()
-    reader.run(f"{sync} --checksum")
-    assert "1 differences found" in reader.run(check, status=1)
-    reader.run(sync)
-    assert client.read("shared/docs/s3.md").content == PAGE
+    client.write("shop/docs/s3.md", PAGE.swapcase())  # The size stays the same, and the MD5 is gone.
+    reader.run(f"{trust}{sync} --checksum")
+    assert "1 differences found" in reader.run(trust + check, status=1)
+    reader.run(trust + sync)
+    assert client.read("shop/docs/s3.md").content == PAGE
+
+
+def rclone_trust(reader):
+    """Return the lines of the recipe that make rclone trust the cluster."""
+    return reader.block("rclone sync").partition("rclone config")[0]
 
 
 @contextmanager
@@ -131,6 +166,7 @@ def mounted(reader, script):
             process.terminate()
 
 
+@pytest.mark.slow
 @needs("rclone", "fusermount3")
 def test_rclone_mount(reader, client):
     with mounted(reader, "mkdir mnt\nrclone mount docs mnt") as has_fuse:
@@ -139,23 +175,24 @@ def test_rclone_mount(reader, client):
 
     def stored():
         with suppress(NoSuchFileError):
-            return client.read("shared/mine").content
+            return client.read("shop/mine").content
 
     reader.follow("rclone sync")
-    with mounted(reader, reader.block("rclone mount")) as is_mounted:
+    with mounted(reader, rclone_trust(reader) + reader.block("rclone mount")) as is_mounted:
         assert is_mounted
         assert reader.run("cat mnt/docs/s3.md") == PAGE.decode()
         reader.run("echo one >mnt/mine; echo two >>mnt/mine")
         while stored() != b"one\ntwo\n":
             time.sleep(0.02)
-        client.write("shared/theirs", "three")
+        client.write("shop/theirs", "three")
         assert reader.run("until [ -e mnt/theirs ]; do sleep 0.05; done; cat mnt/theirs") == "three"
 
 
-@needs("tofu")
-def test_opentofu(reader, client):
+@pytest.mark.slow
+@pytest.mark.parametrize("program", [pytest.param(each, marks=needs(each)) for each in ("tofu", "terraform")])
+def test_the_state_backend(reader, client, program):
     (reader.home / "main.tf").write_text(reader.block('backend "s3"') + 'output "colour" { value = "mauve" }')
-    reader.follow("tofu init", "yes\n")
+    reader.run(re.sub(r"(?m)^tofu", program, reader.block("tofu init")), "yes\n")
     assert [file.path for file in client.list("tofu/")] == ["tofu/", "tofu/prod.tfstate"]
     assert b"mauve" in client.read("tofu/prod.tfstate").content
 
@@ -186,6 +223,12 @@ def test_two_runs_of_opentofu_exclude_each_other_while_the_leader_is_killed(quin
     assert "1 added, 0 changed, 1 destroyed" in output  # It has seen the state that the first run left.
 
 
+def install(reader, application, block_text):
+    """Copy an application to the reader's home, with a block of the page in its place."""
+    source = (APPLICATIONS / application).read_text()
+    (reader.home / application).write_text(re.sub(r"(?m)^(#|//) RECIPE$", lambda _: reader.block(block_text), source))
+
+
 @pytest.fixture
 def run_as_owner(quintet_cluster, tmp_path):
     """Return a function that runs an application, with a block of the page in its place, as the admin of ``site/``."""
@@ -197,18 +240,18 @@ def run_as_owner(quintet_cluster, tmp_path):
         key = operator.users.new_key("anna")
 
     def run(application, block_text, script):
-        source = (APPLICATIONS / application).read_text()
-        (tmp_path / application).write_text(re.sub(r"(?m)^(#|//) RECIPE$", lambda _: reader.block(block_text), source))
+        install(reader, application, block_text)
         return reader.run(f"export AWS_ACCESS_KEY_ID=anna AWS_SECRET_ACCESS_KEY={shlex.quote(key)}\n{script}")
 
     return run
 
 
 @pytest.mark.slow
-@pytest.mark.quintet
-def test_django_storages(run_as_owner):
+def test_django_storages(reader, client):
     pytest.importorskip("storages")
-    assert run_as_owner("site_in_django.py", "STORAGES", f"{shlex.quote(sys.executable)} site_in_django.py") == "done\n"
+    client.users.change("anna", admin=["site/"])
+    install(reader, "site_in_django.py", "STORAGES")
+    assert reader.run(f"SSL_CERT_FILE=ca.pem {shlex.quote(sys.executable)} site_in_django.py") == "done\n"
 
 
 @pytest.mark.slow

@@ -2,11 +2,13 @@
 
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 
 from tests.support.clusters import ROOT, program_command, program_environment
 from tests.support.processes import Process
+from tests.support.s3.public_bucket import S3_OFFSET
 
 PAGE = (ROOT / "docs" / "s3.md").read_bytes()
 BLOCKS = re.findall(r"^```\w+\n(.*?)^```", PAGE.decode(), re.MULTILINE | re.DOTALL)
@@ -15,10 +17,15 @@ SETTINGS = re.findall(r"^\|.*\| `([^`]*)` \|$", PAGE.decode(), re.MULTILINE)
 
 
 class Reader:
-    """Somebody with a home directory of their own, who uses one server."""
+    """Somebody with a home directory of their own, who uses one server of a cluster without TLS."""
 
     def __init__(self, servers, home, server=1):
-        self.home, self._port = home, servers.address(server, "s3").port
+        self._move_in(home, f"http://localhost:{servers.address(server, 's3').port}")
+        self._environment["QUINTET_DIR"] = str(servers.directory)
+        self._exports = self.block("AWS_ACCESS_KEY_ID=any")
+
+    def _move_in(self, home, endpoint):
+        self.home, self._endpoint = home, endpoint
         (home / "docs").mkdir(parents=True)
         (home / "docs" / "s3.md").write_bytes(PAGE)
         # Settings of whoever runs the tests could lead the programs to a real account.
@@ -30,17 +37,17 @@ class Reader:
         } | {
             "HOME": str(home),
             "AWS_EC2_METADATA_DISABLED": "true",
-            "QUINTET_DIR": str(servers.directory),
+            "CHECKPOINT_DISABLE": "1",  # Terraform would look for a new release.
             "TF_CLI_ARGS": "-no-color",
         }
 
     def block(self, text):
         """Return the only block or setting of the page that has this text."""
         (block,) = (each for each in BLOCKS + SETTINGS if text in each)
-        return block.replace(":8380", f":{self._port}")
+        return re.sub(r"https?://[\w.]+:8380", self._endpoint, block)
 
     def start(self, script, **options):
-        script = self.block("AWS_ENDPOINT_URL") + script.replace("bin/fs", shlex.join(program_command("fs")))
+        script = self._exports + re.sub("bin/fs|quintet-fs", shlex.join(program_command("fs")), script)
         return Process(["sh", "-ec", script], cwd=self.home, env=self._environment, text=True, **options)
 
     def run(self, script, answer="", status=0):
@@ -58,3 +65,18 @@ class Reader:
     def python(self, text):
         """Return the command that runs a block of Python."""
         return shlex.join([sys.executable, "-c", self.block(text)])
+
+
+class SecureReader(Reader):
+    """Somebody who has logged in to a new cluster from ``init``, and has followed the page up to its first upload."""
+
+    def __init__(self, site, home):
+        server = site.found()
+        server.start()
+        server.wait_for_voters(1)
+        self._move_in(home, f"https://127.0.0.1:{server.port + S3_OFFSET}")
+        shutil.copy(site.tls.ca, home)
+        self._exports = self.block("AWS_ENDPOINT_URL=https")
+        login = f"QUINTET_TOKEN={site.admin_token} quintet-fs login {server.address} --user admin --ca ca.pem\n"
+        output = self.run(login + self.block("users key anna") + "env | grep ^AWS_.*KEY")
+        self._exports += "".join(f"export {each}\n" for each in re.findall(r"(?m)^AWS_.*", output))
