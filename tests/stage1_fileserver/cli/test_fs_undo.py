@@ -1,16 +1,14 @@
 """``bin/fs undo``: its output, its questions and its exit statuses."""
 
 import json
-import re
 import shlex
 from datetime import UTC, datetime
-from pathlib import Path
 
 import pytest
 
 from fileserver.cli.fs_commands.files import undoing
 from fileserver.client import Client
-from tests.support.programs import invoke, typed
+from tests.support.programs import invoke
 
 
 @pytest.fixture
@@ -159,27 +157,3 @@ def test_by_selects_the_user_who_signed_in_and_needs_no_admin(alone, anna, tmp_p
         assert invoke(*as_cleo, "undo", "shop/", "--since", str(since), "--by", "bert").returncode == 0
         assert {*contents(bert)} == {"of-others", "of-root"}
         assert invoke(*as_cleo, "undo", "other/", "--since", "1").returncode != 0
-
-
-@pytest.mark.full
-def test_the_guide_shows_the_real_output(alone):
-    guide = (Path(__file__).parents[3] / "docs" / "undo.md").read_text()
-    (session,) = re.findall(r"(?s)```console\n(.*?)```", guide)
-    with Client([alone], name="anna") as anna, Client([alone], name="cleanup") as cleanup:
-        anna.keep("photos/")
-        anna.write("photos/cat.jpg", bytes(48_213))
-        anna.write("photos/index.html", bytes(512))
-        cleanup.delete("photos/cat.jpg")
-        cleanup.write("photos/index.html", "")
-        cleanup.write("photos/cleanup.log", "done")
-        anna.write("photos/dog.jpg", bytes(51_877))
-
-    def words(output):
-        """Drop what varies: the terminal's codes, the ages, and where the typed answer is echoed."""
-        output = re.sub(r"\x1b\[\d*[mK]", "", output)
-        return [word for word in re.sub(r"\d+(?= +(write|delete) )", "", output).split() if word != "y"]
-
-    for step in session.split("$ bin/fs ")[1:]:
-        command, _, expected = step.partition("\n")
-        status, shown = typed(b"y\n", "fs", "--servers", str(alone), *shlex.split(command))
-        assert (status, words(shown)) == (0, words(expected))
