@@ -17,9 +17,8 @@ from fileserver.model.commands import BY_PREFIX_FILES_MAX, MarkDeleted, Proposal
 from fileserver.model.keeping.kept import PURGED_AT_ONCE
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
 from tests.support.client_kinds import KINDS, clients_of
+from tests.support.deployment.guides import examples
 from tests.support.programs import one_line
-
-GUIDE = (Path(__file__).parents[3] / "docs" / "versions.md").read_text()
 
 
 @pytest.fixture
@@ -367,7 +366,13 @@ def test_a_mirror_ignores_the_deletion_of_a_missing_file(client):
 @pytest.mark.full
 def test_the_guide(ok, client, alone, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    rules, past, mistake, going_back, investigation, recovery = re.findall(r"```sh\n(.*?)```", GUIDE, re.DOTALL)
+
+    def blocks(heading):
+        return ["\n".join(line for line, _ in block) for block in examples("versions.md", heading)]
+
+    headings = "Rules", "The past", "After a mistaken delete", "Going back in time"
+    rules, past, mistake, going_back = ("\n".join(blocks(heading)) for heading in headings)
+    investigation, recovery = blocks("After a stolen key")
 
     def follow(block, version=0):
         """Run the commands, with an instant of this test in place of each of the guide's."""

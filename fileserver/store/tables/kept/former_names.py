@@ -7,7 +7,8 @@ files uses each name only once, so no temporary file would ever reach the limit 
 A kept version records whether a rename has ended it, and a file keeps its identity through renames. That links them.
 
 Any writer can trigger the limit, so it reaches only true temporary files: they are under the same rule as the saved
-file, and have no history of their own.
+file, and have no history of their own, such as overwritten content or more than `TEMPORARY_VERSIONS_MAX` versions. A
+file that was copied into place, or renamed to an unused name, doesn't count as temporary.
 """
 
 from __future__ import annotations
