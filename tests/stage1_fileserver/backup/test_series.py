@@ -27,6 +27,7 @@ from tests.support.backups.series import back_up, everything, new_cluster, resto
 from tests.support.backups.series import client as client  # noqa: PLC0414 - a fixture
 from tests.support.backups.series import shared as shared  # noqa: PLC0414 - a fixture
 from tests.support.clusters import ROOT, program_command, program_environment
+from tests.support.deployment.guides import examples
 from tests.support.standalone import standalone_server
 
 pytestmark = pytest.mark.full
@@ -253,7 +254,7 @@ def test_a_small_disk_without_links(client: Client, exfat: Path, capsys: pytest.
 def test_the_manuals_lines_for_restic(tmp_path: Path) -> None:
     blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/backups.md").read_text(), re.DOTALL)
     saving, restoring = (next(it for it in blocks if f"restic {word}" in it) for word in ("backup", "restore"))
-    nightly = next(it for it in blocks if "--keep 30" in it)
+    nightly = examples("backups.md", "Making backups")[0][0][0] + "\n"
     other_snapshot = "echo mail | restic backup --stdin\n"
     places = {"RESTIC_REPOSITORY": str(tmp_path / "restic"), "RESTIC_CACHE_DIR": str(tmp_path / "cache")}
 
