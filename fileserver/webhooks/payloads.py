@@ -12,6 +12,7 @@ from fileserver.model.names import path_of
 from fileserver.webhooks.backlog import CREATED, REMOVED, Event
 
 _EVENT_NAMES: Final = {CREATED: "s3:ObjectCreated:Put", REMOVED: "s3:ObjectRemoved:Delete"}
+_RESPONSE_ELEMENTS: Final = ("x-amz-id-2", "x-amz-request-id", "x-minio-deployment-id", "x-minio-origin-endpoint")
 
 
 class Description(NamedTuple):
@@ -38,7 +39,7 @@ def payload(event: Event, description: Description) -> bytes:
         "eventName": name,
         "userIdentity": author,
         "requestParameters": author | {"region": "", "sourceIPAddress": ""},
-        "responseElements": {},
+        "responseElements": dict.fromkeys(_RESPONSE_ELEMENTS, ""),
         "s3": {
             "s3SchemaVersion": "1.0",
             "configurationId": "Config",
