@@ -274,6 +274,13 @@ def notify_name(prefix: str, url: str) -> str:
     return f"{_NOTIFY}@{_instance(prefix, '{}/')}-{sha256(os.fsencode(url)).hexdigest()[:8]}"
 
 
+def webhooks_beside(name: str) -> list[str]:
+    """Return the names of the installed jobs that post the same prefix to other URLs."""
+    stem, _, digest = name.rpartition("-")
+    units = service.UNITS.glob(f"{stem}-{'?' * len(digest)}.service")
+    return sorted(each.stem for each in units if each.stem != name)
+
+
 def notify_files(name: str) -> NotifyFiles:
     """Return where a webhook's job keeps its files, which only it can read."""
     directory = login_path(f"/var/lib/{name}").parent

@@ -185,6 +185,8 @@ def install_notify(
         name = encode_prefix(os.fsencode(prefix))
         access = JobAccess(Need(cluster, "read", name), job.logins[0], stack)
         wanted = _position_for_job(access, name, files.state, position)
+        if position is None and wanted is not None:
+            _warn_of_other_webhooks(job_name, wanted)
         job = access.watched(job)
         unit = f"{job.name}.service"
         has_copies = all(_text_in(path) == text for path, text in copies.items())
@@ -198,8 +200,22 @@ def install_notify(
                 move_to(files.state, wanted)
             _install(job, [access])
         print(f"{_wait_until_caught_up(unit)}\n{unit} posts the changes, and starts at boot")
+        for path in filter(None, (auth_file, ca_file)):
+            print(f"the job has its own copy of {path}, so repeat this command when that file changes")
         if outcome.changed:
             print_warnings(unit)
+
+
+def _warn_of_other_webhooks(name: str, start: SavedPosition) -> None:
+    """Keep somebody who corrects a URL from missing the events that are waiting for the previous one."""
+    for other in jobs.webhooks_beside(name):
+        with suppress(StateFileError):
+            saved = state_file.load(jobs.notify_files(other).state)
+            if saved and saved.cluster_id == start.cluster_id:
+                warn(
+                    f"warning: {other} has the same prefix and another URL. If the new job replaces it, remove it, and "
+                    f"repeat this command with `--set-position {saved.version}` to get the events that it hasn't posted"
+                )
 
 
 def _position_for_job(access: JobAccess, prefix: bytes, path: Path, position: int | str | None) -> SavedPosition | None:

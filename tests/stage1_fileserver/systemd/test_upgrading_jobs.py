@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.systemd import jobs
+from fileserver.systemd import jobs, service
 from fileserver.systemd.unit import shipped, this_program
 from fileserver.systemd.upgrading import installed_jobs
 
@@ -19,12 +19,21 @@ def copy_of(prefix):
     return jobs.copy_job(prefix, ["--timeout=20.0", "copy", "--follow", "--to=standby1:8080", "--", prefix])
 
 
+def webhook_of(prefix, url="https://example.com/hush"):
+    name = jobs.notify_name(prefix, url)
+    state = f"--state={jobs.notify_files(name).state}"
+    return jobs.notify_job(name, ["--timeout=20.0", "notify", "--suffix=100%.jpg", state, "--", prefix])
+
+
+JOBS = [BACKUP, MOUNT, copy_of(""), copy_of(ODD), webhook_of("photos/"), webhook_of(ODD)]
+
+
 def install(job, directory, old, new):
     for name, text in job.units.items():
         (directory / name).write_text(text.replace(old, new), "utf-8")
 
 
-@pytest.mark.parametrize("job", [BACKUP, MOUNT, copy_of(""), copy_of(ODD)], ids=lambda job: job.name)
+@pytest.mark.parametrize("job", JOBS, ids=lambda job: job.name)
 def test_outdated_units_become_those_of_a_new_installation(job, tmp_path):
     for number, login in enumerate(job.logins):
         job = job.watching(login, [Path(f"/etc/ca {number}")], ["refresh", f"--ca-from=/etc/ca {number}"])
@@ -35,7 +44,7 @@ def test_outdated_units_become_those_of_a_new_installation(job, tmp_path):
 def test_units_written_by_hand_or_for_another_installation_are_left_alone(tmp_path):
     program = " ".join(this_program("fs"))
     install(MOUNT, tmp_path, program, "/other/quintet-fs")
-    for name in ("quintet-backup.service", "quintet-copy.service"):
+    for name in ("quintet-backup.service", "quintet-copy.service", "quintet-notify@.service"):
         (tmp_path / name).write_text(shipped(name).replace("/opt/quintet/bin/quintet-fs", program))
     assert [*installed_jobs(tmp_path)] == []
 
@@ -50,3 +59,13 @@ def test_each_prefix_has_a_copy_of_its_own():
     names = [copy_of(each).name for each in ("", "shop/", "shop", "/", "a/b/", "a-b/")]
     assert names[:2] == ["quintet-copy", "quintet-copy@shop"]
     assert len({*names}) == len(names)
+
+
+def test_each_prefix_and_url_has_a_webhook_whose_unit_hides_the_url(tmp_path, monkeypatch):
+    monkeypatch.setattr(service, "UNITS", tmp_path)
+    first, second = webhook_of("photos/"), webhook_of("photos/", "https://example.com/other")
+    for job in (first, second, webhook_of("photos/new/"), webhook_of("photos/deadbeef/"), webhook_of("photos/a")):
+        install(job, tmp_path, "", "")
+    assert len([*installed_jobs(tmp_path)]) == 5
+    assert jobs.webhooks_beside(first.name) == [second.name]
+    assert "hush" not in (tmp_path / f"{first.name}.service").read_text()
