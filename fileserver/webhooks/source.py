@@ -50,7 +50,8 @@ def _require_permission(client: Client, prefix: Name) -> None:
         shown = prefix.decode(errors="replace")
         raise DeniedError(
             f"the user can't read all of {shown}, so events would be missing: "
-            f"sign in as one with `--read {shown}`, or grant that with `bin/fs users change`"
+            f"sign in as one with `--read {shown}`, or grant that with `bin/fs users change`, "
+            "which also needs all the permissions that the user should keep"
         )
 
 

@@ -86,6 +86,8 @@ def notify(
     name = _checked_prefix(prefix)
     if any(not each or each.startswith("*") for each in suffix):
         raise click.UsageError("--suffix needs the end of a path, such as .jpg, without a wildcard")
+    if any(",." in each for each in suffix):
+        raise click.UsageError("--suffix takes no list: repeat it, as in --suffix .jpg --suffix .png")
     if service:
         if state is not None:
             raise click.UsageError("--service keeps its own state file: omit --state, or use --set-position")
@@ -167,8 +169,8 @@ def _supervise(notifier: Notifier, path: Path, saved: SavedPosition, *, as_json:
                 _announce(saved.version, as_json=as_json)
     except WrongCluster as error:
         fail(
-            f"{error}, as after a restore or a failover: repeat the command with `--set-position 0` to report all "
-            "existing files, or with `--set-position now` to skip them"
+            f"{error}, as after a restore, a recover or a failover: repeat the command with `--set-position 0` to "
+            "report all existing files, or with `--set-position now` to skip them"
         )
     finally:
         notifier.stop()

@@ -231,6 +231,7 @@ def test_the_command_outlasts_an_outage_of_the_cluster(receiver, state):
         (("photos",), "a bucket and its slash"),
         (("s3://photos/",), "a bucket and its slash"),
         (("b/", "--suffix", "*.jpg"), "without a wildcard"),
+        (("b/", "--suffix", ".jpg,.png"), "takes no list"),
         (("b/", "--to-ca", "ca.pem"), "https://"),
         (("b/", "--auth-file", "missing"), "--auth-file: missing"),
         (("b/", "--service"), "keeps its own state file"),
