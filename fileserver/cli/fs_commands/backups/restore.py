@@ -213,7 +213,8 @@ def _list_remaining_tasks(restored: Backup, *, uses_tls: bool) -> None:
     warn(
         "to do: backups don't contain jobs: install the nightly one again with "
         "sudo quintet-fs backup --into DIR --service, "
-        "and likewise any mounts. A standby may have newer files than this backup: list the differences with "
+        "and likewise any mounts. Webhooks also need --set-position 0 to report all files, or --set-position now. "
+        "A standby may have newer files than this backup: list the differences with "
         "copy --check, and copy back what you need. Only then resume its copy with one pass of copy --delete, "
         "which discards the rest"
     )
