@@ -188,7 +188,7 @@ def link(path: Path, target: Path) -> None:
 
 
 def update_jobs(release: Path) -> None:
-    """Let the release rewrite the units of the backup, the mounts and the copies."""
+    """Let the release rewrite the units of the jobs."""
     if os.geteuid() != 0 or not any(Path("/etc/systemd/system").glob("quintet-*.service")):
         return
     command = [str(release / "bin" / "python"), "-I", "-m", "fileserver.systemd.upgrading"]

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Final
 
 import boto3
 import pytest
 import urllib3
+import yaml
 from botocore.config import Config
 
 from fileserver.client import Client
@@ -26,7 +28,7 @@ from fileserver.setup.directory import SetupError
 from fileserver.setup.founding import write_first_state
 from fileserver.setup.standalone.environment import Environment, read_environment
 from fileserver.setup.standalone.volume import open_volume
-from tests.support.clusters import program_command, program_environment, run_program
+from tests.support.clusters import ROOT, program_command, program_environment, run_program
 from tests.support.deployment.manifests import instruction
 from tests.support.mounts import until
 from tests.support.ports import free_cluster
@@ -76,10 +78,17 @@ class Container:
         self._process = process
         self._pid = int(process.stdout.readline())
 
+    def in_network(self, *command: str) -> list[str]:
+        return ["nsenter", f"--target={self._pid}", "--user", "--net", "--preserve-credentials", *command]
+
     def attempt(self, *command: str) -> subprocess.CompletedProcess[str]:
-        enter = ("nsenter", f"--target={self._pid}", "--user", "--net", "--preserve-credentials")
         return subprocess.run(
-            [*enter, *command], env=program_environment(), capture_output=True, text=True, check=False, timeout=60
+            self.in_network(*command),
+            env=program_environment(),
+            capture_output=True,
+            text=True,
+            check=False,
+            timeout=60,
         )
 
     def run(self, *command: str) -> str:
@@ -553,3 +562,39 @@ def test_credentials_survive_the_move_to_a_server_with_a_public_name(local_volum
         site.admin_token = SECRET
         link = site.fs(new, "share", "shop/a").stdout.decode().strip()
         Visitor(str(ca.root), "127.0.0.1", str(new.port + 100), str(new.port + 300), SECRET, SECRET).visit(link)
+
+
+@pytest.mark.slow
+def test_the_webhook_service_of_the_guide_posts_events_across_restarts(set_variables, tmp_path):
+    guide = (ROOT / "docs/webhooks.md").read_text()
+    (receiver,) = re.findall(r"(?s)```python\n(.*?)```", guide)
+    (text,) = re.findall(r"(?s)```yaml\n(.*?)```", guide)
+    local = {"${S3_SECRET}": SECRET, "s3:8080": "127.0.0.2:8080", "app:": "127.0.0.1:", "/var/lib/quintet": tmp_path}
+    for old, new in local.items():
+        text = text.replace(old, str(new))
+    service = yaml.safe_load(text)["services"]["notify"]
+    command = program_command("fs", *service["entrypoint"][1:])
+    environment = {name: value for name, value in program_environment().items() if not name.startswith("QUINTET_")}
+    set_variables(admin_user="root", buckets="photos")
+    for name in ("first", "second"):
+        with started() as container, ExitStack() as stack:
+            container.get("http://localhost/")
+            if name == "second":
+                container.fs("write photos/missed x")
+            options = {"cwd": tmp_path, "stdout": subprocess.PIPE, "text": True}
+            app = stack.enter_context(Process(container.in_network(sys.executable, "-c", receiver), **options))
+            stack.callback(app.kill)
+            variables = environment | service["environment"]
+            notify = stack.enter_context(Process(container.in_network(*command), env=variables, **options))
+            stack.callback(notify.kill)
+            assert notify.stdout.readline().startswith("posting the changes")
+            container.run(*service["healthcheck"]["test"][1:])
+            container.fs(f"write photos/{name} x")
+            expected = ["first"] if name == "first" else ["missed", "second"]
+            assert [app.stdout.readline() for _ in expected] == [
+                f"s3:ObjectCreated:Put photos/{it}\n" for it in expected
+            ]
+            notify.terminate()
+            assert notify.wait(30) == 0
+            assert "docker compose run --rm notify --set-position now" in guide
+            subprocess.run(container.in_network(*command, "--set-position", "now"), env=variables, check=True)
