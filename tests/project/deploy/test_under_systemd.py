@@ -731,3 +731,152 @@ def test_jobs_follow_a_move_and_a_restore(make_machines: MakeMachines) -> None:
     token = server.run(manual("sudo quintet-fs --user operator users token admin"))
     log_in("10.0.0.9")
     jobs_see("blue")
+
+
+RECEIVER: Final = """
+import json, pathlib, ssl, sys
+from http.server import BaseHTTPRequestHandler, HTTPServer
+class Receiver(BaseHTTPRequestHandler):
+    def do_POST(self):
+        event = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        status = 204
+        if self.path != "/events?key=hush":
+            status = 308
+        elif self.headers["Authorization"] != "Bearer " + pathlib.Path("/root/expected").read_text().strip():
+            status = 401
+        elif "poison" in event["Key"]:
+            status = 400
+        else:
+            with open("/root/events", "a") as file:
+                print(event["Key"], file=file)
+        self.send_response(status)
+        self.end_headers()
+    def log_message(self, *_):
+        pass
+server = HTTPServer(("10.0.0.1", 9000), Receiver)
+if sys.argv[1:]:
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(*sys.argv[1:])
+    server.socket = tls.wrap_socket(server.socket, server_side=True)
+server.serve_forever()
+"""
+NOTIFY: Final = "sudo quintet-fs notify photos/ --to https://thumbnails.example.com/events --auth-file /root/token"
+
+
+def start_receiver(machine: Machine, certificate: str = "") -> None:
+    machine.run(f"cat >receiver.py <<EOF{RECEIVER}EOF")
+    machine.run(f"systemd-run --unit receiver python3 ~/receiver.py {certificate}")
+
+
+def notify_command(options: str = "", url: str = "http://10.0.0.1:9000/events?key=hush") -> str:
+    """Return the manual's command for the test's receiver. It runs without sudo, which would log the URL."""
+    command = manual(f"{NOTIFY} --service").removeprefix("sudo ")
+    return f"{command.replace('https://thumbnails.example.com/events', url)} {options}"
+
+
+def install_webhook(machine: Machine, command: str) -> str:
+    """Return the name of the job."""
+    return re.findall(r"(?m)^(\S+)\.service posts the changes", machine.run(command))[0]
+
+
+def wait_for_event(machine: Machine, path: str) -> None:
+    until(f"{path} is delivered", lambda: machine.succeeds(f"grep -x {path} events"))
+
+
+def webhook_status(machine: Machine, text: str) -> str:
+    """Wait until the status line has some text, and return that line."""
+    command = f"""{manual("systemctl status 'quintet-notify@*'")} --full | grep Status: || true"""
+    until(f"the status has: {text}", lambda: text in machine.run(command))
+    return machine.run(command)
+
+
+def test_the_life_of_a_webhook(make_machines: MakeMachines) -> None:
+    (machine,) = make_machines(1)
+    found(machine)
+    machine.run(f"echo first-secret | tee token >expected; {OPERATOR} write photos/old x")
+    command = notify_command("--suffix .jpg --suffix old")
+    unit = install_webhook(machine, command)
+    ((user, *permission),) = permissions(machine)
+    assert permission == ["read", "photos/"]
+    process = show(machine, "MainPID", unit)
+    assert json.loads(machine.run(f"{command} --json")) == {"changed": False}
+    assert show(machine, "MainPID", unit) == process
+
+    machine.run(f"for name in a.jpg b.txt c.jpg; do {OPERATOR} write photos/$name x; done")
+    status = webhook_status(machine, "2 waiting")
+    assert re.search(r"photos/a.jpg \(version \d+\) is waiting for 10.0.0.1:9000: Connection refused", status)
+    machine.shut_down()
+    machine.start()
+    start_receiver(machine)
+    wait_for_event(machine, "photos/c.jpg")
+
+    machine.run(f"echo second-secret | tee token >expected; {OPERATOR} write photos/d.jpg x")
+    webhook_status(machine, "401")
+    assert json.loads(machine.run(f"{command} --json")) == {"changed": True}
+    wait_for_event(machine, "photos/d.jpg")
+    machine.run(f"{OPERATOR} users token $({OPERATOR} users | grep -o '^{user}[^ ]*' | head -1)")
+    machine.run(f"{OPERATOR} write photos/e.jpg x; {command}")
+    wait_for_event(machine, "photos/e.jpg")
+
+    machine.run(f"{OPERATOR} write photos/poison.jpg x; {OPERATOR} write photos/f.jpg x")
+    (version,) = re.findall(r"poison.jpg \(version (\d+)\)", webhook_status(machine, "400"))
+    machine.run(f"{OPERATOR} rm photos/poison.jpg; {command} --only created --set-position {version}")
+    wait_for_event(machine, "photos/f.jpg")
+    assert machine.run("uniq events").split() == [f"photos/{name}.jpg" for name in "acdef"]
+
+    machine.run("sed -i s/RestartSec=5/RestartSec=4/ quintet/deploy/systemd/quintet-notify@.service")
+    assert f"systemctl restart {unit}" in machine.run("quintet/bin/install")
+    assert show(machine, "RestartUSec", unit) == ["4s"]
+    machine.run(f"systemctl restart {unit}; {OPERATOR} write photos/g.jpg x")
+    wait_for_event(machine, "photos/g.jpg")
+
+    public = machine.run(f"journalctl --all; systemctl cat {unit}; systemctl show {unit}; ps axeww")
+    assert not re.findall("hush|first-secret|second-secret", public)
+    assert not machine.succeeds(f"runuser -u nobody ls /var/lib/{unit}/quintet")
+
+    (lines,) = [each for each in blocks("reference/jobs.md", "Removing a job") if "quintet-notify" in each]
+    lines = lines.replace("photos-3fa2c1d8", unit.partition("@")[2])
+    machine.run(as_anna(lines.replace("\n", "; ")))
+    assert machine.run("find /etc /var/lib -name 'quintet-*'") == ""
+    assert "quintet-notify" not in machine.run("ps -eo user:20; systemctl list-units --type=service,path")
+
+
+def test_a_webhook_misses_nothing_after_a_new_url_or_token_or_a_restore(make_machines: MakeMachines) -> None:
+    (machine,) = make_machines(1)
+    found(machine)
+    machine.run(f"echo secret | tee token >expected; {OPERATOR} users add hook --read photos/ >hook")
+    certificate = "/var/lib/quintet/server.pem"  # So the restore gives the receiver a new CA too.
+    start_receiver(machine, certificate)
+
+    def command_for(path: str) -> str:
+        command = notify_command("--to-ca /var/lib/quintet/ca.pem", f"https://10.0.0.1:9000{path}")
+        return command.replace("quintet-fs", "quintet-fs --user hook --token-file hook")
+
+    old_unit = install_webhook(machine, command_for("/moved"))
+    machine.run(f"{OPERATOR} write photos/a x")
+    webhook_status(machine, "give --to the final URL")
+    command = command_for("/events?key=hush")
+    (advice,) = re.findall(rf"{old_unit}.*`(--set-position \d+)`", machine.run(f"{command} 2>&1"))
+    unit = install_webhook(machine, f"{command} {advice}")
+    wait_for_event(machine, "photos/a")
+    machine.run(f"systemctl disable --now {old_unit}")
+
+    process = show(machine, "MainPID", unit)
+    machine.run(f"{OPERATOR} users token hook >new; mv new hook; {OPERATOR} write photos/b x")
+    wait_for_event(machine, "photos/b")
+    assert show(machine, "MainPID", unit) == process
+
+    machine.run(f"systemctl stop receiver; {OPERATOR} write photos/c x; {OPERATOR} backup --into /backups/quintet")
+    machine.run(blocks("operations.md", "Moving a server's directory away")[0])
+    found(machine)
+    assert "--set-position" in machine.run("quintet-fs restore /backups/quintet/latest 2>&1")
+    start_receiver(machine, certificate)
+    assert "`--set-position 0`" in refusal(machine, command)
+    machine.run(f"{command} --set-position 0")
+    wait_for_event(machine, "photos/c")
+
+    machine.run("systemctl stop quintet; quintet-fileserver recover --yes /var/lib/quintet; systemctl start quintet")
+    until("the job refuses", lambda: show(machine, "SubState ExecMainStatus", unit) == ["failed", "2"])
+    assert "`--set-position now`" in machine.attempt(f"systemctl status --full {unit}").stdout
+    machine.run(f"{command} --set-position now; {OPERATOR} write photos/d x")
+    wait_for_event(machine, "photos/d")
