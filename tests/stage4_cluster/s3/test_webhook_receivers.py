@@ -46,9 +46,9 @@ def is_listening(port):
     return False
 
 
-def is_serving(s3):
-    with suppress(ClientError):  # MinIO answers 503 while it starts.
-        return s3.list_buckets()
+def succeeds(request, **arguments):
+    with suppress(ClientError):
+        return request(**arguments)
     return False
 
 
@@ -79,12 +79,11 @@ def minio_posting_to(url, directory, *, has_versions=False):
     }
     command = ["minio", "server", "--quiet", "--address", "127.0.0.1:{port}", directory / "minio"]
     with serving(command, env=environment) as port, s3_client(port, "root", SECRET) as s3:
-        wait_for(lambda: is_serving(s3))
+        wait_for(lambda: succeeds(s3.list_buckets))  # MinIO answers 503 at first, and loads its targets later still.
         create_bucket(s3, has_versions=has_versions)
         queue = {"QueueArn": "arn:minio:sqs::TEST:webhook", "Events": ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"]}
-        s3.put_bucket_notification_configuration(
-            Bucket="photos", NotificationConfiguration={"QueueConfigurations": [queue]}
-        )
+        settings = {"Bucket": "photos", "NotificationConfiguration": {"QueueConfigurations": [queue]}}
+        wait_for(lambda: succeeds(s3.put_bucket_notification_configuration, **settings))
         yield s3
 
 
