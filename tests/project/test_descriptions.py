@@ -46,7 +46,7 @@ def test_docstrings_name_modules_that_exist() -> None:
 def test_documents_name_source_files_that_exist() -> None:
     folders = (*PACKAGES, "tests", "bin", "deploy", "docs/examples", "tools")
     sources = [str(each) for folder in folders for each in (ROOT / folder).rglob("*")]
-    suffix = r"\.py|\.md|\.js\b|\.service|\.timer|\.yml|\.toml"
+    suffix = r"\.py|\.md|\.js\b|\.service|\.timer|\.ya?ml|\.toml"
     for document in DOCUMENTS:
         text = document.read_text()
         for named in re.findall(r"`([\w/]+\.py)`", text):
@@ -106,7 +106,7 @@ def test_links_lead_to_pages_and_headings_that_exist() -> None:
 @pytest.mark.full
 def test_sources_name_pages_that_exist() -> None:
     sources = [each for package in PACKAGES for each in (ROOT / package).rglob("*.py")]
-    for source in (*sources, *ROOT.glob("deploy/*/*"), *filter(Path.is_file, ROOT.glob("bin/*"))):
+    for source in filter(Path.is_file, (*sources, *ROOT.glob("deploy/**/*"), *ROOT.glob("bin/*"))):
         text = re.sub(r"\s*\n[# ]*", " ", source.read_text())
         for heading, named, anchor in re.findall(r'(?:"([^"]+)" in )?\b(docs/[\w/-]+\.md)#?([\w-]*)', text):
             assert (ROOT / named).exists(), f"{source} names {named}"
