@@ -59,7 +59,7 @@ def create_project(machine: ContainerMachine) -> None:
     archive = subprocess.check_output(["tar", "-chC", Path(boto3.__file__).parents[1], *LIBRARIES])
     unpack = machine.command("mkdir /srv/libraries ~/project && tar -xC /srv/libraries")
     subprocess.run(unpack, input=archive, env=ENVIRONMENT, check=True)
-    service, settings = re.findall(r"(?s)```yaml\n(.*?)```", (ROOT / "docs/minio.md").read_text())
+    service, settings = re.findall(r"(?s)```yaml\n(.*?)```", (ROOT / "docs/minio.md").read_text())[:2]
     application = APPLICATION + textwrap.indent(settings, "    ")
     machine.run(f"echo {shlex.quote(service)} >~/project/compose.yml")
     machine.run(f"echo {shlex.quote(application)} >~/project/compose.override.yml")
