@@ -28,9 +28,11 @@ from tests.support.systemd_machines import ENVIRONMENT, ROOT, Machine, Site, dow
 
 PACKAGES: Final = (
     "systemd systemd-sysv dbus podman crun netavark aardvark-dns catatonit nftables iptables iproute2 docker-compose "
-    "docker-cli containerd runc containernetworking-plugins etcd-server curl procps dnsmasq-base"
+    "docker-cli containerd runc containernetworking-plugins etcd-server curl procps dnsmasq-base docker-registry"
 )
-CONDA_PACKAGES: Final = "kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 coredns"
+CONDA_PACKAGES: Final = (
+    "kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 kubernetes-helm=4.2.0 coredns"
+)
 MAKE_TREE: Final = f"""
 cd "$1"
 mount -t proc proc proc
@@ -54,7 +56,7 @@ printf '#!/bin/sh\\nexit 101\\n' >usr/sbin/policy-rc.d
 chmod +x usr/sbin/policy-rc.d
 DEBIAN_FRONTEND=noninteractive chroot . apt-get install --yes --no-install-recommends {PACKAGES}
 chroot . systemctl mask etcd containerd getty.target console-getty systemd-binfmt systemd-pstore systemd-modules-load \\
-    podman-auto-update apt-daily.timer apt-daily-upgrade.timer fstrim.timer e2scrub_all.timer
+    podman-auto-update docker-registry apt-daily.timer apt-daily-upgrade.timer fstrim.timer e2scrub_all.timer
 : >etc/machine-id
 echo 'nameserver 10.0.0.1' >etc/resolv.conf
 """

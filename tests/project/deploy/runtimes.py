@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shlex
@@ -9,6 +10,7 @@ import textwrap
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Final
 
 import pytest
@@ -22,6 +24,10 @@ MARKS: Final = [
     pytest.mark.evidence,
     pytest.mark.skipif(not DIRECTORY, reason="QUINTET_MACHINES isn't set"),
     pytest.mark.timeout(0),
+]
+KUBERNETES_MARKS: Final = [
+    *MARKS,
+    pytest.mark.skipif(not Path("/sys/fs/cgroup/memory").is_dir(), reason="the node needs control groups of version 1"),
 ]
 LOAD: Final = """
 import base64, ssl, sys, threading, urllib.request
@@ -76,6 +82,26 @@ def joining(path: str, source: int, *numbers: int) -> str:
     """Return the joins in the instructions of a ``secure.yml``, for other containers."""
     script = instructions(path)[0].partition("for n in 2 3 4 5;")[2].replace("quintet-1", f"quintet-{source}")
     return f"for n in {' '.join(map(str, numbers))};{script}"
+
+
+def create(machine: ContainerMachine, document: object) -> None:
+    machine.run(f"kubectl apply -f - <<<{shlex.quote(json.dumps(document))}")
+
+
+def add_volumes(machine: ContainerMachine) -> None:
+    """Give Kubernetes empty volumes for its claims."""
+    volumes = []
+    for name in (f"volume-{number}" for number in range(50)):  # Unlike hostPath, these get the pod's fsGroup.
+        anywhere = [{"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}]
+        spec = {
+            "capacity": {"storage": "30Gi"},
+            "accessModes": ["ReadWriteOnce"],
+            "local": {"path": f"/srv/{name}"},
+        }
+        spec["nodeAffinity"] = {"required": {"nodeSelectorTerms": anywhere}}
+        volumes.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec})
+    machine.run("mkdir -p /srv/volume-{0..49}/lost+found")
+    create(machine, {"apiVersion": "v1", "kind": "List", "items": volumes})
 
 
 def admin_token(output: str) -> str:

@@ -7,10 +7,7 @@ It takes tens of minutes and needs root; see :mod:`tests.support.container_machi
 
 from __future__ import annotations
 
-import json
-import shlex
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Final
 
 import pytest
@@ -18,9 +15,11 @@ import pytest
 from tests.project.deploy.runtimes import (
     DIRECTORY,
     IDLE_APPLICATION,
-    MARKS,
+    KUBERNETES_MARKS,
+    add_volumes,
     admin_token,
     check_database,
+    create,
     guide,
     instructions,
     joining,
@@ -31,10 +30,7 @@ from tests.project.deploy.runtimes import (
 from tests.support.container_machines import ContainerMachine, container_machine
 from tests.support.deployment.manifests import documents
 
-pytestmark = [
-    *MARKS,
-    pytest.mark.skipif(not Path("/sys/fs/cgroup/memory").is_dir(), reason="the node needs control groups of version 1"),
-]
+pytestmark = KUBERNETES_MARKS
 
 ALL_HEALTHY: Final = "the cluster is healthy, with servers 1, 2, 3, 4, 5"
 FS: Final = "kubectl exec quintet-2 -- quintet-fs --user operator"
@@ -57,18 +53,7 @@ def node() -> Iterator[ContainerMachine]:
     with container_machine(DIRECTORY) as machine:
         machine.run(instructions("container/Containerfile")[0].splitlines()[0])
         machine.start_kubernetes()
-        volumes = []
-        for name in (f"volume-{number}" for number in range(50)):  # Unlike hostPath, these get the pod's fsGroup.
-            anywhere = [{"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}]
-            spec = {
-                "capacity": {"storage": "30Gi"},
-                "accessModes": ["ReadWriteOnce"],
-                "local": {"path": f"/srv/{name}"},
-            }
-            spec["nodeAffinity"] = {"required": {"nodeSelectorTerms": anywhere}}
-            volumes.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec})
-        machine.run("mkdir -p /srv/volume-{0..49}/lost+found")
-        create(machine, {"apiVersion": "v1", "kind": "List", "items": volumes})
+        add_volumes(machine)
         yield machine
 
 
@@ -84,10 +69,6 @@ def machine(node: ContainerMachine) -> ContainerMachine:
     create(node, pod)
     node.run("kubectl wait --for=condition=Ready --timeout=5m pod/client")
     return node
-
-
-def create(machine: ContainerMachine, document: object) -> None:
-    machine.run(f"kubectl apply -f - <<<{shlex.quote(json.dumps(document))}")
 
 
 def recover_from_a_lost_majority(machine: ContainerMachine) -> None:
