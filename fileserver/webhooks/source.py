@@ -61,7 +61,7 @@ class Source:
     def __init__(self, client: Client, prefix: Name, state: SavedPosition) -> None:
         self._client: Final = client
         self._prefix: Final = prefix
-        self._cluster_id: Final = state.cluster_id
+        self._cluster_id: Final = state.cluster_id or ""  # A server that runs alone has none.
         self._watcher: Final = Watcher(client.session, prefix, state.version, with_content=False)
         self._connection: int | None = None
         """The watcher's count of disconnections while it has the connection that `connect` has made."""
@@ -108,15 +108,20 @@ class Source:
 
     def describe(self, events: Sequence[Event]) -> list[Description]:
         """Look up the versions of some events. Another thread may call this."""
-        found: dict[Event, Description] = {}
-        for event, reply in zip(events, self._ask([FindVersion(it.name, it.version) for it in events]), strict=True):
-            if isinstance(reply, FoundVersion):
-                found[event] = _from_version(event, reply.version)
+        replies = self._ask([FindVersion(it.name, it.version) for it in events])
+        versions = {it: reply.version for it, reply in zip(events, replies, strict=True) if type(reply) is FoundVersion}
+        # Deleting newer versions through S3 makes an old one current again, with the date and author of that change.
+        found = {it: _from_version(it, each) for it, each in versions.items() if each.file.version == it.version}
         # Without a retention rule, only the history knows deletions and replaced versions.
-        rest = [each for each in events if each not in found]
-        queries = [Info(it.name, version=it.version) if it.kind == CREATED else _log_of(it) for it in rest]
-        for event, reply in zip(rest, self._ask(queries), strict=True):
-            found[event] = _from_history(event, reply)
+        replaced = [it for it in events if it not in versions and it.kind == CREATED]
+        replies = self._ask([Info(it.name, version=it.version) for it in replaced])
+        for event, reply in zip(replaced, replies, strict=True):
+            if isinstance(reply, Details):
+                found[event] = Description(_date_of(reply.file) or event.seen_us, reply.file)
+        undated = [it for it in events if it not in found]
+        replies = self._ask([Log(it.version, it.version, it.name) for it in undated])
+        for event, reply in zip(undated, replies, strict=True):
+            found[event] = _from_log(event, reply, versions.get(event))
         return [found[each] for each in events]
 
     def _ask(self, queries: Sequence[Query]) -> list[Reply | ClientError]:
@@ -139,10 +144,6 @@ class Source:
             raise WrongCluster(f"the position belongs to the cluster {self._cluster_id}, but this one is {found}")
 
 
-def _log_of(event: Event) -> Log:
-    return Log(event.version, event.version, event.name)
-
-
 def _from_version(event: Event, version: Version) -> Description:
     date_us = version.since_us or _date_of(version.file) or event.seen_us
     file = None if version.is_deletion else version.file
@@ -150,14 +151,15 @@ def _from_version(event: Event, version: Version) -> Description:
     return Description(date_us, file, version_id, version.client.decode(errors="replace"))
 
 
-def _from_history(event: Event, reply: Reply | ClientError) -> Description:
+def _from_log(event: Event, reply: Reply | ClientError, restored: Version | None) -> Description:
+    date_us = event.seen_us
     match reply:
-        case Details(file=file):
-            return Description(_date_of(file) or event.seen_us, file)
         case [EventPage(events=[logged]), *_]:
             # The log has the age in whole seconds, so for a change that was seen at once, that date is more exact.
-            return Description(min(event.seen_us, now_us() + logged.clock_us))
-    return Description(event.seen_us)
+            date_us = min(date_us, now_us() + logged.clock_us)
+    if restored is None:
+        return Description(date_us)
+    return _from_version(event, restored)._replace(date_us=date_us, author="")
 
 
 def _date_of(file: File) -> int:

@@ -16,6 +16,7 @@ from tests.support.processes import Process
 from tests.support.programs import invoke, one_line
 from tests.support.relay import Relay
 from tests.support.s3_clients import s3_client
+from tests.support.standalone import standalone_server
 from tests.support.webhooks import CREATED, REMOVED, Receiver, notifying, object_in, position_in, wait_for
 
 
@@ -109,6 +110,37 @@ def test_a_late_event_describes_its_own_version(cluster, client, receiver, state
         (record,) = event["Records"]
         assert record["s3"]["bucket"]["name"] == "kept"
         assert written_by - timedelta(minutes=1) < datetime.fromisoformat(record["eventTime"]) <= written_by
+
+
+@pytest.mark.slow
+def test_a_late_event_has_its_own_date_after_its_version_was_destroyed_or_restored(receiver, state):
+    with testing.cluster() as cluster, s3_client(cluster.address(port="s3").port, "any", "key") as s3:
+        s3.create_bucket(Bucket="kept")
+        s3.put_bucket_versioning(Bucket="kept", VersioningConfiguration={"Status": "Enabled"})
+        assert fs(cluster.servers, "notify", "kept/", "--state", state, "--set-position", "now").returncode == 0
+        first = s3.put_object(Bucket="kept", Key="a", Body=b"first")
+        second = s3.put_object(Bucket="kept", Key="a", Body=b"the second")
+        too_late = datetime.now(UTC) + timedelta(seconds=2)  # The history has whole seconds.
+        wait_for(lambda: datetime.now(UTC) > too_late)
+        s3.delete_object(Bucket="kept", Key="a", VersionId=second["VersionId"])
+        s3.put_object(Bucket="kept", Key="last", Body=b"")
+        with notifying(state, cluster.servers, "kept/", receiver.url):
+            receiver.until("kept/last")
+    events = receiver.accepted[:3]
+    assert [object_in(each)["size"] for each in events] == [5, 10, 5]
+    assert [object_in(each).get("versionId") for each in events] == [first["VersionId"], None, first["VersionId"]]
+    dates = [datetime.fromisoformat(each["Records"][0]["eventTime"]) for each in events]
+    assert max(dates[:2]) < dates[2]
+
+
+def test_a_server_that_runs_alone_is_not_taken_for_another_cluster(receiver, state):
+    with (
+        standalone_server() as address,
+        Client(address) as client,
+        notifying(state, [str(address)], "b/", receiver.url),
+    ):
+        client.write("b/a", b"")
+        assert receiver.until("b/a") == [(CREATED, "b/a")]
 
 
 def test_waiting_events_outlast_the_history_and_the_log_names_no_secret(cluster, client, receiver, state):
