@@ -53,6 +53,7 @@ from fileserver.lab.cli.bench_standby import standby
 from fileserver.lab.cli.bench_steps import steps
 from fileserver.lab.cli.bench_suite import suite
 from fileserver.lab.cli.bench_uploads import uploads
+from fileserver.lab.cli.bench_webhooks import webhooks
 from fileserver.local_cluster.launcher import NotReady
 
 PROGRAM = "bin/bench"
@@ -76,6 +77,7 @@ _OTHERS = {
     "backup": backup,
     "standby": standby,
     "mount": mount,
+    "webhooks": webhooks,
 }
 _READ_PERCENTS = {"write": 0, "read": 100, "mixed": READ_PERCENT_MIXED}
 
@@ -209,7 +211,7 @@ def measure_one(
     how costs grow with the files, "patches" random writes into one file, "backup" backups, "standby" the delay of copy
     --follow, "counters" contended and expiring files, "recipes" a rate limiter and a work queue, "distance" latency
     across zones and regions, "idempotency" the keys of HTTP, "uploads" S3 uploads and the lock renewals beside them,
-    and "mount" programs that use a mount. See bin/bench suite --help and so on.
+    "mount" programs that use a mount, and "webhooks" the events of notify. See bin/bench suite --help and so on.
     """
     kind = kind or ("write" if read_percent is None else "mixed")
     if read_percent is not None and kind != "mixed":
