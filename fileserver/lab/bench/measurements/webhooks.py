@@ -23,7 +23,6 @@ from fileserver.platforms.inspection import is_running
 _PATIENCE_SECONDS: Final = 1800
 _HISTORY_BYTES: Final = 1 << 20
 """The writes overrun this, so that waiting events can only come from the command's memory."""
-_OVERRUN_CHANGES: Final = 20_000
 _NEW_FILES: Final = 1000
 
 Rows = list[tuple[str, str]]
@@ -75,7 +74,7 @@ def _measure_backlog(client: Client, server: str, server_pids: list[int], state:
     with _notifying(server, "backlog/", state) as (pid, receiver):
         rows = [("peak memory at the start", _peak_memory(pid))]
         _write(client, "backlog/", events)
-        _write(client, "other/", _OVERRUN_CHANGES)
+        _overrun_history(client)
         command_us = cpu_us([pid])
         server_us = cpu_us(server_pids)
         started = time.monotonic()
@@ -95,7 +94,7 @@ def _measure_catch_up(client: Client, server: str, state: Path, files: int) -> R
     with _notifying(server, "photos/", state):
         pass  # This saves the position.
     _write(client, "photos/new/", _NEW_FILES)
-    _write(client, "other/", _OVERRUN_CHANGES)
+    _overrun_history(client)
     started = time.monotonic()
     with _notifying(server, "photos/", state) as (pid, receiver):
         receiver.is_up.set()
@@ -127,6 +126,14 @@ def _notifying(server: str, prefix: str, state: Path) -> Iterator[tuple[int, _Re
                 command.wait()
                 receiver.is_up.set()
                 receiver.shutdown()
+
+
+def _overrun_history(client: Client) -> None:
+    """Use transactions, since the history forgets only hundreds of batches of plain writes at a time."""
+    for _ in range(10):
+        with client.transaction() as transaction:
+            for number in range(500):
+                transaction.write(f"other/{number}", bytes(_HISTORY_BYTES // 1000))
 
 
 def _write(client: Client, prefix: str, count: int) -> None:
