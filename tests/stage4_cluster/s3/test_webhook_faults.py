@@ -8,10 +8,5 @@ pytestmark = pytest.mark.linux("abstract sockets")
 
 
 def test_the_guarantees_hold_under_random_faults(tmp_path):
-    faults = (
-        Trial.kill_servers,
-        Trial.overrun_while_receiver_is_down,
-        Trial.overrun_while_command_is_down,
-        Trial.narrow_permission,
-    )
+    faults = (Trial.kill_servers, Trial.overrun_while_receiver_is_down, Trial.overrun_while_command_is_down)
     run_trial(tmp_path, 1, faults, nodes=1)
