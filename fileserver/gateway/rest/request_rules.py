@@ -53,7 +53,7 @@ _NO_CONTENT: Final = "this request takes no content; put its parameters into the
 _ONE_FILE: Final = "conditions are for /files/<path>, whereas a transaction takes check steps, and a lock its token"
 _RULES: Final = {
     "expires-in": _Rule("use PATCH /files/<path> to set an expiry", _WITH_EXPIRY),
-    "if-match": _Rule(_ONE_FILE, (*_ON_ONE_FILE, _PUT_USER, "GET /log/*", "HEAD /log/*")),
+    "if-match": _Rule(_ONE_FILE, (*_ON_ONE_FILE, _PUT_USER, "PATCH /buckets/*", "GET /log/*", "HEAD /log/*")),
     # RFC 9110 says to ignore this next to If-Match, and wherever there is no date. Only a change can then do harm.
     "if-unmodified-since": _Rule(_ONE_FILE, (*_READS, *_ON_ONE_FILE), correct_header="if-match"),
     "if-none-match": _Rule(_ONE_FILE, (*_READS, *_ON_ONE_FILE, _PUT_USER)),

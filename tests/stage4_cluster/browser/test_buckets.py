@@ -198,7 +198,9 @@ def test_custom_settings_are_shown_and_survive_other_changes(page, s3, client):
     settings = page.get_by_role("region", name="Settings")
     expect(settings).to_contain_text("arn:aws:s3:::custom/www/*")
     expect(settings).to_contain_text("tidy: for tmp/, deletes files after 7 days")
-    expect(settings.get_by_role("button")).to_have_text(["Set versioning", "Protect versions", "Set quota"])
+    expect(settings.get_by_role("button")).to_have_text(
+        ["Set versioning", "Protect versions", "Make private", "Set quota"]
+    )
     for action, outcome in (("Set versioning", "kept for 5 days"), ("Set quota", "of 5.0 GB used")):
         button(page, action).click()
         page.locator("dialog input").first.fill("5")
@@ -300,22 +302,29 @@ def open_dialog(page, action):
     expect(page.get_by_role("dialog")).to_be_visible()
 
 
-def test_a_stale_dialog_asks_before_it_shortens_what_another_admin_has_set(page, s3, client):
+def test_a_stale_dialog_asks_before_it_shortens_what_another_admin_has_set(page, client):
     client.keep("shared/", days=30)
     for content in "12":
         client.write("shared/a", content)
-    expire_after_days(s3, "shared", 7)
     page.goto("/#/bucket/shared/")
     open_dialog(page, "Change versioning")
     client.keep("shared/", days=365)
     submit(page, "60")
     expect(page.get_by_role("dialog")).to_contain_text("were kept for 365 days, and will be kept for 60 days")
-    button(page, "Cancel").click()
-    open_dialog(page, "Change expiry")
-    s3.delete_bucket_lifecycle(Bucket="shared")
-    submit(page, "14")
-    expect(page.get_by_role("dialog", name="Delete files after 14 days?")).to_be_visible()
     assert client.rules("shared/")[0].days == 365
+
+
+@pytest.mark.parametrize("answer", ["Save", "Remove the expiry"])
+def test_a_stale_dialog_does_not_overwrite_another_expiry(page, s3, client, answer):
+    client.write("contested/a", "1")
+    expire_after_days(s3, "contested", 7)
+    page.goto("/#/bucket/contested/")
+    open_dialog(page, "Change expiry")
+    page.get_by_label("Days after a file is written").fill("14")
+    expire_after_days(s3, "contested", 3)
+    button(page, answer).click()
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("changed the bucket's expiry")
+    assert s3.get_bucket_lifecycle_configuration(Bucket="contested")["Rules"][0]["Expiration"] == {"Days": 3}
 
 
 def test_a_bucket_that_changes_during_the_question_keeps_its_files(page, client):

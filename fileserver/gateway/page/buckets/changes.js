@@ -5,6 +5,8 @@ import { ask, confirmDanger, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural, size } from "../parts/format.js";
 import { isCount, numberField, numberIn } from "../parts/numbers.js";
+import { ANYONE } from "../users/requests.js";
+import { formatPolicy } from "./descriptions.js";
 import { nameOf } from "./requests.js";
 
 const UNITS = { TB: 2 ** 40, GB: 2 ** 30, MB: 2 ** 20, KB: 2 ** 10, bytes: 1 };
@@ -18,22 +20,44 @@ export function describeUsage({ files, bytes, is_complete: isComplete }) {
   return `${over}${plural(files, "file")} (${over}${size(bytes)})`;
 }
 
-export async function changePublicAccess({ buckets }, bucket, { policy }) {
+/** Return the caption of the button for `changePublicAccess`, or null if it has nothing to offer. */
+export function publicAccessAction({ policy, public: extent }) {
+  if (policy === null) return null;
+  if (policy.text === null) return policy.is_blocked ? null : "Make public";
+  return policy.is_custom && !extent ? "Remove the policy" : "Make private";
+}
+
+export function changePublicAccess({ buckets }, bucket, details) {
+  return (details.policy.text === null ? makePublic : removePolicy)(buckets, bucket, details);
+}
+
+async function makePublic(buckets, bucket, { policy }) {
   const name = shownPath(nameOf(bucket));
-  const isPublic = policy.text !== null;
-  if (isPublic) {
-    const effect = "Links and web sites that read its files without a key stop working. Share links stay valid.";
-    if (!(await confirmDanger(`Make ${name} private?`, "Make private", [effect]))) return;
-  } else {
-    const effects = [
-      `The bucket has ${describeUsage(await buckets.usage(bucket))}. Everybody who can reach this server will be ` +
-        "able to download these files and all future ones, without signing in.",
-      "They need to know or guess a file's name, since listing and changing files still require a key.",
-    ];
-    if (!(await confirmDanger(`Make ${name} public?`, "Make public", effects))) return;
-  }
-  await buckets.change(bucket, { public: !isPublic });
-  notify(isPublic ? `Removed the public access to ${name}` : `${name} is public`);
+  const effects = [
+    `The bucket has ${describeUsage(await buckets.usage(bucket))}. Everybody who can reach this server will be ` +
+      "able to download these files and all future ones, without signing in.",
+    "They need to know or guess a file's name, since listing and changing files still require a key.",
+  ];
+  if (!(await confirmDanger(`Make ${name} public?`, "Make public", effects))) return;
+  await buckets.change(bucket, { public: true }, policy.etag);
+  notify(`${name} is public. Open a file to copy its URL.`);
+}
+
+async function removePolicy(buckets, bucket, details) {
+  const { policy, public: extent } = details;
+  const name = shownPath(nameOf(bucket));
+  const action = publicAccessAction(details);
+  const title = action === "Make private" ? `Make ${name} private?` : `Remove the policy of ${name}?`;
+  const effects = [
+    extent && "Links and web sites that read its files without a key stop working. Share links stay valid.",
+    policy.is_custom && "This removes the whole policy, including what it denies. Only an S3 client can set it again.",
+    policy.is_custom && element("pre", { class: "policy", tabindex: "0" }, formatPolicy(policy)),
+  ];
+  if (!(await confirmDanger(title, action, effects))) return;
+  await buckets.change(bucket, { public: false }, policy.etag);
+  const isStillPublic = (await buckets.details(bucket)).public !== null;
+  if (!isStillPublic) return notify(`Removed the public access to ${name}`);
+  notify(`Removed the policy, but the permissions of the user ${ANYONE} keep ${name} public.`, { isProblem: true });
 }
 
 export async function changeQuota(page, bucket, { quota, versioned }) {
@@ -91,8 +115,8 @@ export async function changeExpiry({ buckets }, bucket, details) {
   const days = () => numberIn(field);
   const isRemoval = (pressed) => pressed === "remove";
   const run = async (pressed) => {
-    if (!isRemoval(pressed) && !(await confirmExpiry(buckets, bucket, days()))) return false;
-    await buckets.change(bucket, { expiry_days: isRemoval(pressed) ? 0 : days() });
+    if (!isRemoval(pressed) && !(await confirmExpiry(buckets, bucket, details, days()))) return false;
+    await buckets.change(bucket, { expiry_days: isRemoval(pressed) ? 0 : days() }, details.lifecycle.etag);
     return true;
   };
   const pressed = await ask({
@@ -117,17 +141,17 @@ function expiryDaysOf({ lifecycle }) {
 }
 
 /** Return whether to set an expiry. Ask first if it deletes files sooner than the current one. */
-async function confirmExpiry(buckets, bucket, days) {
-  const details = await buckets.details(bucket); // Another admin may have changed them while the dialog was open.
+async function confirmExpiry(buckets, bucket, details, days) {
   if (days >= (expiryDaysOf(details) ?? Infinity)) return true;
-  const usage = await buckets.usage(bucket, { days });
+  // Another admin may have ended the versioning while the dialog was open.
+  const [usage, { versioned }] = await Promise.all([buckets.usage(bucket, { days }), buckets.details(bucket)]);
   const due = usage.due_files;
   const deletion = `${plural(due, "file")} will be deleted at once or by midnight UTC`;
   let now = due > 0 ? `${deletion}.` : "No file is that old yet.";
   if (!usage.is_complete) now = `At least ${deletion}, and possibly many more.`;
   return confirmDanger(`Delete files after ${plural(days, "day")}?`, "Let files expire", [
     `This applies to all future files, and to the ${describeUsage(usage)} in the bucket. ${now}`,
-    details.versioned
+    versioned
       ? "Versioning keeps the last version of an expired file, within its own limits."
       : "Versioning is off, so expired files are gone for good.",
   ]);

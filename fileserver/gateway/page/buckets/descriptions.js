@@ -19,10 +19,14 @@ export function describePublicAccess({ public: extent, policy }) {
   const sentences = [
     extent ? `Public. Everybody can access ${extent} files without signing in.` : "Private. Only its users have access.",
   ];
-  if (policy?.is_custom) sentences.push(`The bucket has a custom policy. ${THROUGH_S3} it.`);
+  if (policy?.is_custom) sentences.push("The bucket has a custom policy, which only an S3 client can edit.");
   else if (extent && policy?.text === null) sentences.push(`The permissions of the user ${ANYONE} allow that.`);
   if (policy?.is_blocked) sentences.push(`A public access block forbids public policies. ${THROUGH_S3} it.`);
   return sentences.join(" ");
+}
+
+export function formatPolicy({ text }) {
+  return JSON.stringify(JSON.parse(text), null, 2);
 }
 
 export function describeQuota({ quota }, bucket) {

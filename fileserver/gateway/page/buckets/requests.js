@@ -44,9 +44,10 @@ export class Buckets {
     await this.#change("PUT", targetOf(bucket)).catch((error) => throwUnlessRepeated(error, 409));
   }
 
-  /** Change one of `public`, `expiry_days` and `quota_bytes`. */
-  async change(bucket, setting) {
-    await this.#change("PATCH", targetOf(bucket, setting));
+  /** Change one of `public`, `expiry_days` and `quota_bytes`. With an `etag`, only if the setting still has it. */
+  async change(bucket, setting, etag = null) {
+    const headers = { ...this.#files.clientName(), ...(etag && { "If-Match": etag }) };
+    await this.#change("PATCH", targetOf(bucket, setting), { headers });
   }
 
   /** Delete a bucket, and return true. Return false if it isn't empty. */

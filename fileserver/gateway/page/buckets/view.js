@@ -9,7 +9,7 @@ import { icon, labelledButton } from "../parts/icons.js";
 import { changeRule, describeRule, loadRules } from "../past/rule.js";
 import { UserList } from "../users/list.js";
 import { clientSettings } from "../users/secrets.js";
-import { changeExpiry, changePublicAccess, changeQuota, describeUsage } from "./changes.js";
+import { changeExpiry, changePublicAccess, changeQuota, describeUsage, publicAccessAction } from "./changes.js";
 import { connectApplication } from "./connection.js";
 import { deleteBucket } from "./deletion.js";
 import {
@@ -18,6 +18,7 @@ import {
   describeProtection,
   describePublicAccess,
   describeQuota,
+  formatPolicy,
 } from "./descriptions.js";
 import { nameOf } from "./requests.js";
 
@@ -164,10 +165,8 @@ export class BucketView {
     this.#versioning.show(describeRule(rules, "bucket"), isAdmin && (hasOwnRule ? "Change versioning" : "Set versioning"));
     this.#protection.show(describeProtection(details), isAdmin && !details.locked_days && "Protect versions");
 
-    const hasPolicy = Boolean(policy?.text);
-    const maySwitch = isAdmin && !policy.is_custom && (hasPolicy || !policy.is_blocked);
-    const policyText = policy?.is_custom ? JSON.stringify(JSON.parse(policy.text), null, 2) : "";
-    this.#publicAccess.show(describePublicAccess(details), maySwitch && (hasPolicy ? "Make private" : "Make public"), policyText);
+    const policyText = policy?.is_custom ? formatPolicy(policy) : "";
+    this.#publicAccess.show(describePublicAccess(details), publicAccessAction(details), policyText);
 
     const hasQuota = details.quota?.prefix === bucket && details.quota.bytes_max !== null;
     this.#quota.show(describeQuota(details, bucket), this.#page.rights.isAdmin && (hasQuota ? "Change quota" : "Set quota"));

@@ -84,17 +84,23 @@ class BucketRoutes:
         return Response(HTTPStatus.CREATED, {})
 
     async def change(self, request: Request, upstream: Upstream) -> Response:
-        """Change one setting of a bucket. 0 removes an expiry or a quota."""
+        """Change one setting of a bucket. 0 removes an expiry or a quota.
+
+        ``If-Match`` takes the ``etag`` that `describe` gave for the policy or the lifecycle rules.
+        """
         given = parameters(request, "public", "expiry_days", "quota_bytes")
         if len(given) != 1 or not all(given.values()):
             raise Problem(HTTPStatus.BAD_REQUEST, "give a value for exactly one of public, expiry_days and quota_bytes")
+        if_etag = request.headers.get("if-match")
+        if if_etag is not None and "quota_bytes" in given:
+            raise Problem(HTTPStatus.BAD_REQUEST, "a quota has no ETag; leave out If-Match")
         with self._on_bucket(request, upstream) as call:
             if (days := number(given, "expiry_days")) is not None:
-                await lifecycle.set_expiry(call, _at_most("expiry_days", days, _DAYS_MAX))
+                await lifecycle.set_expiry(call, _at_most("expiry_days", days, _DAYS_MAX), if_etag)
             elif (bytes_max := number(given, "quota_bytes")) is not None:
                 await _set_quota(call, _at_most("quota_bytes", bytes_max, VERSION_MAX))
             else:
-                await public_access.set_public_read(call, is_public=flag(given, "public"))
+                await public_access.set_public_read(call, if_etag, is_public=flag(given, "public"))
         return Response(HTTPStatus.NO_CONTENT, {})
 
     async def delete(self, request: Request, upstream: Upstream) -> Response:
@@ -171,19 +177,33 @@ async def _details(call: S3Call) -> dict[str, Any]:
     is_admin = settings.is_admin_of(marker)
     documents = await call.settings()
     has_settings = bool(settings.rules or rules) or documents not in (NO_SETTINGS, WITHOUT_CORS)
-    return _item(settings, _open_to_all(settings), marker) | {
+    open_to_all = _open_to_all(settings)
+    return _item(settings, open_to_all, marker) | {
+        "public_paths": _public_paths(settings.public_in(marker), open_to_all, marker),
         "permission_prefix": marker.decode(),  # Permissions take names, in which %20 is a space.
         "is_admin": is_admin,
         "has_rules": bool(settings.rules),
         "needs_admin_to_delete": has_settings,
         "policy": _policy(call, documents) if is_admin else None,  # As in S3, nobody else may read it.
-        "lifecycle": {"is_custom": lifecycle.is_custom(rules), "rules": [rule._asdict() for rule in rules]},
+        "lifecycle": {
+            "is_custom": lifecycle.is_custom(rules),
+            "rules": [rule._asdict() for rule in rules],
+            "etag": lifecycle.lifecycle_etag(rules),
+        },
     }
+
+
+def _public_paths(policy: BucketSettings, open_to_all: Rights, marker: Name) -> dict[str, list[str]]:
+    """Return the prefixes and the single files of a bucket that everybody may download."""
+    prefixes = [prefix for level, prefix in policy.public if level == GET]
+    prefixes += open_to_all.readable(marker)
+    return {"prefixes": [*map(shown_path, prefixes)], "files": [*map(shown_path, policy.public_files)]}
 
 
 def _policy(call: S3Call, settings: BucketSettings) -> dict[str, Any]:
     return {
         "text": settings.documents.get(public_access.POLICY),
+        "etag": public_access.policy_etag(settings),
         "is_custom": public_access.has_custom_policy(call, settings),
         "is_blocked": public_access.blocks_policies(settings),
     }

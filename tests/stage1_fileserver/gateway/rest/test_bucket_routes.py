@@ -25,8 +25,8 @@ class Site:
         self.tokens = {"root": token}
         self.web = Web(server.address(port="http").port, 0)
 
-    def ask(self, method, target, user="root"):
-        return self.web(method, target, Authorization=f"Bearer {user}.{self.tokens[user]}")
+    def ask(self, method, target, user="root", **headers):
+        return self.web(method, target, Authorization=f"Bearer {user}.{self.tokens[user]}", **headers)
 
     def add_user(self, bucket, level):
         name = f"{bucket}-{level}"
@@ -111,6 +111,32 @@ def test_custom_settings_are_never_overwritten(site, bucket, grant, rule):
     assert site.ask("PATCH", f"/buckets/{bucket}?quota_bytes=1000").status == 204
     assert site.s3.get_bucket_policy(Bucket=bucket)["Policy"] == text
     assert site.s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"] == rules
+
+
+def condition_for(site, bucket, setting):
+    return {"If-Match": site.ask("GET", f"/buckets/{bucket}").json[setting]["etag"]}
+
+
+def test_a_custom_policy_is_removed_only_by_somebody_who_has_seen_it(site, bucket):
+    site.s3.put_bucket_policy(Bucket=bucket, Policy=policy(bucket, "old/*"))
+    stale = condition_for(site, bucket, "policy")
+    site.s3.put_bucket_policy(Bucket=bucket, Policy=policy(bucket, "new/*"))
+    current = condition_for(site, bucket, "policy")
+    assert site.ask("PATCH", f"/buckets/{bucket}?public=false", **stale).status == 412
+    assert site.ask("PATCH", f"/buckets/{bucket}?public=true", **current).status == 409
+    for _ in ("first attempt", "repetition"):
+        assert site.ask("PATCH", f"/buckets/{bucket}?public=false", **current).status == 204
+    assert site.ask("GET", f"/buckets/{bucket}").json["policy"]["text"] is None
+
+
+def test_an_expiry_replaces_only_the_rules_that_were_seen(site, bucket):
+    unset = condition_for(site, bucket, "lifecycle")
+    for _ in ("first attempt", "repetition"):
+        assert site.ask("PATCH", f"/buckets/{bucket}?expiry_days=30", **unset).status == 204
+    for days in (7, 0):
+        assert site.ask("PATCH", f"/buckets/{bucket}?expiry_days={days}", **unset).status == 412
+    assert site.s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"][0]["Expiration"] == {"Days": 30}
+    assert site.ask("PATCH", f"/buckets/{bucket}?quota_bytes=1", **unset).status == 400
 
 
 def test_a_public_access_block_is_respected(site, bucket):

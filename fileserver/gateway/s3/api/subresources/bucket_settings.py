@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -44,6 +45,11 @@ async def delete_document(
     else:
         await call.require_bucket(call.target)
     return Response(204)
+
+
+def etag_of(content: bytes) -> str:
+    """Return the ETag of one setting, with which the web page names the state that its user has seen."""
+    return f'"{hashlib.sha256(content).hexdigest()}"'
 
 
 async def change_settings(call: S3Call, changed: Callable[[BucketSettings], BucketSettings]) -> None:

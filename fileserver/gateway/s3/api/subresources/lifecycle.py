@@ -16,6 +16,7 @@ from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.metadata import xml_date
+from fileserver.gateway.s3.api.subresources.bucket_settings import etag_of
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import SetLifecycle
 from fileserver.model.files import MICROSECONDS, PATH_BYTES_MAX, VERSION_MAX
@@ -98,8 +99,16 @@ def is_custom(rules: Sequence[LifecycleRule]) -> bool:
     return not rule.days or rule != LifecycleRule(rule.id, days=rule.days, spelling=rule.spelling)
 
 
-async def set_expiry(call: S3Call, days: int) -> None:
-    """Delete all objects after some days, or with 0 never, for the web page. Any other configuration stays."""
+def lifecycle_etag(rules: Sequence[LifecycleRule]) -> str:
+    """Return the ETag of a bucket's rules."""
+    return etag_of(encode_lifecycle(rules))
+
+
+async def set_expiry(call: S3Call, days: int, if_etag: str | None) -> None:
+    """Delete all objects after some days, or with 0 never, for the web page. Any other configuration stays.
+
+    With ``if_etag``, refuse to replace any rules but those that have this `lifecycle_etag`.
+    """
     await call.require_bucket_admin()
     await call.require_bucket(call.target)
     old = (await call.rules(call.target)).lifecycle
@@ -107,7 +116,11 @@ async def set_expiry(call: S3Call, days: int) -> None:
         raise S3Error("InvalidBucketState", "The bucket has custom lifecycle rules. Change them with an S3 client.")
     rule = old[0] if old else LifecycleRule("expire-all", spelling="Filter")
     rules = [rule._replace(days=days)] if days else []
-    await call.sender.upstream.change(SetLifecycle(call.target.marker, encode_lifecycle(rules)))
+    if rules != [*old]:  # A repeated request finds its own result.
+        if if_etag not in (None, lifecycle_etag(old)):
+            why = "Somebody has changed the bucket's expiry in the meantime. Cancel, and open it again."
+            raise S3Error("PreconditionFailed", why)
+        await call.sender.upstream.change(SetLifecycle(call.target.marker, encode_lifecycle(rules)))
     await call.keep_bucket()  # The rule may delete all of its files.
 
 

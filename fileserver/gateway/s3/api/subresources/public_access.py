@@ -122,14 +122,26 @@ def blocks_policies(settings: BucketSettings) -> bool:
     return not {_BLOCK_POLICY, _RESTRICT}.isdisjoint(flags_in(settings))
 
 
-async def set_public_read(call: S3Call, *, is_public: bool) -> None:
-    """Add or remove the policy that lets everybody get all objects, for the web page. Any other policy stays."""
+def policy_etag(settings: BucketSettings) -> str:
+    """Return the ETag of a bucket's policy, or of its absence."""
+    return bucket_settings.etag_of(settings.documents.get(POLICY, "").encode())
+
+
+async def set_public_read(call: S3Call, if_etag: str | None, *, is_public: bool) -> None:
+    """Add or remove the policy that lets everybody get all objects, for the web page.
+
+    With ``if_etag``, only the policy with this `policy_etag` is replaced. A custom one can only be removed that way.
+    """
     resource = f"arn:aws:s3:::{call.target.bucket}/*"
     statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": resource}
     text = json.dumps({"Version": "2012-10-17", "Statement": [statement]}) if is_public else None
 
     def changed(settings: BucketSettings) -> BucketSettings:
-        if has_custom_policy(call, settings):
+        is_seen = if_etag == policy_etag(settings)
+        is_repeated = settings.documents.get(POLICY) == text
+        if if_etag is not None and not is_seen and not is_repeated:
+            raise S3Error("PreconditionFailed", "Somebody has changed the bucket's policy in the meantime. Try again.")
+        if has_custom_policy(call, settings) and (is_public or not is_seen):
             raise S3Error("InvalidBucketState", "The bucket has a custom policy. Change it with an S3 client.")
         if is_public and blocks_policies(settings):
             raise S3Error("InvalidBucketState", "The bucket blocks public access. Change that with an S3 client.")
