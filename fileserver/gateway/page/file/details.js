@@ -1,10 +1,13 @@
-/** A file's type, attributes and tags, and where S3 clients find it. */
+/** A file's type, attributes and tags, where S3 clients find it, and its URL if it is public. */
 
+import { copyButton } from "../parts/clipboard.js";
 import { element, fill } from "../parts/elements.js";
 import { mediaType } from "./kinds.js";
+import { publicUrl } from "./public_url.js";
 
 const TYPE = "content-type";
 const TAGS = "x-amz-tagging";
+const PUBLIC_URL = "Public URL";
 
 export class Details {
   element = element("dl", { class: "details", tabindex: "0", "aria-label": "Details", hidden: true });
@@ -13,6 +16,7 @@ export class Details {
   #signal;
   #file = null;
   #attributes = {};
+  #publicUrl = null;
   #shown = "";
 
   /** @param {AbortSignal} signal aborted when the file is closed */
@@ -28,9 +32,13 @@ export class Details {
     if (file === this.#file) return;
     this.#file = file;
     if (file !== null) {
-      const attributes = await this.#page.files.attributes(this.#path, this.#signal).catch(() => ({}));
+      const [attributes, url] = await Promise.all([
+        this.#page.files.attributes(this.#path, this.#signal).catch(() => ({})),
+        publicUrl(this.#page, this.#path, this.#signal).catch(() => null),
+      ]);
       if (file !== this.#file) return;
       this.#attributes = attributes;
+      this.#publicUrl = url;
     }
     this.#render();
   }
@@ -47,6 +55,7 @@ export class Details {
         "dd",
         {},
         values.map((text) => element("span", {}, text)),
+        label === PUBLIC_URL && copyButton(() => values[0], { label: "Copy the public URL" }),
       ),
     ];
     fill(this.element, rows.map(row));
@@ -58,6 +67,7 @@ export class Details {
     const endpoint = s3Url(this.#page.cluster);
     const isObject = /^[^/]+\/./s.test(this.#path);
     const rows = [
+      [PUBLIC_URL, this.#publicUrl ? [this.#publicUrl] : []],
       ["Type", type ? [type] : []],
       ["S3", endpoint && isObject ? [`s3://${this.#path}`, `at ${endpoint}`] : []],
       ["Tags", pairs(new URLSearchParams(tags))],

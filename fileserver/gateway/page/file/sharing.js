@@ -1,18 +1,19 @@
 /** Makes a link to a file that works without signing in. */
 
-import { copyText } from "../parts/clipboard.js";
+import { copyButton, copyText } from "../parts/clipboard.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { exactTime } from "../parts/format.js";
 import { s3Url } from "./details.js";
+import { publicUrl } from "./public_url.js";
 
 const DAY_SECONDS = 86400;
 const DURATIONS = { "10 minutes": 600, "1 hour": 3600, "1 day": DAY_SECONDS, "7 days": 7 * DAY_SECONDS };
 
 /** Ask how long the link shall work, and show it. */
-export async function share({ files, settings, cluster, rights }, path) {
-  await rights.refresh();
-  if (rights.needsKey) return explainMissingKey(settings.clientName);
+export async function share(page, path) {
+  const { files, settings, cluster, rights } = page;
+  const permanentUrl = await publicUrl(page, path).catch(() => null); // A signed link works in any case.
   const hint = rights.isSignedOut
     ? "You aren't signed in, so the link works only while the file is public."
     : "If you are signed in, the link is signed with your S3 key, which is created on first use.";
@@ -32,6 +33,7 @@ export async function share({ files, settings, cluster, rights }, path) {
   const pressed = await ask({
     title: "Share this file",
     content: [
+      ...(permanentUrl === null ? [] : offerPublicUrl(permanentUrl)),
       element("p", {}, "Anybody with the link can read the file without signing in, also after it has changed."),
       element("p", { class: "hint" }, hint),
       element("label", { for: duration.id }, "The link works for"),
@@ -50,17 +52,14 @@ export async function share({ files, settings, cluster, rights }, path) {
   });
 }
 
-function explainMissingKey(user) {
-  return ask({
-    title: "Sharing requires an S3 key",
-    content: [
-      element("p", {}, "Links are signed with your S3 key, and you don't have one yet."),
-      element("p", {}, "An admin can create it in the view Admin, or with this command:"),
-      element("pre", {}, `bin/fs users key ${user}`),
-    ],
-    buttons: [{ name: "close", text: "Close", kind: "main" }],
-    canCancel: false,
-  });
+function offerPublicUrl(url) {
+  const field = element("input", { id: "public-url", value: url, readonly: true });
+  return [
+    element("label", { for: field.id }, "Public URL"),
+    element("div", { class: "together" }, field, copyButton(() => url, { label: "Copy the public URL" })),
+    element("p", { class: "hint" }, "This URL works for as long as the file is public."),
+    element("h3", {}, "Or create a link that expires"),
+  ];
 }
 
 async function showLink(url, expiresAtMs) {
