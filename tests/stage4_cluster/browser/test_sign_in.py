@@ -110,17 +110,17 @@ def test_the_views_ask_a_signed_out_visitor_to_sign_in(visit: Visit, token: str)
 
 
 @pytest.mark.full
-def test_share_tells_a_user_without_a_key_how_to_get_one(cluster: ProcessCluster, visit: Visit, token: str) -> None:
+def test_share_is_offered_once_the_user_has_a_key(cluster: ProcessCluster, visit: Visit, token: str) -> None:
     page = visit("#/file/conf/app", expected=("401",))
     page.get_by_label("User").fill("anna")
     page.get_by_label("Token").fill(token)
     page.keyboard.press("Enter")
-    page.get_by_role("button", name="Share").click()
-    expect(page.get_by_role("dialog")).to_contain_text("bin/fs users key anna")
-    page.keyboard.press("Enter")
+    expect(page.get_by_role("article").get_by_role("button", name="Download")).to_be_visible()
+    expect(page.get_by_role("button", name="Share")).to_have_count(0)
     operator = ("operator", read_operator_token(cluster.place(1)) or "")
     with Client(f"127.0.0.1:{cluster.port(1)}", auth=operator) as admin:
         admin.users.new_key("anna")
+    page.reload()
     page.get_by_role("button", name="Share").click()
     page.get_by_label("Public S3 address").fill("http://files.test")  # This cluster has no S3 port.
     page.get_by_role("button", name="Create link").click()

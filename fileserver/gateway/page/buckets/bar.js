@@ -7,14 +7,13 @@ import { element, setText } from "../parts/elements.js";
 import { icon, labelledButton } from "../parts/icons.js";
 import { connectApplication } from "./connection.js";
 import { isBucket } from "./requests.js";
+import { BucketRights } from "./rights.js";
 import { BucketSettings } from "./settings.js";
 
 export class BucketBar {
   #page;
   /** Null while the list shows neither the top level nor a bucket. */
   #folder = null;
-  /** The bucket that the user has turned out to be an admin of. */
-  #administered = null;
   #hint = element("span", { class: "hint" });
   #badges = badgeList();
   #link = element("a", { class: "button" }, icon("settings"), "Settings");
@@ -32,7 +31,9 @@ export class BucketBar {
   constructor(page, signal) {
     this.#page = page;
     this.settings = new BucketSettings(page.buckets);
-    this.settings.addEventListener("change", () => this.#render());
+    this.rights = new BucketRights(page);
+    this.settings.addEventListener("change", () => this.rights.expire());
+    for (const source of [this.settings, this.rights]) source.addEventListener("change", () => this.#render());
     page.rights.addEventListener("change", () => this.settings.isKnown || this.#load(true), { signal });
     page.servers.addEventListener("edit", () => this.#load(true), { signal });
     const timer = setInterval(() => this.#load(), 1000);
@@ -45,7 +46,6 @@ export class BucketBar {
     if (shown !== this.#folder) {
       this.#folder = shown;
       this.#load();
-      this.#checkAdmin().catch(() => {}); // Without an answer, the button stays hidden.
     }
     this.#render();
   }
@@ -56,15 +56,6 @@ export class BucketBar {
     else this.settings.refreshIfOld();
   }
 
-  async #checkAdmin() {
-    const { rights, kept } = this.#page;
-    const bucket = this.#folder;
-    await rights.ready;
-    if (!bucket || rights.isAdmin || !rights.mayChange(bucket)) return;
-    if ((await kept.rules(bucket)).isAdmin) this.#administered = bucket;
-    this.#render();
-  }
-
   #render() {
     const bucket = this.#folder;
     this.element.hidden = !bucket || !this.settings.isKnown;
@@ -73,6 +64,6 @@ export class BucketBar {
     setText(this.#hint, badges.length === 0 ? "This bucket is private, and versioning is off." : "");
     showBadges(this.#badges, badges);
     this.#link.href = bucketAddress(bucket);
-    this.#connect.hidden = !(this.#page.rights.isAdmin || this.#administered === bucket);
+    this.#connect.hidden = !this.rights.of(bucket).isAdmin;
   }
 }

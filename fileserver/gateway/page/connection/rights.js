@@ -5,14 +5,15 @@
  */
 
 const AGAIN_MS = 30_000;
+const RETRY_MS = 1000;
+const UNKNOWN = { write: [], is_admin: false };
 const LOCKED_OUT = { write: [], is_admin: false, is_signed_out: true };
 
 export class Rights extends EventTarget {
   /** Settled once the first answer has come, or has failed to. */
   ready;
   #servers;
-  /** Servers before release 0.5.0 don't say, so everything is offered until one does. */
-  #known = { write: [""], is_admin: false };
+  #known = UNKNOWN;
   #latest = null;
 
   constructor(servers, settings) {
@@ -21,6 +22,11 @@ export class Rights extends EventTarget {
     this.refresh();
     settings.addEventListener("change", () => this.refresh()); // Signing in sets the name.
     setInterval(() => document.hidden || this.refresh(), AGAIN_MS);
+  }
+
+  /** Whether a server has answered. Until then, no change is offered. */
+  get isKnown() {
+    return this.#known !== UNKNOWN;
   }
 
   /** Whether the user is an admin of all files. */
@@ -48,19 +54,43 @@ export class Rights extends EventTarget {
     return this.mayChange(folder) || this.#known.write.some((prefix) => prefix.startsWith(folder));
   }
 
+  /** Return whether the user may create files directly in a folder, at least under some names. */
+  mayAddTo(folder) {
+    const isDirectlyIn = (prefix) => prefix.startsWith(folder) && !prefix.includes("/", folder.length);
+    return this.mayChange(folder) || this.#known.write.some(isDirectlyIn);
+  }
+
+  /** Return whether the user may change a file or folder, and also some other place to which it could be moved. */
+  mayMove(path) {
+    return this.mayChange(path) && this.#known.write.some((prefix) => !prefix.startsWith(path));
+  }
+
+  /** The folders that the user's permissions to write name. They needn't exist yet. */
+  get ownFolders() {
+    return this.#known.write.filter((prefix) => prefix.endsWith("/"));
+  }
+
+  /** Return why the user can't write to a path, or null. */
+  whyDenied(path) {
+    if (this.mayChange(path)) return null;
+    return `You may only write to paths that start with ${this.#known.write.join(" or ")}`;
+  }
+
   /** Ask the server again, and return `ready`. */
   refresh() {
-    const question = this.#servers.request("rights", { as: "json", accept: [401, 404] });
+    const question = this.#servers.request("rights", { as: "json", accept: [401] });
     this.#latest = question;
     this.ready = question.then(
       ({ status, body }) => {
-        if (status === 404 || question !== this.#latest) return;
+        if (question !== this.#latest) return;
         const rights = status === 401 ? LOCKED_OUT : body;
         if (JSON.stringify(rights) === JSON.stringify(this.#known)) return;
         this.#known = rights;
         this.dispatchEvent(new Event("change"));
       },
-      () => {},
+      () => {
+        if (!this.isKnown && question === this.#latest) setTimeout(() => this.refresh(), RETRY_MS);
+      },
     );
     return this.ready;
   }

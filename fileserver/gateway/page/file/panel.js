@@ -222,8 +222,10 @@ export class FilePanel {
     const file = this.#file;
     const isText = file && textOf(file.bytes, file.bytes.length === file.size) !== null;
     const mayChange = this.#page.rights.mayChange(this.path);
+    const mayShare = !this.#page.rights.needsKey;
+    const mayMove = this.#page.rights.mayMove(this.path);
     // Replacing a button while the mouse is down on it would swallow the click.
-    const key = JSON.stringify([this.#tab, file?.version, isText, mayChange]);
+    const key = JSON.stringify([this.#tab, file?.version, isText, mayChange, mayMove, mayShare]);
     if (key === this.#actionsKey) return;
     this.#actionsKey = key;
     const tabs = [
@@ -251,9 +253,9 @@ export class FilePanel {
         ),
       file && [
         labelledButton("download", "Download", () => download(page, [entry])),
-        labelledButton("link", "Share", () => share(page, this.path)),
-        mayChange && labelledButton("rename", "Rename", () => rename(page, entry), { "data-key": "f2" }),
-        mayChange && labelledButton("move", "Move", () => move(page, [entry], folderOf(this.path)), { "data-key": "m" }),
+        mayShare && labelledButton("link", "Share", () => share(page, this.path)),
+        mayMove && labelledButton("rename", "Rename", () => rename(page, entry), { "data-key": "f2" }),
+        mayMove && labelledButton("move", "Move", () => move(page, [entry], folderOf(this.path)), { "data-key": "m" }),
         mayChange && labelledButton("trash", "Delete", () => deleteFile(page, entry)),
       ],
     );

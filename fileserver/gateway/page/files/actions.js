@@ -14,7 +14,7 @@ import { Conflict } from "./requests.js";
 const UNDO_BYTES_MAX = 32 << 20;
 
 /** Ask for the path of a new file, and open it for editing. */
-export async function createFile({ files }, folder) {
+export async function createFile({ files, rights }, folder) {
   const field = pathField("new-name", folder, folder.length);
   const path = () => field.value.trimEnd();
   const pressed = await ask({
@@ -25,7 +25,10 @@ export async function createFile({ files }, folder) {
       element("p", { class: "hint" }, "A slash makes a folder: ", element("code", {}, "shop/prices.json")),
     ],
     buttons: [{ name: "create", text: "Continue", kind: "main" }],
-    check: () => (path() === folderOf(path()) ? "Give the file a name." : whyInvalidPath(path())),
+    check: () => {
+      if (path() === folderOf(path())) return "Give the file a name.";
+      return whyInvalidPath(path()) ?? rights.whyDenied(path());
+    },
   });
   if (!pressed) return;
   await attempt(async () => {

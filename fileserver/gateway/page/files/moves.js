@@ -24,7 +24,7 @@ export async function rename(page, entry) {
     title: `Rename ${shownPath(name)}`,
     content: [element("label", { for: field.id }, "New name"), field],
     buttons: [{ name: "rename", text: "Rename", kind: "main" }],
-    check: () => (field.value === "" ? "Enter a name." : whyImpossible(planned())),
+    check: () => (field.value === "" ? "Enter a name." : whyImpossible(page, planned())),
   });
   if (!pressed || planned().to === path) return null;
   const isRenamed = await execute(page, [planned()], () => `Renamed ${shownPath(name)} to ${shownPath(field.value)}`);
@@ -56,7 +56,7 @@ export async function move(page, entries, start) {
       // Its files could replace others that have yet to be moved.
       const upwards = moves.length > 1 && moves.find(({ path, to, isFolder }) => isFolder && parentOf(path) === to);
       if (upwards) return `${shownPath(upwards.path)} would be merged into the folder above it. Move it separately.`;
-      return moves.map(whyImpossible).find(Boolean) ?? null;
+      return moves.map((each) => whyImpossible(page, each)).find(Boolean) ?? null;
     },
   });
   if (!pressed) return;
@@ -64,11 +64,11 @@ export async function move(page, entries, start) {
   await execute(page, moves, (done) => `Moved ${what(done)} to ${shownPath(asFolder(field.value)) || "All files"}`);
 }
 
-function whyImpossible({ path, isFolder, to }) {
+function whyImpossible({ rights }, { path, isFolder, to }) {
   if (isFolder && to !== path && to.startsWith(path)) return "A folder can't be moved into itself.";
   if (!isFolder && path.endsWith("/")) return "A file without a name can only be moved with its folder.";
   if (!isFolder && to.endsWith("/")) return "The name of a file can't end in a slash.";
-  return whyInvalidPath(to);
+  return whyInvalidPath(to) ?? rights.whyDenied(to);
 }
 
 /** Move entries to their paths `to`, report the moved ones with `describe`, and return whether there were any. */

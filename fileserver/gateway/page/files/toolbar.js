@@ -46,26 +46,26 @@ export class Toolbar {
   }
 
   /** Offer what the user may do with a folder. */
-  show(folder, { isEmpty, isSearching }) {
+  show(folder, { isEmpty, isSearching, mayCreateBucket, mayDeleteBucket }) {
     const { rights, history } = this.#page;
     this.#folder = folder;
     const isTop = folder === "";
-    const mayAdd = rights.mayChangeIn(folder);
+    const mayAdd = rights.mayAddTo(folder);
     const mayChange = !isSearching && !isTop && rights.mayChange(folder);
     const isOffered = {
-      newBucket: mayAdd && isTop,
+      newBucket: mayCreateBucket && isTop,
       upload: mayAdd,
-      undo: mayAdd && !isSearching && history.keepsHistory,
+      undo: rights.mayChangeIn(folder) && !isSearching && history.keepsHistory,
       history: !isSearching,
       uploadFolder: mayAdd,
       newFolder: mayAdd && !isTop,
       newFile: mayAdd,
       download: !isSearching && !isEmpty,
-      rename: mayChange,
-      move: mayChange,
+      rename: mayChange && rights.mayAddTo(parentOf(folder)),
+      move: mayChange && rights.mayMove(folder),
       deleteFolder: mayChange && !isBucket(folder),
       deleteFiles: mayChange && isBucket(folder) && !isEmpty,
-      deleteBucket: mayChange && isBucket(folder),
+      deleteBucket: mayChange && isBucket(folder) && mayDeleteBucket,
     };
     for (const [name, control] of Object.entries({ ...this.#buttons, ...this.#items })) control.hidden = !isOffered[name];
     this.#buttons.upload.classList.toggle("main", !isTop);

@@ -36,10 +36,11 @@ export class Uploads {
     input.click();
   }
 
-  /** Upload what is dropped on an element, folders included. */
+  /** Upload what is dropped on an element, folders included. `folder` returns the destination, or null to refuse. */
   acceptDrops(target, folder, signal) {
     const highlight = (isOver) => target.classList.toggle("drop-here", isOver);
-    target.addEventListener("dragover", (event) => highlight(event.dataTransfer.types.includes("Files")), { signal });
+    const isWelcome = ({ dataTransfer }) => dataTransfer.types.includes("Files") && folder() !== null;
+    target.addEventListener("dragover", (event) => highlight(isWelcome(event)), { signal });
     target.addEventListener("dragleave", (event) => !target.contains(event.relatedTarget) && highlight(false), {
       signal,
     });
@@ -48,6 +49,7 @@ export class Uploads {
       (event) => {
         highlight(false);
         const into = folder();
+        if (into === null) return;
         // The items are only valid until this function returns.
         const items = [...event.dataTransfer.items].filter(({ kind }) => kind === "file");
         const dropped = items.map((item) => [item.webkitGetAsEntry(), item.getAsFile()]);

@@ -101,7 +101,9 @@ export class FilesView {
     const { signal } = this.#closed;
     this.#toolbar = new Toolbar(page);
     this.#bucketBar = new BucketBar(page, signal);
-    this.#bucketBar.settings.addEventListener("change", () => signal.aborted || this.#update());
+    for (const source of [this.#bucketBar.settings, this.#bucketBar.rights]) {
+      source.addEventListener("change", () => signal.aborted || this.#update());
+    }
     page.servers.addEventListener("edit", () => this.#folder === "" && this.#listing.reload(), { signal });
     const rows = {
       shown: () => ({ folder: this.#folder, words: this.#words(), open: this.#open }),
@@ -140,7 +142,7 @@ export class FilesView {
       ),
       this.#detail,
     );
-    page.uploads.acceptDrops(this.element, () => this.#folder, signal);
+    page.uploads.acceptDrops(this.element, () => (page.rights.mayChangeIn(this.#folder) ? this.#folder : null), signal);
     page.history.addEventListener("change", (event) => event.detail === null && this.#update(), { signal });
     page.rights.addEventListener("change", () => this.#update(), { signal });
     for (const source of [page.cluster, page.servers]) {
@@ -250,7 +252,7 @@ export class FilesView {
     const entries = this.#selection.entries.length > 0 ? this.#selection.entries : [active];
     const only = entries.length === 1 ? entries[0] : null;
     const isWholeFolder = !only && this.#selection.isAll && !this.#isSearching() && this.#listing.isComplete;
-    if (action !== "download" && !this.#mayChange(entries)) return;
+    if (!this.#may(action, entries)) return;
     if (action === "rename" && only) await this.#rename(only);
     else if (action === "move") await move(page, entries, this.#folder);
     else if (action === "download") await download(page, isWholeFolder ? [this.#own] : entries);
@@ -274,8 +276,26 @@ export class FilesView {
     this.#update();
   }
 
-  #mayChange(entries) {
-    return entries.every(({ path }) => this.#page.rights.mayChange(path));
+  /** Return whether the user's permissions allow one of the actions of `#act`. */
+  #may(action, entries) {
+    const { rights } = this.#page;
+    const isAllowed = {
+      download: () => true,
+      rename: ({ path }) => rights.mayMove(path) && rights.mayAddTo(parentOf(path)),
+      move: ({ path }) => rights.mayMove(path),
+      remove: (entry) =>
+        standsForBucket(entry) ? this.#bucketBar.rights.of(entry.path).mayDelete : rights.mayChange(entry.path),
+    };
+    return entries.every(isAllowed[action]);
+  }
+
+  /** Return whether the user may choose a new bucket's name, or has a permission for a bucket that is missing. */
+  #mayCreateBucket() {
+    const { rights } = this.#page;
+    if (rights.mayAddTo("")) return true;
+    if (this.#folder !== "" || !this.#listing.isComplete) return false;
+    const existing = new Set(this.#entries().map(({ path }) => path));
+    return rights.ownFolders.some((folder) => isBucket(folder) && !existing.has(folder));
   }
 
   #deselect() {
@@ -307,7 +327,8 @@ export class FilesView {
     if (problem) setText(this.#summary, isEmpty ? "" : `This list may be out of date. ${problem}`);
     else if (!listing.isComplete) setText(this.#summary, `Loading: ${count(listing.loaded)} so far…`);
     else setText(this.#summary, isSearching ? `${plural(entries.length, "file")} found` : summaryOf(entries));
-    this.#toolbar.show(this.#folder, { isEmpty, isSearching });
+    const mayDeleteBucket = isBucket(this.#folder) && this.#may("remove", [this.#own]);
+    this.#toolbar.show(this.#folder, { isEmpty, isSearching, mayCreateBucket: this.#mayCreateBucket(), mayDeleteBucket });
     this.#showTools();
     this.#showPath(isSearching);
     this.#bucketBar.show(isSearching || !history.isReady || problem ? null : this.#folder);
@@ -351,8 +372,9 @@ export class FilesView {
     const { entries } = this.#selection;
     this.#selectionTools.hidden = entries.length === 0;
     this.#toolbar.element.hidden = entries.length > 0;
-    const mayChange = this.#mayChange(entries);
-    for (const button of [this.#renameSelected, this.#moveSelected, this.#deleteSelected]) button.hidden = !mayChange;
+    this.#renameSelected.hidden = !this.#may("rename", entries);
+    this.#moveSelected.hidden = !this.#may("move", entries);
+    this.#deleteSelected.hidden = !this.#may("remove", entries);
   }
 
   #showPath(isSearching) {
@@ -373,8 +395,10 @@ export class FilesView {
     this.#empty.hidden = !isEmpty;
     this.list.element.hidden = isEmpty;
     this.#head.hidden = isEmpty;
-    const mayAdd = this.#page.rights.mayChangeIn(this.#folder);
-    const kind = problem ?? (isSearching ? "search" : `folder ${mayAdd} ${this.#folder}`);
+    const { rights } = this.#page;
+    const mayAdd = rights.mayAddTo(this.#folder);
+    const ownFolders = rights.ownFolders.filter((folder) => folder.startsWith(this.#folder));
+    const kind = problem ?? (isSearching ? "search" : `folder ${mayAdd} ${ownFolders} ${this.#folder}`);
     if (!isEmpty || this.#empty.dataset.shown === kind) return; // A button that is replaced can't be pressed.
     this.#empty.dataset.shown = kind;
     if (problem) {
@@ -382,6 +406,9 @@ export class FilesView {
     } else if (isSearching) {
       const hint = "Every word must occur in the path. Patterns such as *.json work too.";
       fill(this.#empty, element("h2", {}, "Nothing found"), element("p", {}, hint));
+    } else if (!mayAdd && ownFolders.length > 0) {
+      const link = (folder) => element("a", { href: folderAddress(folder) }, shownPath(folder));
+      fill(this.#empty, element("h2", {}, "No files"), element("p", {}, "You may add files here:"), ownFolders.map(link));
     } else if (!mayAdd) {
       fill(this.#empty, element("h2", {}, "No files"), element("p", {}, "There is nothing here that you may read."));
     } else if (this.#folder !== "") {
