@@ -173,8 +173,8 @@ def configure_bucket(page):
 def use_key(directory, for_aws, for_rclone):
     (directory / "picture").write_text("1")
     for settings, command in (
-        (for_aws, "aws s3 cp picture s3://photos/from-aws"),
-        (for_aws, f'{sys.executable} -c "{BOTO3}"'),
+        (for_aws + for_rclone, "aws s3 cp picture s3://photos/from-aws"),
+        (for_rclone + for_aws, f'{sys.executable} -c "{BOTO3}"'),
         (for_aws + for_rclone, "rclone copyto picture quintet:photos/from-rclone"),
     ):
         done = run_in_shell(directory, settings, command)

@@ -1,4 +1,4 @@
-/** Gives an application a user and an S3 key for one bucket. */
+/** Gives an application a user and an S3 key for one bucket, and on request that user's token. */
 
 import { shownPath } from "../files/paths.js";
 import { pathField } from "../files/questions.js";
@@ -14,7 +14,7 @@ const NO_USERS =
   "This cluster has no users, so any key reaches every bucket. " +
   "To give an application only this one, first add an admin under Admin, and remove the user anyone.";
 
-export async function connectApplication({ buckets, users }, bucket) {
+export async function connectApplication({ buckets, servers, users }, bucket) {
   const title = `Connect an application to ${shownPath(nameOf(bucket))}`;
   const [existing, s3, details] = await Promise.all([users.list(null), users.s3Settings(), buckets.details(bucket)]);
   if (existing.length === 0) {
@@ -30,6 +30,7 @@ export async function connectApplication({ buckets, users }, bucket) {
     element("option", { value: "write" }, "Read, write and delete"),
     element("option", { value: "read" }, "Only read"),
   );
+  const wantsToken = element("input", { type: "checkbox" });
   let added = null;
   const pressed = await ask({
     title,
@@ -40,6 +41,7 @@ export async function connectApplication({ buckets, users }, bucket) {
       field,
       element("label", { for: level.id }, "Access"),
       level,
+      element("label", { class: "choice" }, wantsToken, "Also give it a token, for locks and HTTP"),
     ],
     buttons: [{ name: "create", text: "Create the key", kind: "main" }],
     check: () => (name() === ANYONE ? `${ANYONE} stands for everybody. Choose another name.` : whyInvalidUser(name())),
@@ -50,7 +52,9 @@ export async function connectApplication({ buckets, users }, bucket) {
     throw new Error(`Added ${name()}, but without a key: ${error.message} Choose New S3 key in the bucket's settings.`);
   });
   const access = { ...s3, accessKey: name(), key, bucket: nameOf(bucket) };
-  await showSecrets(`S3 key for ${name()}`, { s3: access, warnings: added.warnings });
+  const token = wantsToken.checked ? added.token : null;
+  const http = { url: servers.url(".").href.replace(/\/$/, ""), user: name() };
+  await showSecrets(`S3 key for ${name()}`, { s3: access, token, http, warnings: added.warnings });
 }
 
 function unusedName(bucket, users) {

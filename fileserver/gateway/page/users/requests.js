@@ -49,7 +49,7 @@ export class Users {
     await this.#send("DELETE", name, "", { accept: [404] });
   }
 
-  /** Return the `endpoint`, `region` and `ca` for S3 clients. */
+  /** Return the `endpoint`, `region` and `ca` for S3 clients, and the number of `servers`. */
   async s3Settings(signal = null) {
     return (await this.#servers.request("s3-settings", { as: "json", signal })).body;
   }

@@ -22,8 +22,9 @@ export function rcloneScript({ endpoint, region, accessKey, key, ca }) {
     RCLONE_CONFIG_QUINTET_ACCESS_KEY_ID: accessKey,
     RCLONE_CONFIG_QUINTET_SECRET_ACCESS_KEY: key,
   };
-  // rclone 1.60 refuses to start if this variable is set.
-  return `unset AWS_CA_BUNDLE\n${exports(variables)}${trust(ca, "RCLONE_CA_CERT")}`;
+  // rclone 1.60 refuses to start if this variable is set, but the other programs in the same shell need it.
+  const wrapper = 'rclone() { env -u AWS_CA_BUNDLE rclone "$@"; }\n';
+  return `${wrapper}${exports(variables)}${trust(ca, "RCLONE_CA_CERT")}`;
 }
 
 function exports(variables) {

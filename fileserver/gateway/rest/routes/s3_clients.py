@@ -22,7 +22,7 @@ from fileserver.model.s3.links import Endpoint
 
 
 async def describe(request: Request, upstream: Upstream, *, config: ClusterConfig, server_id: int) -> Response:
-    """Answer ``GET /s3-settings`` with the endpoint, and with the CA that clients have to trust there, if any."""
+    """Answer ``GET /s3-settings`` with the endpoint, any CA that clients must trust, and the number of servers."""
     parameters(request)
     status = status_in(await upstream.call(GetStatus()))
     endpoint = authority = None
@@ -33,7 +33,8 @@ async def describe(request: Request, upstream: Upstream, *, config: ClusterConfi
         files = config.tls_files("s3", server_id)
         if files is not None and files.cert is not None and not has_public_certificate:
             authority = _own_authority(Path(files.cert), Path(files.ca) if files.ca else None)
-    return json_response({"endpoint": endpoint and str(endpoint), "region": REGION, "ca": authority}, "no-store")
+    settings = {"endpoint": endpoint and str(endpoint), "region": REGION, "ca": authority}
+    return json_response(settings | {"servers": len(status.addresses)}, "no-store")
 
 
 def _own_authority(certificate_file: Path, authority_file: Path | None) -> str | None:
