@@ -65,6 +65,12 @@ def choose(page: Page, name: str) -> None:
     page.get_by_role("menuitem", name=name, exact=True).click()
 
 
+def manage(page: Page, user: str, action: str) -> None:
+    """Click an item in a user's menu."""
+    button(page, f"Manage {user}").click()
+    page.get_by_role("menuitem", name=action, exact=True).click()
+
+
 @contextmanager
 def expect_copied(control: Locator) -> Iterator[None]:
     """Expect the block to make a button say "Copied", with the focus on it. Polling could miss so brief a text."""

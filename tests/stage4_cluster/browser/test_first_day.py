@@ -129,7 +129,9 @@ def test_a_protected_bucket_and_a_key_for_an_application(browser, url):
             assert day in {f"{date.day} {date:%b %Y}" for date in (earliest, in_30_days())}
 
             press(page, "Admin", "link")
-            press(page, "Revoke key and links: nightly")
+            press(page, "Manage nightly")
+            for key in ("End", "ArrowUp", "Enter"):
+                page.keyboard.press(key)
             press(page, "Revoke key and links")
             expect(page.get_by_role("listitem").filter(has_text="nightly")).to_contain_text("No S3 key")
             with pytest.raises(ClientError, match="InvalidAccessKeyId"):

@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 from fileserver import testing
 from fileserver.client import Client
 from fileserver.client.errors import DeniedError
-from tests.support.browser import button, expect_copied, lose_next_response
+from tests.support.browser import button, expect_copied, lose_next_response, manage
 from tests.support.s3_clients import s3_client
 
 
@@ -51,7 +51,7 @@ def page(browser, server, operator):
 
 
 def row(page, name):
-    return page.get_by_role("listitem").filter(has=button(page, f"Remove: {name}"))
+    return page.get_by_role("listitem").filter(has=button(page, f"Manage {name}"))
 
 
 def shown(page, label):
@@ -85,7 +85,7 @@ def test_the_first_user_is_confirmed_and_signed_in(browser, server, operator):
         page.keyboard.press("Escape")  # A habit must not cost the only copy of a secret.
         button(page, "Done").click()
 
-        button(page, "Remove: anyone").click()
+        manage(page, "anyone", "Remove")
         expect(page.get_by_role("dialog")).to_contain_text("Everybody who isn't signed in loses access")
         button(page, "Remove").click()
         expect(row(page, "anyone")).to_have_count(0)
@@ -142,7 +142,7 @@ def test_buckets_and_all_files_are_chosen_from_a_list(page, operator):
 def test_a_replaced_key_can_stay_valid_for_a_while(page, server, operator):
     operator.users.add("app", read=["app/"])
     old_key = operator.users.new_key("app")
-    button(page, "New S3 key: app").click()
+    manage(page, "app", "New S3 key")
     page.get_by_label("The current key stops working").select_option("In 1 hour")
     button(page, "Replace the key").click()
     for key in (shown(page, "Secret key"), old_key):
@@ -170,17 +170,18 @@ def test_buckets_that_arrive_late_are_offered_and_compared(page, operator):
 def test_only_taking_access_away_asks(page, operator):
     operator.users.add("anna", read=["a%20b/", "tab%09/", "100%2520/", "team-"])
     (before,) = (user.read for user in operator.users.list() if user.name == "anna")
-    button(page, "Permissions: anna").click()
+    manage(page, "anna", "Permissions")
     button(page, "Add a permission").click()
     page.get_by_label("Access").last.select_option("write")
     page.get_by_label("Bucket or folder").last.fill("shop")
     expect(page.get_by_role("dialog")).to_contain_text("the files in shop/. There is no such bucket yet")
     page.keyboard.press("Enter")
     expect(row(page, "anna")).to_contain_text("write shop/")
-    expect(button(page, "Permissions: anna")).to_be_focused()
+    expect(button(page, "Manage anna")).to_be_focused()
     assert [user.read for user in operator.users.list() if user.name == "anna"] == [before]
 
-    page.keyboard.press("Enter")
+    for _ in ("open the menu", "choose its first item"):
+        page.keyboard.press("Enter")
     page.get_by_label("Access").last.select_option("read")
     button(page, "Save").click()
     expect(page.get_by_role("dialog", name="Take access away from anna?")).to_contain_text(": write shop/.")
@@ -190,7 +191,7 @@ def test_only_taking_access_away_asks(page, operator):
 
 def test_ending_a_users_backups_asks(page, operator):
     operator.users.add("saver", read=["a/"], backup=True)
-    button(page, "Permissions: saver").click()
+    manage(page, "saver", "Permissions")
     button(page, "Save").click()
     expect(page.get_by_role("dialog", name="Take access away from saver?")).to_contain_text("taking backups")
     button(page, "Take it away").click()
@@ -203,7 +204,7 @@ def test_names_that_a_proxy_would_resolve_are_never_sent(page, operator):
     for name in ("team/../root", "root/", "./root", ".."):
         operator.users.add(name, read=["team/"])
     for name in ("team/../root", "root/", "./root", ".."):
-        button(page, f"New token: {name}").click()
+        manage(page, name, "New token")
         button(page, "Replace the token").click()
         expect(page.get_by_role("alert").last).to_contain_text(f"the name {name}. Use quintet-fs users")
     assert changes == []
@@ -211,7 +212,7 @@ def test_names_that_a_proxy_would_resolve_are_never_sent(page, operator):
 
 def test_an_open_editor_does_not_give_back_what_another_admin_has_taken(page, operator):
     operator.users.add("anna", read=["a/", "payroll/"])
-    button(page, "Permissions: anna").click()
+    manage(page, "anna", "Permissions")
     operator.users.change("anna", read=["a/"])
     button(page, "Save").click()
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("changed the permissions of anna")
@@ -221,7 +222,7 @@ def test_an_open_editor_does_not_give_back_what_another_admin_has_taken(page, op
 
 
 def test_replacing_ones_own_token_keeps_the_page_signed_in(page, server, operator):
-    button(page, "New token: root").click()
+    manage(page, "root", "New token")
     button(page.get_by_role("dialog", name="Replace your own token?"), "Replace the token").click()
     assert accepts(server, "root", shown(page, "Token"))
     button(page, "Done").click()
@@ -233,13 +234,13 @@ def test_replacing_ones_own_token_keeps_the_page_signed_in(page, server, operato
 
 
 def test_admins_are_asked_before_they_lock_themselves_out(page, operator):
-    button(page, "Remove: root").click()
+    manage(page, "root", "Remove")
     button(page.get_by_role("dialog", name="Remove your own user?"), "Remove").click()
     expect(page.get_by_role("alert")).to_contain_text("admin")
     assert names(operator) == ["root"]
 
     operator.users.add("second", admin=[""])
-    button(page, "Permissions: root").click()
+    manage(page, "root", "Permissions")
     page.get_by_label("Access").select_option("read")
     button(page, "Save").click()
     button(page.get_by_role("dialog", name="Give up your own admin rights?"), "Give them up").click()
@@ -253,7 +254,7 @@ def test_a_replaced_key_is_copied_without_https(browser, server, operator):
     old_key = operator.users.new_key("o'neil")
     with admin_view(browser, server, token, "files.test") as page:
         assert page.evaluate("navigator.clipboard") is None
-        button(page, "New S3 key: o'neil").click()
+        manage(page, "o'neil", "New S3 key")
         button(page, "Replace the key").click()
         with expect_copied(button(page, "Copy as environment variables")):
             button(page, "Copy as environment variables").click()
@@ -293,7 +294,7 @@ def test_a_key_that_the_list_does_not_show_yet_is_not_replaced_without_a_questio
     page.reload()
     expect(row(page, "late")).to_contain_text("No S3 key")
     operator.users.new_key("late")
-    button(page, "New S3 key: late").click()
+    manage(page, "late", "New S3 key")
     expect(page.get_by_role("dialog", name="Replace the S3 key of late?")).to_be_visible()
 
 
@@ -306,7 +307,7 @@ def test_a_buckets_view_refuses_unusable_names_and_says_what_removing_a_user_aff
     page.keyboard.press("Enter")
     expect(page.get_by_role("dialog")).to_contain_text("can't contain commas")
     button(page, "Cancel").click()
-    button(page, "Remove: both").click()
+    manage(page, "both", "Remove")
     expect(page.get_by_role("dialog")).to_contain_text("from the whole cluster (write one/, write two/)")
 
 

@@ -17,17 +17,19 @@ export class Menu {
   #list;
   #button;
 
-  constructor(text, items) {
+  /** `label` replaces the button's text for screen readers. */
+  constructor(text, items, label = null) {
     const id = `menu-${(menus += 1)}`;
     this.#items = items;
+    const onkeydown = (event) => this.#key(event);
     this.#list = element(
       "div",
-      { id, class: "menu", role: "menu", "aria-label": text, popover: true, onkeydown: (event) => this.#key(event) },
+      { id, class: "menu", role: "menu", "aria-label": label ?? text, popover: true, onkeydown },
       items,
     );
     this.#button = element(
       "button",
-      { popovertarget: id, "aria-haspopup": "menu", onclick: (event) => this.#toggle(event) },
+      { popovertarget: id, "aria-haspopup": "menu", "aria-label": label, onclick: (event) => this.#toggle(event) },
       icon("more"),
       element("span", {}, text),
     );

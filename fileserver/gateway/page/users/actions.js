@@ -153,9 +153,10 @@ export async function issueToken({ users, login, servers }, { name, isOwn }) {
   await showSecrets(`New token for ${name}`, { token });
 }
 
-export async function revoke({ users }, { name }) {
+export async function revoke({ users }, { name, join_tokens: mayAddServers }) {
   const effects = [
-    "The S3 key, share links, old secrets and join tokens stop working at once, also on open connections.",
+    "The S3 key, share links and old secrets stop working at once, also on open connections.",
+    mayAddServers && "So do the join tokens that this user has created for new servers.",
     "The current token stays valid. If it has leaked too, replace it with New token.",
   ];
   if (!(await confirmDanger(`Revoke the key and links of ${name}?`, "Revoke key and links", effects))) return;

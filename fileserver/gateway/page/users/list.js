@@ -1,9 +1,10 @@
-/** The users of the cluster or of a bucket: what each may do, which secrets it has, and buttons to change that. */
+/** The users of the cluster or of a bucket: what each may do, which secrets it has, and a menu to change that. */
 
 import { attempt } from "../parts/dialogs.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { count, exactTime } from "../parts/format.js";
 import { labelledButton } from "../parts/icons.js";
+import { Menu, menuItem } from "../parts/menu.js";
 import { addUser, editPermissions, issueKey, issueToken, removeUser, revoke } from "./actions.js";
 import { describePermission } from "./permissions.js";
 import { ANYONE } from "./requests.js";
@@ -89,6 +90,7 @@ export class UserList {
   #showRows(users) {
     // A dialog returns the focus to the button that opened it, so rows must not be replaced behind it.
     if (document.querySelector("dialog[open]") !== null && this.#rows.size > 0) return;
+    if (this.#list.querySelector(":popover-open") !== null) return; // Replacing the rows would close the menu.
     const keys = users.map((user) => JSON.stringify(user));
     if (keys.join() === [...this.#rows.keys()].join()) return;
     const focusedLabel = this.#list.contains(document.activeElement) && document.activeElement.ariaLabel;
@@ -98,12 +100,16 @@ export class UserList {
   }
 
   #row(user) {
-    const button = (text, action, isPossible = true) => {
-      const properties = { "aria-label": `${text}: ${user.name}`, onclick: () => this.#act(action, user) };
-      return isPossible && element("button", properties, text);
-    };
+    const item = (symbol, text, action) => menuItem(symbol, text, () => this.#act(action, user));
     const signsIn = user.name !== ANYONE;
     const hasRevocable = user.has_key || user.old_secrets?.length > 0 || Boolean(user.join_tokens);
+    const items = [
+      item("shield", "Permissions", editPermissions),
+      signsIn && item("key", "New S3 key", issueKey),
+      signsIn && item("user", "New token", issueToken),
+      signsIn && hasRevocable && item("close", "Revoke key and links", revoke),
+      item("trash", "Remove", removeUser),
+    ];
     const permissions = [
       ...user.permissions.map(describePermission),
       user.backup_keys ? "backups with keys" : user.backup && "backups",
@@ -119,15 +125,7 @@ export class UserList {
         permissions.length === 0 && element("span", { class: "hint" }, "no permissions"),
       ),
       element("small", {}, factsOf(user).join(" · ")),
-      element(
-        "div",
-        { class: "buttons" },
-        button("Permissions", editPermissions),
-        button("New S3 key", issueKey, signsIn),
-        button("New token", issueToken, signsIn),
-        button("Revoke key and links", revoke, signsIn && hasRevocable),
-        button("Remove", removeUser),
-      ),
+      new Menu("Manage", items.filter(Boolean), `Manage ${user.name}`).element,
     );
   }
 }
@@ -140,12 +138,11 @@ function factsOf(user) {
   const when = (date) => (date ? exactTime(Date.parse(date)) : "at an unknown date");
   const limit = user.requests_per_second > 0 && `At most ${count(user.requests_per_second)} requests/s`;
   if (user.name === ANYONE) return ["Everybody has these permissions, without signing in", limit].filter(Boolean);
-  const madeAfter = user.join_tokens?.made_after;
   return [
     user.has_token ? `Token set ${when(user.token_set)}` : "No token",
     user.has_key ? `S3 key set ${when(user.key_set)}` : "No S3 key",
     ...(user.old_secrets ?? []).map(({ kind, ends }) => `Old ${kind} valid until ${when(ends)}`),
-    user.join_tokens && `Join tokens may be valid${madeAfter ? ` if made after ${when(madeAfter)}` : ""}`,
+    user.join_tokens && "Can add servers",
     limit,
   ].filter(Boolean);
 }
