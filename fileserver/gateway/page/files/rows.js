@@ -21,10 +21,11 @@ const IMAGE = /\.(png|jpe?g|gif|webp|avif|svg|ico|bmp)$/i;
  * @param {(entry, event) => void} list.onselect called when the user selects the entry, or no longer does
  * @param {(version: number) => object} list.changeOf returns the change with this version, if it is among the latest
  * @param {(folder: string) => string} list.sizeOf
+ * @param {(bucket: string) => string} list.countOf
  * @param {(folder: string) => Badge[]} list.badgesOf
  * @param {(entry) => void} list.loadFate called whenever a file is shown
  */
-export function makeRow(entry, { shown, isSelected, onselect, changeOf, sizeOf, badgesOf, loadFate }) {
+export function makeRow(entry, { shown, isSelected, onselect, changeOf, sizeOf, countOf, badgesOf, loadFate }) {
   const { path, isFolder } = entry;
   const box = element("input", { type: "checkbox", tabindex: "-1", onclick: (event) => onselect(entry, event) });
   const href = isFolder ? folderAddress(path) : fileAddress(path);
@@ -54,6 +55,7 @@ export function makeRow(entry, { shown, isSelected, onselect, changeOf, sizeOf, 
     box.checked = isSelected(entry);
     row.setAttribute("aria-selected", box.checked);
     showBadges(badges, isFolder ? badgesOf(path) : protectionBadges(now.fate));
+    if (isFolder && isBucket(path)) setText(cells.changed, countOf(path));
     if (isFolder) return setText(cells.size, sizeOf(path));
     loadFate(now);
     row.toggleAttribute("data-open", path === open);

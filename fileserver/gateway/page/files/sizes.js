@@ -1,6 +1,6 @@
-/** The sizes of the folders in one folder. They come after the list, since a server has to add up all files. */
+/** The sizes and file counts of the folders in one folder. They come late, since a server adds up all files. */
 
-import { size } from "../parts/format.js";
+import { plural, size } from "../parts/format.js";
 import { queryOf } from "./requests.js";
 
 /** After a change, wait many times as long as the last answer took, so that an open page is never a burden. */
@@ -11,6 +11,7 @@ export class FolderSizes {
   #folder;
   #onchange;
   #sizes = new Map();
+  #counts = new Map();
   #unfinished = null;
   #isStale = true;
   /** When the next request is allowed. */
@@ -44,6 +45,12 @@ export class FolderSizes {
     return `${path === this.#unfinished ? "over " : ""}${size(this.#sizes.get(path))}`;
   }
 
+  /** Return the number of files in a folder as text, which is empty until it is known. */
+  countOf(path) {
+    if (!this.#counts.has(path)) return "";
+    return `${path === this.#unfinished ? "over " : ""}${plural(this.#counts.get(path), "file")}`;
+  }
+
   async #load() {
     this.#isStale = false;
     this.#dueAtMs = Infinity;
@@ -58,6 +65,7 @@ export class FolderSizes {
     if (answer === null) this.#isStale = true;
     if (!answer?.ok) return;
     this.#sizes = new Map(Object.entries(answer.body.sizes));
+    this.#counts = new Map(Object.entries(answer.body.files ?? {})); // Servers before release 0.12.0 don't count.
     this.#unfinished = answer.body.unfinished;
     this.#onchange();
   }

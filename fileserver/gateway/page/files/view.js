@@ -115,6 +115,7 @@ export class FilesView {
       },
       changeOf: (version) => page.history.change(version),
       sizeOf: (path) => (this.#isSearching() ? "" : this.#sizes.textOf(path)),
+      countOf: (path) => (this.#isSearching() ? "" : this.#sizes.countOf(path)),
       badgesOf: (path) => (isBucket(path) ? this.#bucketBar.settings.badgesOf(path) : []),
       loadFate: (entry) => (this.#everything ?? this.#listing).loadFate(entry),
     };
@@ -317,6 +318,7 @@ export class FilesView {
     const problem = this.#isOutage ? "The cluster is unavailable." : (listing.problem ?? history.problem);
     const isEmpty = entries.length === 0 && (listing.isComplete || problem !== null);
     this.#showEmpty(isEmpty, isSearching, problem);
+    this.#showColumns(!isSearching && this.#folder === "" && entries.every(({ isFolder }) => isFolder));
     this.list.set(entries);
     this.#selection.keepWithin(entries);
     // The row of a new or renamed file appears only when the watch reports it.
@@ -420,6 +422,12 @@ export class FilesView {
     } else {
       fill(this.#empty, firstSteps(this.#page));
     }
+  }
+
+  /** Buckets have no expiry or date. They show their number of files in the last column. */
+  #showColumns(hasOnlyBuckets) {
+    this.element.classList.toggle("only-buckets", hasOnlyBuckets);
+    setText(this.#columns.at(-1), hasOnlyBuckets ? "Files" : COLUMNS.changed);
   }
 
   #showOrder() {

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Mapping
 from functools import partial
 from http import HTTPStatus
@@ -40,9 +41,10 @@ async def rights(_request: Request, upstream: Upstream) -> Response:
 
 
 async def folder_sizes(request: Request, upstream: Upstream) -> Response:
-    """Answer ``GET /sizes`` with the bytes of each folder directly below a prefix, as far as the sender may read."""
+    """Answer ``GET /sizes`` with the readable bytes and files of each folder directly below a prefix."""
     prefix = Prefix.parse(parameters(request, "prefix"))
     sizes: dict[str, int] = {}
+    counts: Counter[str] = Counter()
     files = 0
     folder = None
     listing = await upstream.download(queries.ListFiles(prefix.stem, limit=SIZED_FILES_MAX))
@@ -53,7 +55,10 @@ async def folder_sizes(request: Request, upstream: Upstream) -> Response:
             end = path.find(b"/", len(prefix.path)) + 1 if path.startswith(prefix.path) else 0
             if folder := path[:end].decode():
                 sizes[folder] = sizes.get(folder, 0) + file.size
-    return json_response({"sizes": sizes, "unfinished": folder if files == SIZED_FILES_MAX else None}, "no-store")
+                is_marker = path.endswith(b"/") and not file.size
+                counts[folder] += not is_marker
+    unfinished = folder if files == SIZED_FILES_MAX else None
+    return json_response({"sizes": sizes, "files": counts, "unfinished": unfinished}, "no-store")
 
 
 async def left_behind(request: Request, upstream: Upstream) -> Response:
