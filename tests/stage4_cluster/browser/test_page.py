@@ -36,7 +36,7 @@ def test_the_overview_shows_a_healthy_cluster(cluster: ProcessCluster, visit: Vi
     expect(page.get_by_role("row", name=f"Server {leader}")).to_contain_text("Leads")
     expect(page.get_by_role("row")).to_have_count(6)
     expect(page.get_by_text(re.compile(r"History \d.* · unfinished uploads 0 .* · log \d"))).to_be_visible()
-    expect(page.get_by_text("No backup yet")).to_be_visible()
+    expect(page.locator(".hero").get_by_text("No backup yet")).to_be_visible()
     expect(page.locator(".chart time").nth(3)).to_have_text(re.compile(r"\d\d:\d\d:(00|15|30|45)"))
 
 

@@ -73,10 +73,9 @@ export function contents({ files, bytes, version }) {
   return `${plural(files, "file")} · ${size(bytes)} · ${count(version)} changes so far`;
 }
 
-/** Say how old the last backup is, by the cluster's date. Servers before release 0.5.0 don't know. */
+/** Say how old the last backup is, by the cluster's date, if there is one. */
 export function lastBackup({ last_backup: made, date }) {
-  if (made === undefined) return "";
-  if (made === null) return "No backup yet";
+  if (!made) return "";
   return `Last backup ${roughly(Math.max(0, Date.parse(date) - Date.parse(made)) / 1000)} ago`;
 }
 

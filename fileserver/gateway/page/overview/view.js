@@ -17,6 +17,18 @@ export class OverviewView {
   #contents = element("p", { class: "hint" });
   #overhead = element("p", { class: "hint" });
   #backup = element("p", { class: "hint" });
+  #missingBackup = element(
+    "p",
+    { class: "note warn", hidden: true },
+    element(
+      "span",
+      {},
+      element("strong", {}, "No backup yet."),
+      " If the servers' disks are lost, so are the files. An admin can take one with ",
+      element("code", {}, "quintet-fs backup FILE"),
+      ".",
+    ),
+  );
   #standbys = element("p", { class: "hint" });
   #hero = element(
     "section",
@@ -24,6 +36,7 @@ export class OverviewView {
     this.#picture,
     element("div", { role: "status" }, this.#title, this.#detail),
     this.#contents,
+    this.#missingBackup,
   );
   #requests = new Chart(
     "Requests per second",
@@ -85,6 +98,7 @@ export class OverviewView {
     setText(this.#contents, newest ? contents(newest) : "");
     setText(this.#overhead, newest ? overhead(newest) : "");
     setText(this.#backup, newest ? lastBackup(newest) : "");
+    this.#missingBackup.hidden = newest?.last_backup !== null;
     setText(this.#standbys, newest ? standbyLags(newest) : "");
     this.#requests.show(samples);
     this.#times.show(samples);
