@@ -27,6 +27,7 @@ export function handleShortcuts({ settings }) {
   addEventListener("keydown", (event) => {
     const isTyping = event.target.closest("input:not([type=checkbox]), textarea, select, dialog, .editor") !== null;
     if (isTyping || event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey) return;
+    if (document.getElementById("sign-in") !== null) return;
     if (event.key.length === 1 && !settings.hasLetterKeys) return;
     // Letters that were meant for the editor must not move the file, even if the field has lost the focus.
     if (/^[a-z]$/i.test(keyName(event)) && document.querySelector(".editor") !== null) return;

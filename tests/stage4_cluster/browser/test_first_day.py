@@ -69,7 +69,7 @@ def press(within, name, role="button", key="Enter"):
 
 
 def enter(page, label, text):
-    tab_to(page.get_by_role("dialog").get_by_label(label, exact=True))
+    tab_to(page.locator("dialog, #sign-in").get_by_label(label, exact=True))
     page.keyboard.type(text)
 
 

@@ -106,8 +106,8 @@ def test_the_page_with_users(browser: Browser, cluster: ProcessCluster, start_pr
         admin.users.remove("anyone")
         page = context.new_page()
         page.goto(f"https://files.test:{port}/quintet/#/file/{name}?edit")
-        page.get_by_role("dialog").get_by_label("User").fill("zoë:a.b")
-        page.get_by_role("dialog").get_by_label("Token").fill(token)
+        page.get_by_label("User").fill("zoë:a.b")
+        page.get_by_label("Token").fill(token)
         page.keyboard.press("Enter")
         edit_and_follow(page, admin, name)
         assert [(cookie["path"], cookie["secure"]) for cookie in context.cookies()] == [("/quintet", True)]

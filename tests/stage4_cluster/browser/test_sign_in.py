@@ -30,13 +30,15 @@ def token(cluster: ProcessCluster) -> Iterator[str]:
 
 def test_signing_in_and_out(cluster: ProcessCluster, visit: Visit, token: str) -> None:
     page = visit("#/files/", expected=("401",))
-    dialog = page.get_by_role("dialog")
-    expect(dialog).to_contain_text("This cluster shows its files only to its users.")
-    dialog.get_by_label("User").fill("anna")
-    dialog.get_by_label("Token").fill("wrong")
+    form = page.get_by_role("main", name="Sign in to Quintet")
+    expect(form).to_contain_text("This cluster shows its files only to its users.")
+    expect(page.get_by_role("navigation")).to_have_count(0)
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    form.get_by_label("User").fill("anna")
+    form.get_by_label("Token").fill("wrong")
     page.keyboard.press("Enter")
-    expect(dialog).to_contain_text("There is no such user, or the token is wrong.")
-    dialog.get_by_label("Token").fill(token)
+    expect(form).to_contain_text("There is no such user, or the token is wrong.")
+    form.get_by_label("Token").fill(token)
     page.keyboard.press("Enter")
     expect(page.get_by_role("link", name="conf/")).to_be_visible()
     expect(page.get_by_text("secret")).to_have_count(0)
@@ -44,7 +46,22 @@ def test_signing_in_and_out(cluster: ProcessCluster, visit: Visit, token: str) -
     expect(page.get_by_role("link", name="conf/")).to_be_visible()
     page.get_by_role("button", name="anna").click()
     page.get_by_role("button", name="Sign out").click()
-    expect(dialog).to_contain_text("This cluster shows its files only to its users.")
+    expect(form).to_contain_text("This cluster shows its files only to its users.")
+
+
+def test_an_open_dialog_outlasts_a_sign_in(visit: Visit, token: str) -> None:
+    page = visit("#/files/", expected=("401",))
+    page.get_by_label("User").fill("anna")
+    page.get_by_label("Token").fill(token)
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("link", name="conf/")).to_be_visible()
+    page.keyboard.press("?")
+    page.context.clear_cookies()
+    page.evaluate("location.hash = '#/files/conf/'")
+    page.get_by_label("Token").fill(token)
+    page.keyboard.press("Enter")
+    page.get_by_role("dialog", name="Keyboard").get_by_role("button", name="Done").click()
+    expect(page.get_by_role("link", name="app", exact=True)).to_be_visible()
 
 
 def test_signing_out_removes_the_drafts_of_every_tab(cluster: ProcessCluster, visit: Visit, token: str) -> None:
@@ -76,8 +93,8 @@ def test_the_user_stays_signed_in_with_a_server_on_another_host(
 ) -> None:
     page = visit("livez", expected=("Failed to load resource", "ERR_", "Cross-Origin-Opener-Policy"))
     page.goto(f"http://files.test:{cluster.port(1) + 100}/#/file/conf/app")  # The others are at 127.0.0.1.
-    page.get_by_role("dialog").get_by_label("User").fill("anna")
-    page.get_by_role("dialog").get_by_label("Token").fill(token)
+    page.get_by_label("User").fill("anna")
+    page.get_by_label("Token").fill(token)
     page.keyboard.press("Enter")
     expect(page.get_by_label("Content", exact=True)).to_have_text("on")
     expect(page.locator("#connection")).to_have_text("Connected to server 1")
@@ -95,7 +112,7 @@ def test_the_user_stays_signed_in_with_a_server_on_another_host(
 @pytest.mark.full
 def test_the_views_ask_a_signed_out_visitor_to_sign_in(visit: Visit, token: str) -> None:
     page = visit("#/files/", expected=("401", "403"))
-    page.get_by_role("button", name="Cancel").click()
+    page.get_by_role("button", name="Continue without signing in").click()
     for view in ("files/", "changes", "admin", "past/conf/", "file/conf/app?edit"):
         page.evaluate(f"location.hash = '#/{view}'")
         expect(page.get_by_role("main")).to_contain_text("You need to sign in first.")

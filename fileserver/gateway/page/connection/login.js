@@ -7,15 +7,14 @@
  * `sign-out` when the user has signed out, in any tab.
  */
 
-import { ask } from "../parts/dialogs.js";
-import { element } from "../parts/elements.js";
 import { shellWord } from "../users/scripts.js";
+import { showSignInPage } from "./sign_in_page.js";
 
 export class Login extends EventTarget {
   /** The header that signs the user in without the cookie; empty until the form has been used. */
   authorization = {};
   #settings;
-  /** The dialog that is open, if any: many requests may need it at the same time. */
+  /** The outcome of the sign-in page, while that is shown: many requests may need it at the same time. */
   #question = null;
   #isDeclined = false;
   /** The user and the token of `authorization`. */
@@ -33,8 +32,7 @@ export class Login extends EventTarget {
   /** Ask for a user and a token. Return whether the user has signed in. They are asked once, unless `again` is true. */
   async signIn(servers, { again = false } = {}) {
     if (this.#isDeclined && !again) return false;
-    const prompt = again ? "Use the token that an admin gave you." : "This cluster shows its files only to its users.";
-    this.#question ??= this.#ask(servers, prompt).finally(() => {
+    this.#question ??= this.#ask(servers, again).finally(() => {
       this.#question = null;
     });
     const isSignedIn = await this.#question;
@@ -82,27 +80,13 @@ export class Login extends EventTarget {
     return true;
   }
 
-  async #ask(servers, prompt) {
-    const user = field("user", { autocomplete: "username", spellcheck: "false", autofocus: true });
-    const token = field("token", { type: "password", autocomplete: "current-password" });
-    user.value = this.#settings.clientName;
-    for (let problem = ""; ;) {
-      const pressed = await ask({
-        title: "Sign in",
-        content: [
-          element("p", {}, problem || prompt),
-          element("label", { for: "user" }, "User"),
-          user,
-          element("label", { for: "token" }, "Token"),
-          token,
-        ],
-        buttons: [{ name: "sign-in", text: "Sign in", kind: "main" }],
-        check: () => (user.value.trim() && token.value.trim() ? null : "Enter your user name and your token."),
-      });
-      if (!pressed) return false;
-      if (await this.#openSession(servers, { user: user.value.trim(), token: token.value.trim() })) return true;
-      problem = "There is no such user, or the token is wrong.";
-    }
+  #ask(servers, isVoluntary) {
+    return showSignInPage({
+      prompt: isVoluntary ? "Use the token that an admin gave you." : "This cluster shows its files only to its users.",
+      name: this.#settings.clientName,
+      declining: isVoluntary ? "Cancel" : "Continue without signing in",
+      signIn: (credentials) => this.#openSession(servers, credentials),
+    });
   }
 
   /** Return the name of the user who has signed in, or null, and whether signing out is possible: a browser's
@@ -126,8 +110,4 @@ export class Login extends EventTarget {
     this.#signOuts.postMessage(null);
     this.dispatchEvent(new Event("sign-out"));
   }
-}
-
-function field(id, properties) {
-  return element("input", { id, required: true, ...properties });
 }

@@ -1,0 +1,76 @@
+/** The page for signing in. The view stays behind it, unseen, so that unsaved work outlasts an expired sign-in. */
+
+import { emblem } from "../emblem.js";
+import { element, setText } from "../parts/elements.js";
+
+/**
+ * Show the page until the user has signed in or declined, and return whether they have signed in.
+ *
+ * @param {string} options.prompt
+ * @param {string} options.name the user to suggest
+ * @param {string} options.declining the caption of the button that leaves the page
+ * @param {({user, token}) => Promise<boolean>} options.signIn returns whether the server accepts the credentials
+ */
+export async function showSignInPage({ prompt, name, declining, signIn }) {
+  let finish;
+  const outcome = new Promise((resolve) => (finish = resolve));
+  const user = field("user", { value: name, autocomplete: "username", autocapitalize: "off", spellcheck: "false" });
+  const token = field("token", { type: "password", autocomplete: "current-password" });
+  const problem = element("p", { class: "problem", role: "alert" });
+  let running = null;
+
+  const submit = async () => {
+    const credentials = { user: user.value.trim(), token: token.value.trim() };
+    if (!credentials.user || !credentials.token) throw new Error("Enter your user name and your token.");
+    if (!(await signIn(credentials))) throw new Error("There is no such user, or the token is wrong.");
+    finish(true);
+  };
+  const onsubmit = (event) => {
+    event.preventDefault();
+    setText(problem, "");
+    running ??= submit()
+      .catch((error) => setText(problem, error.message))
+      .finally(() => (running = null));
+  };
+  const form = element(
+    "form",
+    { onsubmit },
+    emblem(),
+    element("h1", { id: "sign-in-title" }, "Sign in to Quintet"),
+    element("p", {}, prompt),
+    element("label", { for: user.id }, "User"),
+    user,
+    element("label", { for: token.id }, "Token"),
+    token,
+    problem,
+    element("button", { class: "main" }, "Sign in"),
+    element("button", { type: "button", class: "plain", onclick: () => finish(false) }, declining),
+  );
+
+  const uncover = cover(form, () => finish(false));
+  user.focus();
+  user.select();
+  try {
+    return await outcome;
+  } finally {
+    uncover();
+  }
+}
+
+/** Show a form instead of everything else, and return the function that brings the rest back. */
+function cover(form, oncancel) {
+  const focused = document.activeElement;
+  // Behind a modal dialog, only another one can take input.
+  const isModal = document.querySelector("dialog[open]") !== null;
+  const page = element(isModal ? "dialog" : "main", { id: "sign-in", "aria-labelledby": "sign-in-title", oncancel }, form);
+  document.body.append(page);
+  if (isModal) page.showModal();
+  return () => {
+    page.remove();
+    focused.focus();
+  };
+}
+
+function field(id, properties) {
+  return element("input", { id, required: true, ...properties });
+}
