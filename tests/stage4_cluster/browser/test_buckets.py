@@ -221,6 +221,13 @@ def test_making_a_bucket_public_says_what_that_exposes(page, s3, client):
     assert s3.get_bucket_policy_status(Bucket="gallery")["PolicyStatus"]["IsPublic"]
 
 
+def test_the_list_of_buckets_counts_files_but_not_folders(page, client):
+    for name, content in (("counted/", ""), ("counted/a", "1"), ("counted/inner/", ""), ("counted/inner/b", "")):
+        client.write(name, content)
+    page.goto("/#/files/")
+    expect(page.get_by_role("row", name="counted/")).to_contain_text("2 files")
+
+
 def test_a_bucket_without_a_marker_is_deleted_with_its_settings(page, s3, client):
     client.write("implicit/a", "1")
     client.keep("implicit/")

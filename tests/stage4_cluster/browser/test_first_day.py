@@ -17,6 +17,8 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 from playwright.sync_api import expect
 
+from fileserver import testing
+from fileserver.client import Client
 from fileserver.setup.standalone.environment import read_environment
 from fileserver.setup.standalone.volume import open_volume
 from tests.support.browser import PHONE, expect_copied
@@ -24,6 +26,7 @@ from tests.support.clusters import program_command, program_environment
 from tests.support.ports import free_cluster
 from tests.support.prepared_servers import Site
 from tests.support.processes import Process
+from tests.support.s3_clients import s3_client
 
 pytestmark = [pytest.mark.slow, pytest.mark.in_every_sample]
 SECRET = "7c1e94b0d3a85f26e07b49c2"
@@ -146,6 +149,76 @@ def check_view(page):
         page.evaluate(AXE.read_text())
     violations = page.evaluate("axe.run()")["violations"]
     assert [(each["id"], [node["html"] for node in each["nodes"]]) for each in violations] == []
+
+
+def check_both_schemes(page):
+    for scheme in ("dark", "light"):
+        page.emulate_media(color_scheme=scheme)
+        check_view(page)
+
+
+def publish_and_withdraw(page, server, s3):
+    """Copy the URL of a file that a custom policy makes public, and then remove that policy."""
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::site/www/*"}
+    s3.put_bucket_policy(Bucket="site", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    page.goto(f"{server.url()}/#/file/site/private")
+    expect(page.get_by_label("Details")).to_contain_text("s3://site/private")
+    expect(page.get_by_label("Details")).not_to_contain_text("Public URL")
+    page.goto(f"{server.url()}/#/file/site/www/a%20%2B%3F")
+    tab_to(page.get_by_role("button", name="Copy the public URL"))
+    check_both_schemes(page)
+    press(page, "Share")
+    url = copy(page, "Copy the public URL")
+    check_both_schemes(page)
+    press(page, "Cancel")
+    with page.context.browser.new_context() as visitor:
+        assert visitor.request.get(url).text() == "public"
+        page.goto(f"{server.url()}/#/bucket/site/")
+        press(page, "Make private")
+        expect(page.get_by_role("dialog")).to_contain_text("arn:aws:s3:::site/www/*")
+        check_both_schemes(page)
+        press(page.get_by_role("dialog"), "Make private")
+        expect(page.get_by_role("button", name="Make public")).to_be_visible()
+        assert visitor.request.get(url).status == 403
+
+
+@pytest.mark.skipif(not AXE.exists(), reason="not in NODE_PATH: axe-core")
+@pytest.mark.timeout(280)
+def test_a_public_url_and_a_token_in_a_cluster(browser):
+    options = {"viewport": PHONE, "permissions": ["clipboard-read", "clipboard-write"]}
+    with testing.cluster(2) as server, browser.new_page(**options) as page:
+        with Client(server.servers, auth=server.operator) as operator:
+            token = operator.users.add("root", admin=[""])
+            key = operator.users.new_key("root")
+            operator.users.remove("anyone")
+            operator.keep("site/", days=7)
+            for name, content in (("site/", ""), ("site/private", "1"), ("site/www/a%20+?", "public"), ("logs/a", "")):
+                operator.write(name, content)
+        page.goto(f"{server.url()}/#/files/")
+        enter(page, "User", "root")
+        check_both_schemes(page)
+        enter(page, "Token", f"{token}\n")
+        expect(page.get_by_role("row", name="site/")).to_contain_text("2 files")
+        check_both_schemes(page)
+        press(page, "Overview", "link")
+        expect(page.get_by_text("No backup yet")).to_be_in_viewport()
+        check_both_schemes(page)
+
+        with s3_client(server.address(port="s3").port, "root", key) as s3:
+            publish_and_withdraw(page, server, s3)
+
+        press(page, "Connect an application")
+        press(page, "Also give it a token, for locks and HTTP", "checkbox", "Space")
+        press(page, "Create the key")
+        url, user, token = (copy(page, f"Copy the {name}") for name in ("HTTP URL", "user", "token"))
+        expect(page.get_by_role("dialog")).to_contain_text("This endpoint is one server of 2")
+        check_both_schemes(page)
+        press(page, "Done")
+        with browser.new_context(extra_http_headers={"Authorization": f"Bearer {user}.{token}"}) as application:
+            assert application.request.get(f"{url}/files/site/private").text() == "1"
+        press(page, "Manage site-app")
+        check_both_schemes(page)
+        assert page.page_errors() == []
 
 
 def run_in_shell(directory, settings, command):

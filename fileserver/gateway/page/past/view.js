@@ -192,6 +192,7 @@ export class PastView {
     const when = `version ${instant.version}${instant.atMs ? ` (${exactTime(instant.atMs)})` : ""}`;
     const note = unknown ? `. ${describeUnknown(unknown)}` : "";
     setText(this.#summary, `${plural(entries.length, "item")} at ${when}${note}`);
+    if (!this.#page.rights.mayChange(folder)) return;
     this.#offer("Revert the folder to this", () => this.#revert(folder, instant.version, when, rule, unknown));
   }
 

@@ -1,0 +1,118 @@
+"""The page offers nothing that a user's permissions rule out."""
+
+import re
+from contextlib import contextmanager
+from http import HTTPStatus
+
+import pytest
+from playwright.sync_api import expect
+
+from fileserver import testing
+from fileserver.client import Client
+from tests.support.browser import button, choose
+
+
+@pytest.fixture(scope="module")
+def server():
+    with testing.cluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def operator(server):
+    with Client(server.servers, auth=server.operator(server.address())) as client:
+        client.users.add("root", admin=[""])
+        client.users.remove("anyone")
+        client.keep("photos/", days=7)
+        for name in ("photos/cat", "photos/old", "other/a"):
+            client.write(name, "1")
+        client.delete("photos/old")
+        yield client
+
+
+@contextmanager
+def signed_in(browser, server, user, token):
+    """Yield a user's page. No request may be denied."""
+    with browser.new_page(base_url=server.url()) as page:
+        assert page.request.post("/session", data={"user": user, "token": token}).ok
+        denied = []
+        page.on("response", lambda response: response.status == HTTPStatus.FORBIDDEN and denied.append(response.url))
+        with page.expect_response("**/rights"):
+            page.goto("/#/files/")
+        yield page
+        assert (denied, page.page_errors()) == ([], [])
+
+
+def expect_tools(page, buttons, items=()):
+    """Expect exactly these buttons above the list, and these items in their menu."""
+    expect(page.locator(".tools").get_by_role("button")).to_have_text(buttons)
+    if items:
+        button(page, "More").click()
+        expect(page.get_by_role("menuitem")).to_have_text(items)
+        page.keyboard.press("Escape")
+
+
+def expect_no_settings_to_change(page):
+    page.goto("/#/bucket/photos/")
+    expect(page.get_by_role("button", name="Copy the endpoint")).to_be_visible()
+    expect(page.get_by_role("main").get_by_role("button")).to_have_text(["Copy"] * 3)
+
+
+def expect_no_revert(page, folder):
+    page.goto(f"/#/past/{folder}")
+    page.get_by_role("link", name="At an earlier time").click()
+    expect(button(page, "Show")).to_be_visible()
+    expect(page.locator(".summary")).not_to_have_text("Loading…")
+    expect(page.get_by_role("button", name="Revert")).to_have_count(0)
+
+
+def test_a_reader_is_offered_no_change(browser, server, operator):
+    with signed_in(browser, server, "reader", operator.users.add("reader", read=["photos/"])) as page:
+        expect_tools(page, ["History", "More"], ["Download as a zip file"])
+        page.get_by_role("link", name="photos/").click()
+        page.get_by_label("Select cat").check()
+        expect_tools(page, ["", "Download"])
+        page.get_by_role("link", name="cat").click()
+        expect(page.get_by_role("article").locator(".actions > *")).to_have_text(["Download"])
+        expect_no_settings_to_change(page)
+        expect_no_revert(page, "photos/")
+        page.goto("/#/changes")
+        expect(page.get_by_role("row", name="photos/cat")).to_be_visible()
+        expect(page.get_by_role("button", name=re.compile("Undo"))).to_have_count(0)
+
+
+def test_a_user_with_one_bucket_can_change_only_its_files(browser, server, operator):
+    token = operator.users.add("app", write=["photos/"])
+    operator.users.new_key("app")
+    with signed_in(browser, server, "app", token) as page:
+        expect_tools(page, ["Undo a deletion", "History", "More"], ["Download as a zip file"])
+        button(page, "Undo a deletion").click()
+        button(page.get_by_role("dialog"), "Undo").click()
+        expect(page.locator("#notices")).to_contain_text("Undid the deletion")
+        page.get_by_label("Select photos/").check()
+        expect_tools(page, ["", "Download"])
+
+        page.get_by_role("link", name="photos/").click()
+        items = ["Upload folder", "New folder", "New file", "Download as a zip file", "Delete all files"]
+        expect_tools(page, ["Upload", "Undo a deletion", "History", "More"], items)
+        page.get_by_role("link", name="cat").click()
+        button(page.get_by_role("article"), "Move").click()
+        page.get_by_label("To the folder").fill("")
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("dialog")).to_contain_text("You may only write to paths that start with photos/")
+        button(page, "Cancel").click()
+        button(page, "Share").click()
+        button(page, "Create link").click()
+        button(page.get_by_role("dialog", name="Your link"), "Close").click()
+        expect_no_settings_to_change(page)
+        expect_no_revert(page, "")
+
+
+def test_a_writer_can_create_and_delete_their_own_bucket(browser, server, operator):
+    with signed_in(browser, server, "shop", operator.users.add("shop", write=["shop/"])) as page:
+        button(page, "New bucket").click()
+        page.keyboard.type("shop\n")
+        expect(page.get_by_text("This bucket is empty")).to_be_visible()
+        choose(page, "Delete this bucket")
+        button(page.get_by_role("dialog"), "Delete").click()
+        expect(page.get_by_text("Deleted the bucket shop")).to_be_visible()
