@@ -31,14 +31,20 @@ function copyBySelecting(text) {
 export function copyButton(textOf, { caption = "Copy", label = null } = {}) {
   const status = element("span", { "aria-live": "polite" }, caption);
   let timer = null;
+  const show = (text) => {
+    setText(status, text);
+    // For speech input, the name has to contain the visible text.
+    if (label !== null) button.setAttribute("aria-label", text === caption ? label : `${label}: ${text}`);
+  };
   const onclick = async () => {
     const outcome = await copyText(textOf()).then(
       () => "Copied",
       () => "Can't copy",
     );
-    setText(status, outcome);
+    show(outcome);
     clearTimeout(timer);
-    timer = setTimeout(() => setText(status, caption), CONFIRM_MS);
+    timer = setTimeout(() => show(caption), CONFIRM_MS);
   };
-  return element("button", { type: "button", "aria-label": label, onclick }, icon("copy"), status);
+  const button = element("button", { type: "button", "aria-label": label, onclick }, icon("copy"), status);
+  return button;
 }
