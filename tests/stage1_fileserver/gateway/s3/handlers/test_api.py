@@ -438,6 +438,11 @@ def test_a_listing_of_objects_without_a_bucket_never_looks_like_an_empty_bucket(
     assert raw(server, "GET", "/?prefix=&max-keys=1&x-id=ListBuckets")[0] == 200
 
 
+def test_the_access_test_of_s3cmd_configure_lists_the_buckets(server):
+    status, _, body = raw(server, "GET", "/?delimiter=%2F")
+    assert (status, b"<ListAllMyBucketsResult" in body) == (200, True)
+
+
 def test_a_control_character_in_a_key_spoils_no_document(bucket):
     key = "a\x01"
     assert error_of(bucket.get, key) == "NoSuchKey"
