@@ -32,12 +32,12 @@ async def describe(request: Request, upstream: Upstream, *, config: ClusterConfi
         has_public_certificate = endpoint.address.host in public_names
         files = config.tls_files("s3", server_id)
         if files is not None and files.cert is not None and not has_public_certificate:
-            authority = _own_authority(Path(files.cert), Path(files.ca) if files.ca else None)
+            authority = own_authority(Path(files.cert), Path(files.ca) if files.ca else None)
     settings = {"endpoint": endpoint and str(endpoint), "region": REGION, "ca": authority}
     return json_response(settings | {"servers": len(status.addresses)}, "no-store")
 
 
-def _own_authority(certificate_file: Path, authority_file: Path | None) -> str | None:
+def own_authority(certificate_file: Path, authority_file: Path | None) -> str | None:
     """Return the configured CAs as PEM if one of them has issued the certificate, or else a self-signed certificate.
 
     The CAs may only be there for clients' certificates. A client that trusted just those would reject this server.
@@ -45,15 +45,16 @@ def _own_authority(certificate_file: Path, authority_file: Path | None) -> str |
     from cryptography import x509  # noqa: PLC0415
     from cryptography.hazmat.primitives.serialization import Encoding  # noqa: PLC0415
 
+    from fileserver.client.access.chains import issuers_in  # noqa: PLC0415
+
     try:  # Parsing also drops any private key that these files contain.
         chain = x509.load_pem_x509_certificates(certificate_file.read_bytes())
         authorities = x509.load_pem_x509_certificates(authority_file.read_bytes()) if authority_file else []
     except (OSError, ValueError) as error:
         why = f"this server can't read its certificates ({type(error).__name__}); check the files under tls"
         raise Problem(HTTPStatus.INTERNAL_SERVER_ERROR, f"{why} in cluster.json") from None
-    issuers = {each.issuer for each in chain}
     for trusted in (authorities, chain[:1]):
-        if any(each.subject in issuers for each in trusted):
+        if any(issuers_in(trusted, each) for each in chain):
             return b"".join(each.public_bytes(Encoding.PEM) for each in trusted).decode()
     return None
 
