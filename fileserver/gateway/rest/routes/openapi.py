@@ -326,7 +326,7 @@ _PARAMETERS: Final[Json] = {
     "if_user_is_new": _header("If-None-Match", "`*`: only create a new user.", _STAR),
     "version": _query("version", "Read the file as this change left it.", _WHOLE),
     "at": _query("at", "Show the state at this version, or date with a zone. That needs a retention rule.", _WHEN),
-    "skip_unknown": _query("skip_unknown", "Leave out files that aren't known at `at`.", _BOOLEAN),
+    "skip_unknown": _query("skip_unknown", "Leave out the files whose earlier state isn't known.", _BOOLEAN),
     "exclude": _query("exclude", "Patterns of `.gitignore` for files to leave alone, one per line.", _TEXT),
     "reverted_at": _required("at", "The version or date to go back to.", _WHEN),
     "reverted_version": _required("version", "An earlier version.", _WHOLE),
@@ -343,6 +343,7 @@ _PARAMETERS: Final[Json] = {
     "by": _query("by", "Only the changes of this user, or on a cluster without users, of this client.", _USER_NAME),
     "only_deletes": _query("only_deletes", "Only deletions.", _BOOLEAN),
     "skip_changed": _query("skip_changed", "Leave the files alone that are in the way, and do the rest.", _BOOLEAN),
+    "undo_dry_run": _query("dry_run", "Change nothing, and return the `plan`.", _BOOLEAN),
     "purged_version": _required("version", "A kept version, or `all`.", {**_TEXT, "pattern": "^([0-9]{1,18}|all)$"}),
     "purged_prefix": _required("prefix", "A folder with its final `/`.", _FOLDER),
     "before": _query("before", "Only versions below this one, such as the last `next`.", _WHOLE),
@@ -510,6 +511,15 @@ _UNDONE: Final = _object(
     },
     **_LEFT_OUT,
     **_NOTES,
+    unknown=_UNKNOWN,
+    plan=_object(
+        {
+            "brought_back": {**_TEXTS, "description": "the deleted files that a dry run would bring back"},
+            "replaced": {**_TEXTS, "description": "the files that would return to an earlier version"},
+            "deleted": {**_TEXTS, "description": "the created files that would be deleted"},
+            "not_kept": {**_TEXTS, "description": "the replaced and deleted files that no retention rule keeps"},
+        }
+    ),
 )
 _PURGED: Final[Json] = {"204": _empty("Removed for good.", "Version-Count")}
 _OPERATIONS: Final[Json] = {
@@ -631,7 +641,10 @@ _OPERATIONS: Final[Json] = {
         f"Take back the changes of a period to at most {FILES_MAX:,} files, and keep all others",
         {"200": _ok("Undone.", _json(_UNDONE))},
         *("409", "410", "504", "507"),
-        parameters=("undone_prefix", "since", "until", "by", "only_deletes", "skip_changed", "Client-Name"),
+        parameters=(
+            *("undone_prefix", "since", "until", "by", "only_deletes"),
+            *("skip_changed", "skip_unknown", "undo_dry_run", "Client-Name"),
+        ),
     ),
     "POST /share/{name} shareFile": _operation(
         "Make a link to a file that works without signing in",

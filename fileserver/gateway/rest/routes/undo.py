@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from fileserver.client.errors import (
     BadRequestError,
@@ -32,7 +32,6 @@ from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.undo_session import UndoSession, describe_inverses
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
-from fileserver.host.process.programs import as_typed
 from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.commands import Cas, Command, Delete, Proposal, Revert
 from fileserver.model.errors import Reason
@@ -43,15 +42,24 @@ from fileserver.protocol import requests
 
 _THREADS: Final = Threads(4, "undo")
 """Several, so that a small undo needn't wait for a large one. Their number bounds the memory of all undos."""
+_SWITCHES: Final = ("skip_changed", "skip_unknown", "dry_run")
+
+
+class _Options(NamedTuple):
+    """The values of `_SWITCHES`."""
+
+    skips_changed: bool
+    skips_unknown: bool
+    is_dry_run: bool
 
 
 async def undo(request: Request, upstream: Upstream) -> Response:
     """Take back the changes to a file or a folder in a period."""
-    given = parameters(request, "prefix", "since", "until", "by", "only_deletes", "skip_changed")
+    given = parameters(request, "prefix", "since", "until", "by", "only_deletes", *_SWITCHES)
     mistake = _mistake_in(given)
     upstream.author = author(request)
     session = _Session(upstream)
-    work = partial(_undo, mistake, session, skips_changed=switch(given, "skip_changed"))
+    work = partial(_undo, mistake, _Options(*(switch(given, name) for name in _SWITCHES)), session)
     try:
         return json_response(await _THREADS.run(work, session), "no-store")
     except _DetailedProblem as problem:
@@ -104,10 +112,14 @@ class _Session(UndoSession):
         announce(self.upstream, Outcome.fixed(json_response(_describe(self.plan, len(changed)), "no-store")))
 
 
-async def _undo(mistake: Mistake, own: _Session, session: Streamer, *, skips_changed: bool) -> dict[str, Any]:
+async def _undo(mistake: Mistake, options: _Options, own: _Session, session: Streamer) -> dict[str, Any]:
     """Return the body of the response. This runs in a thread, from which ``session`` leads to ``own``."""
-    plan = own.plan = await _plan(session, mistake)
-    job = Undo(session, plan, skips_changed)
+    plan = own.plan = await _plan(session, mistake, skips_unknown=options.skips_unknown)
+    job = Undo(session, plan, options.skips_changed)
+    if options.is_dry_run:
+        if plan.conflicts and not options.skips_changed:
+            raise _in_the_way(job, [])
+        return _describe(plan, len(plan.ready)) | {"undo": [], "plan": _describe_effects(plan)}
     try:
         with suppress(ChangedAgainError):  # The plan names these files.
             await job.run()
@@ -119,14 +131,14 @@ async def _undo(mistake: Mistake, own: _Session, session: Streamer, *, skips_cha
             raise Problem(HTTPStatus.GATEWAY_TIMEOUT, str(error)) from None
         raise
     inverses = await describe_inverses(session, mistake.name, job.transactions, job.count)
-    if plan.conflicts and not skips_changed:
+    if plan.conflicts and not options.skips_changed:
         raise _in_the_way(job, inverses)
     return _describe(plan, job.count) | {"undo": inverses}
 
 
-async def _plan(session: Streamer, mistake: Mistake) -> UndoPlan:
+async def _plan(session: Streamer, mistake: Mistake, *, skips_unknown: bool) -> UndoPlan:
     try:
-        return await plan_undo(session, mistake)
+        return await plan_undo(session, mistake, skips_unknown=skips_unknown)
     except UnknownPastError as error:
         raise _unknown_past(error) from None
     except BadRequestError as error:
@@ -144,7 +156,17 @@ def _describe(plan: UndoPlan, count: int) -> dict[str, Any]:
         "stale_journals": plan.stale_journals,
     }
     counts = {key: len(names) for key, names in notes.items() if names}
-    return {"undone": count, "skipped": _paths(plan.skipped), **counts}
+    return {"undone": count, "skipped": _paths(plan.skipped), **counts, **describe_unknown(plan.unknown)}
+
+
+def _describe_effects(plan: UndoPlan) -> dict[str, list[str]]:
+    files = plan.ready.values()
+    return {
+        "brought_back": _paths([each.name for each in files if not each.current]),
+        "replaced": _paths([each.name for each in files if each.current and each.earlier]),
+        "deleted": _paths([each.name for each in files if each.current and not each.earlier]),
+        "not_kept": _paths([name for name in plan.unkept if name in plan.ready]),
+    }
 
 
 class _DetailedProblem(Problem):
@@ -170,7 +192,7 @@ def _in_the_way(job: Undo, inverses: list[dict[str, str]]) -> Problem:
 def _unknown_past(error: UnknownPastError) -> Problem:
     texts = unknown_texts(error.unknown)
     # A smaller folder would be bad advice: with only the target of a move, the undo would delete the only copies.
-    advice = as_typed("choose a later period, or use bin/fs undo --skip-unknown")
+    advice = "choose a later period, or leave such files alone with skip_unknown=true"
     why = (
         "nothing was changed, because neither a retention rule nor the history has the earlier state of "
         f"{texts[0]}{_others(len(texts))}; {advice}"

@@ -101,7 +101,7 @@ def test_a_prefix_is_a_file_or_a_folder_or_all_files(web: Web, folder: str) -> N
         *("prefix={d}&since=1m15d", "prefix={d}&since=99999999", "prefix={d}&since=1h&until=2h"),
         *(
             f"prefix={{d}}&since={{v}}&{slip}"
-            for slip in ("by=", "until=", "until=1", "dry_run=true", "skip_changed=x")
+            for slip in ("by=", "until=", "until=1", "dry_run=x", "exclude=b", "skip_changed=x")
         ),
     ],
 )
@@ -119,6 +119,33 @@ def test_an_unknown_past_is_gone(web: Web) -> None:
     answer = undo(web, folder, since)
     assert (answer.status, answer.json["unknown"]["files"]) == (410, [f"{folder}a"])
     assert contents(web, folder) == {"a": b"bad"}
+
+
+def test_an_unknown_file_can_be_skipped(web: Web) -> None:
+    folder = f"kept/{uuid4()}/"
+    lost = put(web, f"{folder}a", b"good")
+    put(web, f"{folder}b", b"good")
+    since, _ = (put(web, folder + name, b"bad") for name in "ab")
+    web("DELETE", f"/versions/{folder}a?version={lost}")
+    answer = undo(web, folder, since, skip_unknown="true")
+    assert (answer.json["undone"], answer.json["unknown"]["files"]) == (1, [f"{folder}a"])
+    assert contents(web, folder) == {"a": b"bad", "b": b"good"}
+
+
+def test_a_dry_run_returns_the_plan_and_changes_nothing(web: Web, folder: str) -> None:
+    for name in ("replaced", "deleted"):
+        put(web, folder + name, b"good")
+    since, _ = (put(web, folder + name, b"bad") for name in ("replaced", "created"))
+    web("DELETE", f"/files/{folder}deleted")
+    answer = undo(web, folder, since, dry_run="true")
+    assert answer.json["undone"] == 3
+    assert answer.json["plan"] == {
+        "brought_back": [f"{folder}deleted"],
+        "replaced": [f"{folder}replaced"],
+        "deleted": [f"{folder}created"],
+        "not_kept": [] if folder.startswith("kept/") else [f"{folder}created", f"{folder}replaced"],
+    }
+    assert contents(web, folder) == {"replaced": b"bad", "created": b"bad"}
 
 
 def test_a_lost_expiry_is_reported(web: Web) -> None:
