@@ -125,6 +125,7 @@ def test_a_restored_file_is_not_silently_permanent(page: Page, client: Client, w
     press(page.locator("#notices"), "Close")
     client.touch("token", 100)  # The history doesn't tell the page about this.
     press(page, "Delete")
+    press(page.get_by_role("dialog"), "Delete")
     press(page, "Undo")
     expect_notice(page, "Undid the deletion of token. It has no expiry")
     press(page, "Set an expiry")
@@ -137,6 +138,7 @@ def test_undoing_the_deletion_of_permanent_files_mentions_no_expiry(page: Page, 
     client.write("lasting/a", "x")
     page.goto("/#/file/lasting/a")
     press(page, "Delete")
+    press(page.get_by_role("dialog"), "Delete")
     press(page, "Undo")
     expect(page.locator("#notices")).to_have_text("Undid the deletion of lasting/a")
     choose(page, "Delete all files")
@@ -160,6 +162,7 @@ def test_locks_are_not_brought_back(page: Page, client: Client, web: Web) -> Non
         client.write(name, "holder", expires_in_seconds=100, attributes={"quintet-lock": "1"})
     page.goto("/#/file/single-lock")
     press(page, "Delete")
+    press(page.get_by_role("dialog"), "Delete")
     expect_notice(page, "Deleted single-lock")
     assert page.get_by_role("button", name="Undo", exact=True).count() == 0
     page.goto("/#/files/jobs/")

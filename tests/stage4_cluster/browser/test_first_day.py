@@ -6,6 +6,8 @@ import re
 import shutil
 import subprocess
 import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -311,4 +313,77 @@ def test_the_life_of_a_bucket_on_a_server_from_init(browser, tmp_path, released_
         expect(names).to_have_text(["photos-private/"])
         check_view(page)
         assert run_in_shell(tmp_path, for_rclone, "rclone lsf quintet:").stdout == ""
+        assert page.page_errors() == []
+
+
+def s3_client_for(settings, ca):
+    """Return a client with the environment variables that the page hands out."""
+    values = dict(re.findall(r"(AWS_\w+)='?([^'\s]+)", settings))
+    keys = {"aws_access_key_id": values["AWS_ACCESS_KEY_ID"], "aws_secret_access_key": values["AWS_SECRET_ACCESS_KEY"]}
+    options = {"endpoint_url": values["AWS_ENDPOINT_URL"], "verify": str(ca), "config": Config(proxies={})}
+    return closing(boto3.client("s3", "us-east-1", **options, **keys))
+
+
+def next_whole_second():
+    """Wait until a new second begins, and return it. The page's fields for times have no fractions."""
+    second = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=1)
+    while datetime.now(UTC) <= second:
+        time.sleep(0.05)
+    return second
+
+
+@pytest.mark.skipif(not AXE.exists(), reason="not in NODE_PATH: axe-core")
+@pytest.mark.timeout(280)
+@pytest.mark.parametrize("count", [pytest.param(5, marks=pytest.mark.full), 1000])
+def test_an_applications_overwrites_are_undone_in_one_step(browser, tmp_path, released_only, count):
+    options = {"viewport": PHONE, "ignore_https_errors": True, "permissions": ["clipboard-read", "clipboard-write"]}
+    photos = {f"{number:04}.jpg": os.urandom(2000) for number in range(count)}
+    with Site(tmp_path) as site, browser.new_page(timezone_id="UTC", **options) as page:
+        machine = site.found()
+        printed = machine.prepare("init").stdout.decode()
+        machine.start()
+        page.goto(re.search(r"https://\S+", printed)[0])
+        enter(page, "User", "admin")
+        enter(page, "Token", f"{site.admin_token}\n")
+        press(page, "Create the first bucket")
+        expect(page.get_by_role("dialog")).to_contain_text("an S3 client must delete them too")
+        check_view(page)
+        enter(page, "Name", "photos\n")
+        press(page, "Connect an application")
+        press(page, "Create the key")
+        settings = copy(page, "Copy as environment variables")
+        press(page, "Done")
+
+        with s3_client_for(settings, site.tls.ca) as s3, site.admin(machine) as admin, ThreadPoolExecutor(4) as pool:
+            list(pool.map(lambda key: s3.put_object(Bucket="photos", Key=key, Body=photos[key]), photos))
+            began = next_whole_second()
+            overwritten = pool.map(lambda key: s3.put_object(Bucket="photos", Key=key, Body=b"broken"), photos)
+            uploads = {f"new/{key}": b"somebody else's" for key in [*photos][::10]}
+            for key, content in uploads.items():
+                admin.write(f"photos/{key}", content)
+            list(overwritten)
+
+            press(page, "Changes", "link")
+            for label, text in (("User", "photos-app"), ("Folder", "photos")):
+                tab_to(page.get_by_label(label, exact=True))
+                page.keyboard.type(text)
+            tab_to(page.get_by_label("From", exact=True))
+            page.get_by_label("From", exact=True).fill(f"{began:%Y-%m-%dT%H:%M:%S}".removesuffix(":00"))
+            check_view(page)
+            press(page, "Undo these changes")
+            effects = page.get_by_role("dialog").get_by_role("listitem").locator("strong")
+            expect(effects).to_have_text([f"Returns {count:,} files to an earlier version"])
+            check_view(page)
+            press(page, f"Undo {count:,} files")
+            expect(page.locator("#notices")).to_contain_text(f"Undid the changes to {count:,} files")
+            paths = [file.path for file in admin.list("photos/") if file.path != "photos/"]
+            assert {path.removeprefix("photos/"): admin.read(path).content for path in paths} == photos | uploads
+
+            page.goto(page.url.partition("#")[0] + "#/bucket/photos/")
+            press(page, "Delete this bucket")
+            expect(page.get_by_role("dialog")).to_contain_text("S3 client would have to delete the bucket's versions")
+            check_view(page)
+            enter(page, "Type the bucket's name to confirm", "photos\n")
+            expect(page.get_by_role("heading", name="No buckets yet")).to_be_visible()
+            assert s3.list_buckets()["Buckets"] == []
         assert page.page_errors() == []

@@ -208,8 +208,10 @@ def test_the_keyboard_stays_in_place_after_a_deletion(cluster: ProcessCluster, v
     expect(names(page)).to_have_count(5)
     for key in ("Home", "ArrowDown", "ArrowDown", "Delete"):
         page.get_by_role("grid").press(key)
+    button(page.get_by_role("dialog"), "Delete").press("Enter")
     expect(names(page)).to_have_count(4)
-    page.get_by_role("grid").press("Delete")
+    page.keyboard.press("Delete")
+    button(page.get_by_role("dialog"), "Delete").press("Enter")
     expect(names(page)).to_have_text(["a", "b", "e"])
 
 
@@ -337,6 +339,7 @@ def test_a_private_file_stays_private(cluster: ProcessCluster, visit: Visit) -> 
         assert attributes_after_the_next_write() == private
         expect(page.get_by_label("Content", exact=True)).to_have_text("two")
         button(page, "Delete").click()
+        button(page.get_by_role("dialog"), "Delete").click()
         button(page, "Undo").click()
         assert attributes_after_the_next_write() == private
 

@@ -54,6 +54,8 @@ def test_creating_renaming_moving_and_deleting(window, cluster, client):
 
     window.open(f"{cluster.url()}/#/file/shop/archive/new.txt")
     window.click("Delete")
+    window.expect("this may be final")
+    window.click("Delete")
     window.click("Undo")
     window.expect("Undid the deletion of shop/archive/new.txt")
     assert client.read("shop/archive/new.txt").content == b"hello"

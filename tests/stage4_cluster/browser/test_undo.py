@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -175,9 +176,105 @@ def test_a_change_that_only_a_rule_has_kept_is_undone(page: Page, client: Client
     assert client.read("ancient/a").text == "good"
 
 
-def test_a_deletion_that_the_history_is_too_small_for_is_confirmed(page: Page, client: Client) -> None:
-    client.write("large", bytes(2 << 20))
-    page.goto("/#/file/large")
-    expect(page.locator("#connection")).to_have_text("Connected to server 1")  # The page then knows the limits.
+def test_only_a_deletion_without_versioning_is_called_final(page: Page, client: Client) -> None:
+    client.keep("mixed/kept/")
+    for name in ("kept/a", "kept/b", "plain"):
+        client.write(f"mixed/{name}", "x")
+    page.goto("/#/file/mixed/plain")
     button(page, "Delete").click()
-    expect(page.get_by_role("dialog")).to_contain_text("it may be impossible to undo this")
+    expect(page.get_by_role("dialog")).to_contain_text("Versioning is off for this file, so this may be final")
+    answer(page, "Cancel")
+    page.goto("/#/file/mixed/kept/a")
+    expect(page.get_by_role("article")).to_contain_text("kept/a")
+    button(page, "Delete").click()
+    expect(notices(page)).to_contain_text("Deleted mixed/kept/a")
+    choose(page, "Delete this folder")
+    expect(page.get_by_role("dialog")).to_contain_text("1 file")
+    expect(page.get_by_role("dialog")).not_to_contain_text("final")
+    answer(page, "Cancel")
+    page.goto("/#/files/mixed/")
+    expect(page.get_by_role("row", name="plain")).to_be_visible()
+    choose(page, "Delete all files")
+    expect(page.get_by_role("dialog")).to_contain_text("Versioning is off for 1 of them, so this may be final")
+
+
+def test_the_undo_in_a_notice_offers_the_files_that_the_history_still_has(page: Page, client: Client) -> None:
+    photos = {f"large/{number}": bytes([number]) * (300 << 10) for number in range(6)}
+    for name, content in photos.items():
+        client.write(name, content)
+    page.goto("/#/files/large/")
+    choose(page, "Delete all files")
+    answer(page, "Delete")
+    wait_until_forgotten(page, "large/")
+    button(notices(page), "Undo").click()
+    offer = page.get_by_role("dialog", name="Only a part can be undone")
+    expect(offer).to_contain_text("whose earlier state is no longer kept")
+    assert not client.list("large/")
+    offer.get_by_role("button", name="Undo").click()
+    expect(notices(page)).to_contain_text("No longer kept: large/0")
+    back = {each.path: client.read(each.path).content for each in client.list("large/")}
+    assert back
+    assert back.items() < photos.items()
+    expect(notices(page)).to_contain_text(f"Undid the deletion of {len(back)} file")
+
+
+def wait_until_forgotten(page: Page, folder: str) -> None:
+    """Wait until the history has dropped the content of a deleted file in a folder."""
+    target = f"/undo?prefix={folder}&since=1&only_deletes=true&skip_unknown=true&dry_run=true"
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while not page.request.post(target).json().get("unknown", {}).get("files"):
+        assert time.monotonic() < deadline
+        page.wait_for_timeout(100)
+
+
+def preview(page: Page, **fields: str) -> Locator:
+    page.goto("/#/changes")
+    for label, text in fields.items():
+        page.get_by_label(label, exact=True).fill(text)
+    button(page, "Undo these changes").click()
+    return page.get_by_role("dialog", name="Undo these changes?")
+
+
+def test_filtered_changes_are_undone_as_previewed(page: Page, client: Client, server: testing.Cluster) -> None:
+    for name in ("deleted", "replaced", "corrected"):
+        client.write(f"team/{name}", "good")
+    with Client(server.servers, name="script") as script:
+        script.delete("team/deleted")
+        for name in ("team/replaced", "team/corrected", "team/created", "teams/other"):
+            script.write(name, "bad")
+        client.write("team/corrected", "better")
+        dialog = preview(page, User="script", Folder="team")
+        effects = ["back 1 fileteam/deleted", "versionteam/replaced", "createdteam/created", "copyteam/corrected"]
+        expect(dialog.get_by_role("listitem")).to_contain_text(effects)
+        expect(dialog).to_contain_text("Versioning is off for 2 files that this replaces or deletes")
+        expect(page.get_by_text("4 changes, newest first")).to_be_visible()
+        script.write("team/unseen", "later")
+    answer(page, "Undo 3 files")
+    expect(notices(page)).to_contain_text("Undid the changes to 3 files. Skipped team/corrected")
+    assert texts(client, "team/") == {"deleted": "good", "replaced": "good", "corrected": "better", "unseen": "later"}
+    assert client.exists("teams/other")
+
+
+def test_a_period_without_changes_offers_no_undo(page: Page, client: Client) -> None:
+    client.write("quiet/a", "x")
+    dialog = preview(page, Folder="quiet/", From="2020-01-01T00:00", Until="2020-01-02T00:00")
+    expect(dialog).to_contain_text("There is nothing that can be undone")
+    expect(dialog.get_by_role("button")).to_have_text(["Close"])
+
+
+def test_half_an_undo_spares_the_copies_of_lost_files(page: Page, client: Client, server: testing.Cluster) -> None:
+    photos = {number: bytes([number]) * (300 << 10) for number in range(6)}
+    for number, content in photos.items():
+        client.write(f"moved/old/{number}", content)
+    with Client(server.servers, name="mover") as mover:
+        for number, content in photos.items():
+            mover.write(f"moved/new/{number}", content)
+        for number in photos:
+            mover.delete(f"moved/old/{number}")
+    wait_until_forgotten(page, "moved/")
+    dialog = preview(page, User="mover", Folder="moved/")
+    expect(dialog).to_contain_text("Skips 6 files, to preserve a later change or an only copy")
+    dialog.get_by_role("button", name="Undo").click()
+    expect(notices(page)).to_contain_text("Skipped moved/new/0")
+    assert len(client.list("moved/new/")) == 6
+    assert client.exists("moved/old/5")

@@ -75,7 +75,7 @@ export class Servers extends EventTarget {
 
   /** Return the header that makes a change of files safe to repeat; null for other requests. */
   newKey(path, method = "GET") {
-    const changesFiles = isChange(method) && ROUTES_WITH_KEYS.test(path);
+    const changesFiles = isChange(method) && ROUTES_WITH_KEYS.test(path) && !path.includes("&dry_run=true");
     if (!changesFiles) return null;
     // `crypto.randomUUID` is missing on pages without HTTPS.
     return { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") };

@@ -4,14 +4,10 @@ import { currentAddress, fileAddress, folderAddress } from "../addresses.js";
 import { notifyBack } from "../file/expiry.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
-import { size } from "../parts/format.js";
-import { isRecorded, notifyUndone, periodOf, undoAction } from "../past/undo.js";
+import { isRecorded, notifyUndone, periodOf, undoAction, withoutVersioning } from "../past/undo.js";
 import { asFolder, folderOf, shownPath, whyInvalidPath } from "./paths.js";
-import { confirmDeletion, pathField } from "./questions.js";
+import { confirmDeletion, finalityWarning, pathField } from "./questions.js";
 import { Conflict } from "./requests.js";
-
-/** A larger file may not stay in the history for long. */
-const UNDO_BYTES_MAX = 32 << 20;
 
 /** Ask for the path of a new file, and open it for editing. */
 export async function createFile({ files, rights }, folder) {
@@ -55,15 +51,13 @@ export async function createFolder({ files }, parent) {
   });
 }
 
-/** Delete a file if it still has the version of its entry, and offer to undo that. */
-export async function deleteFile(page, { path, version, size: bytes }) {
-  const { cluster, files, history, kept, settings } = page;
+/** Delete a file if it still has the version of its entry, and offer to undo that. Ask first unless it is kept. */
+export async function deleteFile(page, { path, version }) {
+  const { files, kept, settings } = page;
   const name = shownPath(path);
-  const isLarge = bytes > Math.min(UNDO_BYTES_MAX, (cluster.state?.history_bytes ?? Infinity) / 2);
-  const why = history.keepsHistory ? `It has ${size(bytes)}` : "This cluster keeps no history";
-  const warning = `${why}, so it may be impossible to undo this.`;
-  if ((isLarge || !history.keepsHistory) && !(await confirmDeletion(`Delete ${name}?`, warning))) return;
   await attempt(async () => {
+    const isKept = (await withoutVersioning(page, [{ path }])).length === 0;
+    if (!isKept && !(await confirmDeletion(`Delete ${name}?`, finalityWarning("this file")))) return;
     const canUndo = (await isRecorded(page, path)) && !(await kept.isLock(path, version));
     // The history records no expiry, so only the page can know that an undo loses none.
     const hadExpiry = (await files.info(path))?.expiresAtMs !== null;

@@ -5,9 +5,9 @@ import { isBucket } from "../buckets/requests.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, count, plural, size } from "../parts/format.js";
-import { complain, isRecorded, notifyUndone, periodOf, undoAction, undoDeletions } from "../past/undo.js";
+import { complain, isRecorded, notifyUndone, periodOf, undoAction, undoDeletions, withoutVersioning } from "../past/undo.js";
 import { folderOf, parentOf, shownPath } from "./paths.js";
-import { confirmDeletion, someOf } from "./questions.js";
+import { confirmDeletion, finalityWarning, someOf } from "./questions.js";
 
 /** Files that the same person deletes within this time of each other are offered together. */
 const TOGETHER_MS = 60_000;
@@ -24,7 +24,11 @@ export async function deleteEntries(page, entries) {
   const bytes = all.reduce((sum, each) => sum + each.size, 0);
   const text = `${plural(countFiles(all), "file")} with ${size(bytes)} will be deleted.`;
   const names = folder ? null : someOf(entries.map(({ path }) => path));
-  if (!(await confirmDeletion(titleFor(entries), names, text))) return;
+  const unkept = await attempt(() => withoutVersioning(page, all));
+  if (unkept === undefined) return;
+  const subject = unkept.length === all.length ? "them" : `${count(countFiles(unkept))} of them`;
+  const warning = countFiles(unkept) > 0 && finalityWarning(countFiles(all) === 1 ? "this file" : subject);
+  if (!(await confirmDeletion(titleFor(entries), names, text, warning))) return;
   if (currentAddress().path === folder && !isBucket(folder)) location.hash = folderAddress(parentOf(folder));
   const canUndo = await attempt(() => isRecorded(page, entries[0].path));
   const expiring = await countExpiring(files, entries).catch(() => Infinity);

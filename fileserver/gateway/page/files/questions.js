@@ -18,6 +18,11 @@ export function confirmDeletion(title, ...paragraphs) {
   return confirmDanger(title, "Delete", paragraphs);
 }
 
+/** Return the warning that some of the files to delete aren't kept. */
+export function finalityWarning(subject) {
+  return element("p", { class: "note warn" }, `Versioning is off for ${subject}, so this may be final.`);
+}
+
 /** Ask what to do about paths that exist already. Return "replace", "skip" or null. */
 export function askToReplace(paths) {
   const hasFolders = paths.some((path) => path.endsWith("/"));

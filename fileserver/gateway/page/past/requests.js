@@ -24,6 +24,17 @@ import { Conflict, fileTarget, queryOf } from "../files/requests.js";
  * @property {boolean} [only_deletes]
  */
 
+/**
+ * @typedef {object} Plan the paths that an undo would change, and those that it would leave alone
+ * @property {string[]} broughtBack
+ * @property {string[]} replaced
+ * @property {string[]} deleted
+ * @property {string[]} notKept the replaced and deleted files whose current version no rule keeps
+ * @property {string[]} skipped the files that are in the way
+ * @property {string[]} unknown the files whose earlier state isn't known
+ * @property {string[]} unknownFolders the prefixes that may have more of those
+ */
+
 /** During an upgrade, a server may not know these routes, or the cluster may not have rules yet. */
 const TOO_OLD = [400, 404];
 const LISTED_AT_ONCE = 1000;
@@ -217,17 +228,31 @@ export class Kept {
    * Take back the changes of a period.
    *
    * @param {Period} period
-   * @returns how many files are `undone`, the `skipped` paths, and the rest as for `revertFolder`
+   * @returns how many files are `undone`, the `skipped` and `unknown` paths, and the rest as for `revertFolder`
    * @throws {InTheWay} unless `skipsChanged`
-   * @throws {Forgotten}
+   * @throws {Forgotten} unless `skipsUnknown`
    */
-  async undo(period, skipsChanged) {
-    const query = queryOf({ ...period, skip_changed: skipsChanged || null });
+  async undo(period, { skipsChanged = false, skipsUnknown = false }) {
+    const query = queryOf({ ...period, skip_changed: skipsChanged || null, skip_unknown: skipsUnknown || null });
     const { ok, status, body } = await this.#change("POST", `undo${query}`, { as: "json", accept: [409, 410] });
     if (ok) return undoResultOf(body);
     const problem = JSON.parse(body);
     if (status === 410) throw new Forgotten(problem);
     throw problem.paths ? new InTheWay(problem) : new Refused(status, problem.detail);
+  }
+
+  /** Return the `Plan` of an undo that skips whatever it can't take back. */
+  async planUndo(period) {
+    const query = queryOf({ ...period, skip_changed: true, skip_unknown: true, dry_run: true });
+    const { body } = await this.#change("POST", `undo${query}`, { as: "json" });
+    const { brought_back: broughtBack, replaced, deleted, not_kept: notKept } = body.plan;
+    const { files: unknown = [], prefixes: unknownFolders = [] } = body.unknown ?? {};
+    return { broughtBack, replaced, deleted, notKept, skipped: body.skipped, unknown, unknownFolders };
+  }
+
+  /** Return the version of the cluster's latest change. The user must be able to list the folder. */
+  async latestVersion(prefix) {
+    return (await this.#servers.request(`files${queryOf({ prefix, limit: 1 })}`, { as: "json" })).body.version;
   }
 
   #change(method, target, options = {}) {
@@ -241,7 +266,7 @@ export function ruleFor(path, rules) {
 }
 
 function undoResultOf(body) {
-  return { undone: body.undone, skipped: body.skipped ?? [], ...sharedResultOf(body) };
+  return { undone: body.undone, skipped: body.skipped ?? [], unknown: body.unknown?.files ?? [], ...sharedResultOf(body) };
 }
 
 function sharedResultOf(body) {

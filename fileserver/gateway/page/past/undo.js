@@ -4,23 +4,37 @@ import { withExpiryNotes } from "../file/expiry.js";
 import { forEach } from "../files/parallel.js";
 import { folderOf, parentOf, shownPath } from "../files/paths.js";
 import { someOf } from "../files/questions.js";
-import { ask, attempt, notify } from "../parts/dialogs.js";
+import { ask, attempt, dismissNotices, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
+import { changedBy, confirmPlan, isIncomplete, planAll } from "./preview.js";
 import { Forgotten, InTheWay, ruleFor } from "./requests.js";
 
 const COUNTS = ["undone", "expired", "blocked", "withoutExpiry", "expiring", "staleJournals"];
+const PARTLY_KEPT = "Neither versioning nor the history has kept all of the earlier files. The rest can be undone:";
 
 /** Return the period of one transaction, limited to the smallest folder that has all of these paths. */
 export function periodOf(version, paths) {
+  return { prefix: commonPrefix(paths), since: version, until: version };
+}
+
+/** Return the smallest folder that has all of these paths, or the path itself if it is the only one. */
+function commonPrefix(paths) {
   let prefix = folderOf(paths[0]);
   while (!paths.every((path) => path.startsWith(prefix))) prefix = parentOf(prefix);
-  return { prefix: paths.length === 1 ? paths[0] : prefix, since: version, until: version };
+  return paths.length === 1 ? paths[0] : prefix;
 }
 
 /** Return whether the cluster records the changes of a file or folder. */
 export async function isRecorded({ history, kept }, path) {
   return history.keepsHistory || ruleFor(path, (await kept.rules(path)).rules)?.state === "keeping";
+}
+
+/** Return those of some files that no rule would keep if they were deleted. */
+export async function withoutVersioning({ kept }, files) {
+  if (files.length === 0) return [];
+  const { rules } = await kept.rules(commonPrefix(files.map(({ path }) => path)));
+  return files.filter(({ path }) => ruleFor(path, rules)?.state !== "keeping");
 }
 
 /** Return a notice's button that undoes some periods in turn, and passes the total to `report`; null for none. */
@@ -37,36 +51,56 @@ export function undoAction(page, periods, report) {
 export function notifyUndone(text, total, action = null) {
   const done = total.undone > 0 ? text : "Nothing was changed";
   const skipped = total.skipped.length > 0 ? `. Skipped ${someOf(total.skipped)}` : "";
-  notify(withExpiryNotes(done + skipped, total), { action });
+  const unknown = total.unknown.length > 0 ? `. No longer kept: ${someOf(total.unknown)}` : "";
+  notify(withExpiryNotes(done + skipped + unknown, total), { action });
 }
 
-/** Undo periods in turn. Ask once about files that are in the way. Return the total, or null if nothing was wanted. */
-async function undoAll({ kept }, periods) {
+/**
+ * Undo periods in turn. If files are in the way or no longer kept, offer to undo the rest.
+ *
+ * @param {boolean} options.needsKnownFolders whether to throw instead if a whole folder's past is unknown
+ * @returns the total, or null if the user has declined
+ */
+async function undoAll(page, periods, { needsKnownFolders = false, ...agreed } = {}) {
   const results = [];
-  let skipsChanged = false;
-  for (const period of periods) {
-    if (results.length > 0) notify(`Undid the changes to ${plural(totalOf(results).undone, "file")} so far…`);
+  const undone = () => totalOf(results).undone;
+  let skips = agreed;
+  let remaining = [...periods];
+  while (remaining.length > 0) {
+    if (undone() > 0) notify(`Undid the changes to ${plural(undone(), "file")} so far…`);
     try {
-      results.push(await kept.undo(period, skipsChanged));
+      results.push(await page.kept.undo(remaining[0], skips));
+      remaining.shift();
     } catch (error) {
-      if (!(error instanceof InTheWay)) throw error;
-      results.push(error.done);
-      const { undone } = totalOf(results);
-      skipsChanged = await askToSkip(error.paths, undone);
-      if (!skipsChanged) {
-        if (undone > 0) notify(`Stopped after undoing the changes to ${plural(undone, "file")}`);
-        return null;
-      }
-      results.push(await kept.undo(period, true));
+      let isWanted;
+      if (error instanceof InTheWay && !skips.skipsChanged) {
+        results.push(error.done);
+        isWanted = await askToSkip(error.paths, undone());
+        skips = { ...skips, skipsChanged: true };
+      } else if (error instanceof Forgotten && !skips.skipsUnknown && !(needsKnownFolders && error.isAboutFolders)) {
+        const rest = await planAll(page, remaining);
+        if (changedBy(rest.plan).length + undone() === 0) throw error;
+        isWanted = await confirmPlan(page, rest.plan, "Only a part can be undone", PARTLY_KEPT);
+        remaining = rest.periods;
+        skips = { ...skipsOf(rest.plan), skipsUnknown: true };
+      } else throw error;
+      if (isWanted) continue;
+      if (undone() > 0) notify(`Stopped after undoing the changes to ${plural(undone(), "file")}`);
+      return null;
     }
   }
   return totalOf(results);
 }
 
+/** Return what the user has agreed to skip by confirming a plan. */
+function skipsOf(plan) {
+  return { skipsChanged: plan.skipped.length > 0, skipsUnknown: isIncomplete(plan) };
+}
+
 function totalOf(results) {
   const sums = COUNTS.map((key) => [key, results.reduce((sum, each) => sum + each[key], 0)]);
-  const skipped = [...new Set(results.flatMap((each) => each.skipped))];
-  return { ...Object.fromEntries(sums), skipped, inverses: results.toReversed().flatMap((each) => each.inverses) };
+  const paths = ["skipped", "unknown"].map((key) => [key, [...new Set(results.flatMap((each) => each[key]))].sort()]);
+  return { ...Object.fromEntries([...sums, ...paths]), inverses: results.toReversed().flatMap((each) => each.inverses) };
 }
 
 async function askToSkip(paths, undone) {
@@ -84,6 +118,22 @@ async function askToSkip(paths, undone) {
   return pressed !== null;
 }
 
+/** Undo all changes of a period after a preview. `description` says which changes those are. */
+export function undoPeriod(page, period, description) {
+  return attempt(async () => {
+    notify("Preparing the preview…");
+    // Changes that are made while the user reads the preview aren't part of it.
+    const until = period.until ?? (await page.kept.latestVersion(period.prefix));
+    const { periods, plan } = await planAll(page, [{ ...period, until }]).finally(dismissNotices);
+    if (!(await confirmPlan(page, plan, "Undo these changes?", description))) return;
+    notify(`Undoing the changes to ${plural(changedBy(plan).length, "file")}…`);
+    const total = await undoAll(page, periods, skipsOf(plan));
+    if (total === null) return;
+    const action = undoAction(page, total.inverses, (again) => notifyUndone("The changes apply again", again));
+    notifyUndone(`Undid the changes to ${plural(total.undone, "file")}`, total, action);
+  });
+}
+
 /** Return whether the history offers to undo a change. An expiry is nobody's mistake. */
 export function mayUndo({ rights }, { path, what }) {
   return what !== "expire" && rights.mayChange(path);
@@ -96,7 +146,8 @@ export function undoChange(page, change) {
     // The other half of a rename can be anywhere. But beyond the history, only the folders under a rule are known.
     for (const prefix of prefixesOf(change.path)) {
       try {
-        const total = await undoAll(page, [{ prefix, since: change.version, until: change.version }]);
+        const period = { prefix, since: change.version, until: change.version };
+        const total = await undoAll(page, [period], { needsKnownFolders: prefix !== change.path });
         if (total !== null) reportChange(page, change, prefix, total);
         return;
       } catch (error) {
@@ -143,7 +194,7 @@ function reportChange(page, { version }, prefix, total) {
 export async function undoDeletions({ kept }, files, shared = null) {
   const results = [];
   const lost = [];
-  const undelete = (period) => kept.undo({ ...period, only_deletes: true }, true);
+  const undelete = (period) => kept.undo({ ...period, only_deletes: true }, { skipsChanged: true });
   let remaining = files;
   try {
     if (shared !== null) {

@@ -1,0 +1,76 @@
+/** Shows what an undo would do, before it does anything. The plan comes from the server. */
+
+import { shownPath } from "../files/paths.js";
+import { someOf } from "../files/questions.js";
+import { ask } from "../parts/dialogs.js";
+import { element } from "../parts/elements.js";
+import { plural } from "../parts/format.js";
+
+/** Return the `plan` for undoing some periods as far as possible, and the `periods` that carry it out. */
+export async function planAll({ kept }, wanted) {
+  const periods = [...wanted];
+  const plans = [];
+  for (const period of periods) plans.push(await kept.planUndo(period));
+  // A created file may be the only copy of one that doesn't come back. The server only sees that within a period.
+  if (periods.length > 1 && plans.some(isIncomplete)) {
+    for (const [index, { deleted, notKept }] of plans.entries()) {
+      const unprotected = new Set(notKept);
+      if (!deleted.some((path) => unprotected.has(path))) continue;
+      periods[index] = { ...periods[index], only_deletes: true };
+      plans[index] = await kept.planUndo(periods[index]);
+    }
+  }
+  const joined = Object.keys(plans[0]).map((key) => [key, [...new Set(plans.flatMap((plan) => plan[key]))].sort()]);
+  return { periods, plan: Object.fromEntries(joined) };
+}
+
+/** Return the paths that a plan changes. */
+export function changedBy({ broughtBack, replaced, deleted }) {
+  return [...broughtBack, ...replaced, ...deleted];
+}
+
+/** Return whether a plan leaves out files whose earlier state isn't known. */
+export function isIncomplete({ unknown, unknownFolders }) {
+  return unknown.length + unknownFolders.length > 0;
+}
+
+/** Show a plan, and return whether the user wants it. One that is empty or forbidden can only be closed. */
+export async function confirmPlan({ rights }, plan, title, introduction) {
+  const changed = changedBy(plan);
+  const forbidden = changed.filter((path) => !rights.mayChange(path));
+  let obstacle = null;
+  if (changed.length === 0) obstacle = "There is nothing that can be undone.";
+  if (forbidden.length > 0) obstacle = `You may not change ${someOf(forbidden)}. Choose a folder that you may change.`;
+  const warning = obstacle ?? describeRisk(plan);
+  const undo = { name: "undo", text: `Undo ${plural(changed.length, "file")}`, kind: plan.deleted.length > 0 ? "danger" : "main" };
+  const pressed = await ask({
+    title,
+    content: [
+      element("p", {}, introduction),
+      element("ul", { class: "effects" }, effectsOf(plan)),
+      warning ? element("p", { class: "note warn" }, warning) : "",
+    ],
+    buttons: [obstacle ? { name: "close", text: "Close" } : undo],
+    canCancel: !obstacle,
+  });
+  return pressed === "undo";
+}
+
+function effectsOf({ broughtBack, replaced, deleted, skipped, unknown, unknownFolders }) {
+  const item = (summary, detail) => element("li", {}, element("strong", {}, summary), element("p", { class: "hint" }, detail));
+  const effect = (verb, paths, rest = "") => paths.length > 0 && item(`${verb} ${plural(paths.length, "file")}${rest}`, someOf(paths));
+  const folders = unknownFolders.map((prefix) => shownPath(prefix) || "any folder").join(", ");
+  return [
+    effect("Brings back", broughtBack),
+    effect("Returns", replaced, " to an earlier version"),
+    effect("Deletes", deleted, " that these changes created"),
+    effect("Skips", skipped, ", to preserve a later change or an only copy"),
+    effect("Skips", unknown, " whose earlier state is no longer kept"),
+    folders !== "" && item("May miss older changes", `They are no longer known in ${folders}.`),
+  ];
+}
+
+function describeRisk({ notKept }) {
+  if (notKept.length === 0) return null;
+  return `Versioning is off for ${plural(notKept.length, "file")} that this replaces or deletes, so that may be final.`;
+}
