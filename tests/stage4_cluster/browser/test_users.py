@@ -344,3 +344,32 @@ def test_the_first_admin_learns_how_to_replace_a_token_that_was_lost(browser, se
         page.keyboard.type("root\n")
         button(page, "Add and sign in").click()
         expect(page.get_by_text("sudo quintet-fs users token root")).to_be_visible()
+
+
+def test_a_user_with_one_bucket_can_undo_changes_and_a_reader_is_not_offered_that(browser, server, operator):
+    operator.users.add("root", admin=[""])
+    tokens = {"writer": operator.users.add("writer", write=["photos/"])}
+    tokens["reader"] = operator.users.add("reader", read=["photos/"])
+    operator.users.remove("anyone")
+    operator.write("photos/a", "1")
+    for user, token in tokens.items():
+        with browser.new_page(base_url=server.url()) as page:
+            page.goto("/#/file/photos/a")
+            page.get_by_label("User", exact=True).fill(user)
+            page.get_by_label("Token").fill(token)
+            page.keyboard.press("Enter")
+            expect(page.get_by_label("Content", exact=True)).to_have_text("1")
+            if user == "writer":
+                button(page, "Delete").click()
+                button(page.get_by_role("dialog"), "Delete").click()
+                expect(page.get_by_text("Deleted photos/a")).to_be_visible()
+            page.goto("/#/changes")
+            page.get_by_role("main").get_by_label("User", exact=True).fill("writer")
+            expect(page.get_by_role("row", name="deleted photos/a")).to_be_visible()
+            if user == "writer":
+                button(page, "Undo these changes").click()
+                button(page, "Undo 1 file").click()
+                expect(page.get_by_text("Undid the changes to 1 file")).to_be_visible()
+            else:
+                expect(button(page, "Undo these changes")).to_be_hidden()
+            assert page.page_errors() == []
