@@ -278,3 +278,55 @@ def test_half_an_undo_spares_the_copies_of_lost_files(page: Page, client: Client
     expect(notices(page)).to_contain_text("Skipped moved/new/0")
     assert len(client.list("moved/new/")) == 6
     assert client.exists("moved/old/5")
+
+
+@pytest.mark.parametrize("obstacle", ["taken", "purged"])
+def test_an_undo_in_several_steps_spares_only_copies(
+    page: Page, client: Client, server: testing.Cluster, obstacle: str
+) -> None:
+    names = [f"{number:03}" for number in range(260)]  # Two changes for each don't fit into one transaction.
+    old, new = f"{obstacle}/old/", f"{obstacle}/new/"
+    client.keep(new)
+    with client.transaction() as transaction:
+        for name in names:
+            transaction.write(old + name, name)
+    with Client(server.servers, name="mover") as mover:
+        for name in names:
+            copy = mover.write(new + name, name)
+        with mover.transaction() as transaction:
+            for name in names:
+                transaction.delete(old + name)
+    preview(page, User="mover", Folder=obstacle)
+    with page.expect_response(lambda each: "/undo" in each.url and "dry_run" not in each.url) as response:
+        answer(page, "Undo 520 files")
+    assert len(response.value.json()["undo"]) > 1
+    expect(notices(page)).to_contain_text("Undid the changes to 520 files")
+    if obstacle == "taken":
+        client.write(f"{new}259", "another file")
+    else:
+        assert page.request.delete(f"/versions/{new}259?version={copy}").ok
+    button(notices(page), "Undo").click()
+    question = page.get_by_role("dialog")
+    expect(question).to_contain_text("only copy")
+    question.get_by_role("button", name=re.compile("undo", re.IGNORECASE)).click()
+    expect(notices(page)).to_contain_text("The changes apply again")
+    assert texts(client, old).get("259") == "259"
+    assert client.read(f"{new}258").text == "258"
+    expect(notices(page)).to_contain_text("Skipped")
+
+
+def test_a_file_in_the_way_does_not_keep_others_from_moving_back(page: Page, client: Client) -> None:
+    for name in "ab":
+        client.write(f"sorting/{name}", name)
+    page.goto("/#/files/sorting/")
+    for name in "ab":
+        page.get_by_label(f"Select {name}", exact=True).check()
+    button(page, "Move").click()
+    page.get_by_label("To the folder").fill("sorting/done/")
+    answer(page, "Move")
+    expect(notices(page)).to_contain_text("Moved 2 items")
+    client.write("sorting/b", "another file")
+    button(notices(page), "Undo").click()
+    page.get_by_role("dialog").get_by_role("button", name="Skip").click()
+    expect(notices(page)).to_contain_text("Moved 1 item back")
+    assert texts(client, "sorting/") == {"a": "a", "b": "another file", "done/b": "b"}

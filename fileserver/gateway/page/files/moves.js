@@ -91,7 +91,7 @@ async function execute(page, moves, describe) {
     notifyUndone(back.length > 0 ? `Moved ${plural(back.length, "item")} back` : "Moved some files back", total);
   };
   const canUndo = !periods.includes(null) && (await attempt(() => isRecorded(page, periods[0].prefix)));
-  notify(describe(done), { action: undoAction(page, canUndo ? periods : [], report) });
+  notify(describe(done), { action: undoAction(page, canUndo ? periods : [], report, { areIndependent: true }) });
   return true;
 }
 

@@ -6,22 +6,33 @@ import { ask } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
 
-/** Return the `plan` for undoing some periods as far as possible, and the `periods` that carry it out. */
-export async function planAll({ kept }, wanted) {
+/**
+ * Plan to undo some periods as far as possible.
+ *
+ * @param {boolean} areIndependent whether each period has both halves of its moves
+ * @returns the `plan`, the `periods` that carry it out, and the `spared` paths that these no longer cover
+ */
+export async function planAll({ kept }, wanted, areIndependent = false) {
   const periods = [...wanted];
   const plans = [];
+  const spared = [];
   for (const period of periods) plans.push(await kept.planUndo(period));
   // A created file may be the only copy of one that doesn't come back. The server only sees that within a period.
-  if (periods.length > 1 && plans.some(isIncomplete)) {
-    for (const [index, { deleted, notKept }] of plans.entries()) {
+  const leavesFilesOut = plans.some((plan) => isIncomplete(plan) || plan.skipped.length > 0);
+  if (periods.length > 1 && !areIndependent && leavesFilesOut) {
+    for (const [index, { replaced, deleted, notKept, skipped }] of plans.entries()) {
       const unprotected = new Set(notKept);
       if (!deleted.some((path) => unprotected.has(path))) continue;
       periods[index] = { ...periods[index], only_deletes: true };
       plans[index] = await kept.planUndo(periods[index]);
+      const changed = new Set(changedBy(plans[index]));
+      const left = [...replaced, ...deleted, ...skipped].filter((path) => !changed.has(path));
+      plans[index].skipped.push(...left);
+      spared.push(...left);
     }
   }
   const joined = Object.keys(plans[0]).map((key) => [key, [...new Set(plans.flatMap((plan) => plan[key]))].sort()]);
-  return { periods, plan: Object.fromEntries(joined) };
+  return { periods, spared, plan: Object.fromEntries(joined) };
 }
 
 /** Return the paths that a plan changes. */

@@ -38,10 +38,10 @@ export async function withoutVersioning({ kept }, files) {
 }
 
 /** Return a notice's button that undoes some periods in turn, and passes the total to `report`; null for none. */
-export function undoAction(page, periods, report) {
+export function undoAction(page, periods, report, options = {}) {
   const run = () =>
     attempt(async () => {
-      const total = await undoAll(page, periods);
+      const total = await undoAll(page, periods, options);
       if (total !== null) report(total);
     });
   return periods.length > 0 ? { text: "Undo", run } : null;
@@ -59,11 +59,13 @@ export function notifyUndone(text, total, action = null) {
  * Undo periods in turn. If files are in the way or no longer kept, offer to undo the rest.
  *
  * @param {boolean} options.needsKnownFolders whether to throw instead if a whole folder's past is unknown
+ * @param {boolean} options.areIndependent see `planAll`
  * @returns the total, or null if the user has declined
  */
-async function undoAll(page, periods, { needsKnownFolders = false, ...agreed } = {}) {
+async function undoAll(page, periods, { needsKnownFolders = false, areIndependent = false, ...agreed } = {}) {
   const results = [];
-  const undone = () => totalOf(results).undone;
+  const spared = [];
+  const undone = () => results.reduce((sum, each) => sum + each.undone, 0);
   let skips = agreed;
   let remaining = [...periods];
   while (remaining.length > 0) {
@@ -75,13 +77,21 @@ async function undoAll(page, periods, { needsKnownFolders = false, ...agreed } =
       let isWanted;
       if (error instanceof InTheWay && !skips.skipsChanged) {
         results.push(error.done);
-        isWanted = await askToSkip(error.paths, undone());
+        let paths = error.paths;
+        if (remaining.length > 1 && !areIndependent) {
+          const rest = await planAll(page, remaining);
+          paths = [...new Set([...paths, ...rest.plan.skipped])];
+          remaining = rest.periods;
+          spared.push(...rest.spared);
+        }
+        isWanted = await askToSkip(paths, undone());
         skips = { ...skips, skipsChanged: true };
       } else if (error instanceof Forgotten && !skips.skipsUnknown && !(needsKnownFolders && error.isAboutFolders)) {
-        const rest = await planAll(page, remaining);
+        const rest = await planAll(page, remaining, areIndependent);
         if (changedBy(rest.plan).length + undone() === 0) throw error;
         isWanted = await confirmPlan(page, rest.plan, "Only a part can be undone", PARTLY_KEPT);
         remaining = rest.periods;
+        spared.push(...rest.spared);
         skips = { ...skipsOf(rest.plan), skipsUnknown: true };
       } else throw error;
       if (isWanted) continue;
@@ -89,7 +99,8 @@ async function undoAll(page, periods, { needsKnownFolders = false, ...agreed } =
       return null;
     }
   }
-  return totalOf(results);
+  const total = totalOf(results);
+  return { ...total, skipped: [...new Set([...total.skipped, ...spared])].sort() };
 }
 
 /** Return what the user has agreed to skip by confirming a plan. */
