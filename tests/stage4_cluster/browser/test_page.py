@@ -338,7 +338,7 @@ def test_a_deleted_folder_is_restored_at_once_without_overwriting_newer_files(
     write(cluster, "trip/photos/b", "newer")  # while the question is open
     page.get_by_role("button", name="Undo", exact=True).click()
     expect(page.get_by_text("Undid the deletion of 1 file")).to_be_visible()
-    expect(page.get_by_text("there are new files with these names: trip/photos/b")).to_be_visible()
+    expect(page.get_by_text("Skipped trip/photos/b")).to_be_visible()
     contents = {"plan": b"newer", "photos/a": b"trip/photos/a before", "photos/b": b"newer"}
     assert {name: http(cluster, "GET", f"/files/trip/{name}") for name in contents} == contents
 

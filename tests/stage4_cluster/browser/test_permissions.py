@@ -116,3 +116,21 @@ def test_a_writer_can_create_and_delete_their_own_bucket(browser, server, operat
         choose(page, "Delete this bucket")
         button(page.get_by_role("dialog"), "Delete").click()
         expect(page.get_by_text("Deleted the bucket shop")).to_be_visible()
+
+
+@pytest.mark.parametrize(("view", "action"), [("files", "Undo a deletion"), ("past", "Undo all deletions")])
+def test_only_the_deletions_of_writable_files_are_offered(browser, server, operator, view, action):
+    folder = f"team-{view}/"
+    token = operator.users.add(f"member-{view}", read=[folder], write=[f"{folder}own/"])
+    operator.keep(folder, days=7)
+    for name in ("own/a", "foreign", "own/b"):
+        operator.write(folder + name, "1")
+        operator.delete(folder + name)
+    with signed_in(browser, server, f"member-{view}", token) as page:
+        page.goto(f"/#/{view}/{folder}")
+        expect(page.get_by_role("main")).to_contain_text(folder.rstrip("/"))
+        button(page, action).click()
+        expect(page.get_by_role("dialog")).to_contain_text("2 files")
+        button(page.get_by_role("dialog"), "Undo").click()
+        expect(page.locator("#notices")).to_have_text("Undid the deletion of 2 files")
+    assert [each.path for each in operator.list(folder)] == [f"{folder}own/a", f"{folder}own/b"]

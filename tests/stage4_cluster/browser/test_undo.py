@@ -330,3 +330,17 @@ def test_a_file_in_the_way_does_not_keep_others_from_moving_back(page: Page, cli
     page.get_by_role("dialog").get_by_role("button", name="Skip").click()
     expect(notices(page)).to_contain_text("Moved 1 item back")
     assert texts(client, "sorting/") == {"a": "a", "b": "another file", "done/b": "b"}
+
+
+def test_undoing_a_deletion_offers_the_files_that_the_history_still_has(page: Page, client: Client) -> None:
+    for number in range(6):
+        client.write(f"partly/{number}", bytes([number]) * (300 << 10))
+    for number in range(6):
+        client.delete(f"partly/{number}")
+    wait_until_forgotten(page, "partly/")
+    page.goto("/#/files/partly/")
+    button(page, "Undo a deletion").click()
+    answer(page, "Undo")
+    page.get_by_role("dialog", name="Only a part can be undone").get_by_role("button", name="Undo").click()
+    expect(notices(page)).to_contain_text("No longer kept: partly/0")
+    assert client.exists("partly/5")

@@ -5,12 +5,23 @@ import { isBucket } from "../buckets/requests.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, count, plural, size } from "../parts/format.js";
-import { complain, isRecorded, notifyUndone, periodOf, undoAction, undoDeletions, withoutVersioning } from "../past/undo.js";
+import {
+  commonPrefix,
+  complain,
+  isRecorded,
+  notifyUndone,
+  periodOf,
+  undoAction,
+  undoDeletions,
+  withoutVersioning,
+} from "../past/undo.js";
 import { folderOf, parentOf, shownPath } from "./paths.js";
 import { confirmDeletion, finalityWarning, someOf } from "./questions.js";
 
 /** Files that the same person deletes within this time of each other are offered together. */
 const TOGETHER_MS = 60_000;
+/** Well below the limit of `POST /undo`. */
+const UNDONE_AT_ONCE = 10_000;
 /** An undo takes back this many files atomically. */
 const DELETED_AT_ONCE = 500;
 
@@ -103,11 +114,12 @@ export function countFiles(files) {
 /** Ask which of the recent deletions in a folder to undo, and do it. */
 export async function chooseDeletionToUndo(page, folder) {
   const where = folder === "" ? "" : ` in ${shownPath(folder)}`;
-  const deletions = deletionsIn((await attempt(() => page.files.changes(folder))) ?? []);
+  const changes = (await attempt(() => page.files.changes(folder))) ?? [];
+  const deletions = deletionsIn(changes, page.rights);
   if (deletions.length === 0) {
     const first = await attempt(() => page.kept.deleted(folder, { limit: 1 }).next());
     if (first?.value?.length > 0) location.hash = pastAddress(folder);
-    else notify(`The history knows of no deleted files${where}`);
+    else notify(`The history knows of no deleted files${where}${page.rights.mayChange(folder) ? "" : " that you may change"}`);
     return;
   }
   const names = element("p", { role: "status" });
@@ -131,13 +143,24 @@ export async function chooseDeletionToUndo(page, folder) {
     buttons: [{ name: "undo", text: "Undo", kind: "main" }],
   });
   if (!pressed) return;
-  const { client, files } = deletions[choice.selectedIndex];
-  const shared = { prefix: folder, since: files.at(-1).since, until: files[0].until, by: client ?? "-" };
-  await attempt(() => undoDeletions(page, files, shared));
+  await attempt(() => undoDeletions(page, periodsOf(deletions[choice.selectedIndex].files, changes)));
 }
 
-/** Return the files whose last change was to delete them, newest first: `{client, atMs, files}`. */
-function deletionsIn(changes) {
+/** Return periods with the deletions of these files. Any other deletion among the `changes` ends a period. */
+function periodsOf(files, changes) {
+  const wanted = new Set(files.map(({ version }) => version));
+  const runs = [[]];
+  for (const change of changes.filter(({ what }) => what === "delete")) {
+    if (!wanted.has(change.version) || runs.at(-1).length === UNDONE_AT_ONCE) runs.push([]);
+    if (wanted.has(change.version)) runs.at(-1).push(change);
+  }
+  return runs
+    .filter((run) => run.length > 0)
+    .map((run) => ({ prefix: commonPrefix(run.map(({ path }) => path)), since: run.at(-1).version, until: run[0].version }));
+}
+
+/** Return the files that the user may change and whose last change deleted them, newest first: `{client, atMs, files}`. */
+function deletionsIn(changes, rights) {
   const last = new Map();
   for (const change of changes.toReversed()) {
     // S3 can delete a file that doesn't exist, which changes nothing.
@@ -147,9 +170,9 @@ function deletionsIn(changes) {
   }
   const deletions = [];
   for (const { path, what, client, atMs, version } of [...last.values()].reverse()) {
-    if (what !== "delete") continue;
+    if (what !== "delete" || !rights.mayChange(path)) continue;
     const newest = deletions.at(-1);
-    const file = { path, since: version, until: version };
+    const file = { path, version };
     if (newest?.client === client && newest.sinceMs - atMs < TOGETHER_MS) {
       newest.files.push(file);
       newest.sinceMs = atMs;

@@ -1,7 +1,6 @@
 /** Every Undo button ends here, in `POST /undo`. That never overwrites a later change. */
 
 import { withExpiryNotes } from "../file/expiry.js";
-import { forEach } from "../files/parallel.js";
 import { folderOf, parentOf, shownPath } from "../files/paths.js";
 import { someOf } from "../files/questions.js";
 import { ask, attempt, dismissNotices, notify } from "../parts/dialogs.js";
@@ -19,7 +18,7 @@ export function periodOf(version, paths) {
 }
 
 /** Return the smallest folder that has all of these paths, or the path itself if it is the only one. */
-function commonPrefix(paths) {
+export function commonPrefix(paths) {
   let prefix = folderOf(paths[0]);
   while (!paths.every((path) => path.startsWith(prefix))) prefix = parentOf(prefix);
   return paths.length === 1 ? paths[0] : prefix;
@@ -196,44 +195,11 @@ function reportChange(page, { version }, prefix, total) {
   notifyUndone(`Undid version ${version} in ${plural(total.undone, "file")}${limit}`, total, action);
 }
 
-/**
- * Undo the deletions of files, unless they exist again.
- *
- * @param {{path: string, since: number, until: number|null}[]} files each with a period that has just that deletion
- * @param {Period|null} shared a period with all of these deletions, which usually saves a request for each file
- */
-export async function undoDeletions({ kept }, files, shared = null) {
-  const results = [];
-  const lost = [];
-  const undelete = (period) => kept.undo({ ...period, only_deletes: true }, { skipsChanged: true });
-  let remaining = files;
-  try {
-    if (shared !== null) {
-      results.push(await undelete(shared));
-      // A file that was deleted twice in that period is in the way of its own first deletion.
-      const skipped = new Set(results[0].skipped);
-      remaining = files.filter(({ path }) => skipped.has(path));
-    }
-  } catch (error) {
-    if (!(error instanceof Forgotten || error.status === 400)) throw error; // Some are unknown, or they are too many.
-  }
-  const taken = [];
-  const { left } = await forEach(remaining, "Undid the deletion of", async ({ path, since, until }) => {
-    try {
-      const result = await undelete({ prefix: path, since, until });
-      results.push(result);
-      if (result.skipped.includes(path)) taken.push(path);
-    } catch (error) {
-      if (!(error instanceof Forgotten)) throw error;
-      lost.push(path);
-    }
-  });
-  const locked = left.map(({ path }) => path);
-  complain("Still deleted, because there are new files with these names", taken);
-  complain("Still deleted, because a program has locked them", locked);
-  complain("Still deleted, because the history no longer has their content", lost);
-  const total = { ...totalOf(results), skipped: [] };
-  notifyUndone(`Undid the deletion of ${plural(total.undone, "file")}`, total);
+/** Undo the deletions in some periods. The user has been told that files which exist again stay as they are. */
+export async function undoDeletions(page, periods) {
+  const deletions = periods.map((period) => ({ ...period, only_deletes: true }));
+  const total = await undoAll(page, deletions, { skipsChanged: true });
+  if (total !== null) notifyUndone(`Undid the deletion of ${plural(total.undone, "file")}`, total);
 }
 
 /** Name the files that an action has left alone, if there are any. */

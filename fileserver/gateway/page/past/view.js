@@ -141,7 +141,8 @@ export class PastView {
     entries.sort((one, other) => other.atMs - one.atMs || naturalOrder(one, other));
     this.#showEntries(entries, "No deleted files", "Files that are deleted while versioning is on appear here.");
     setText(this.#summary, plural(entries.length, "deleted file"));
-    if (entries.length > 0) this.#offer("Undo all deletions", () => this.#undoAll(entries));
+    const own = entries.filter(({ path }) => this.#page.rights.mayChange(path));
+    if (own.length > 0) this.#offer("Undo all deletions", () => this.#undoAll(own));
   }
 
   async #undoAll(entries) {
@@ -155,17 +156,17 @@ export class PastView {
     });
     if (!pressed) return;
     // Each file has a period of its own, since a common one would reach beyond what the rule has kept of some.
-    const files = [];
-    for (const entry of entries) files.push(await this.#deletionOf(entry));
-    await undoDeletions(this.#page, files);
+    const periods = [];
+    for (const entry of entries) periods.push(await this.#deletionOf(entry));
+    await undoDeletions(this.#page, periods);
   }
 
   /** Return the period of a deletion. A folder's marker needs its exact end, because its path selects the folder. */
   async #deletionOf({ path, version }) {
-    if (!path.endsWith("/")) return { path, since: version + 1, until: null };
+    if (!path.endsWith("/")) return { prefix: path, since: version + 1, until: null };
     const later = (await this.#page.kept.versions(path, MARKER_VERSIONS)).filter((each) => each.version > version);
     const deletion = later.at(-1)?.version ?? version;
-    return { path, since: deletion, until: deletion };
+    return { prefix: path, since: deletion, until: deletion };
   }
 
   /** Bring back one kept version, as the file's history does. That also works for a file that has expired. */
