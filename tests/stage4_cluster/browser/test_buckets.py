@@ -165,7 +165,7 @@ def test_renaming_a_folder_names_the_settings_that_stay_behind(page, client):
         assert client.read("backups/monday").text == "good"
         choose(page, "Rename")
         page.keyboard.type("archive\n")
-        expect(question.get_by_role("listitem")).to_contain_text(["locked retention rule for backups/", "quota"])
+        expect(question.get_by_role("listitem")).to_contain_text(["protected versioning for backups/", "quota"])
         button(question, answer).click()
     expect(page.get_by_text("Renamed backups to archive")).to_be_visible()
     assert client.read("archive/monday").text == "good"

@@ -7,13 +7,18 @@ import { shownPath } from "./paths.js";
 
 const NAMED_MAX = 20;
 
+/** The server uses the terms of the command line. The page calls a rule versioning, and its lock protection. */
+function inPageTerms(text) {
+  return text.replace(/^the locked retention rule/, "protected versioning").replace(/^the retention rule/, "versioning");
+}
+
 /** Return whether to make some moves. If folders would leave settings behind, name these and ask. */
 export async function confirmLeavingSettings(files, moves) {
   const texts = new Set();
   let isComplete = true;
   for (const { path, to } of moves.filter(({ isFolder }) => isFolder)) {
     const found = await files.leftBehind(path, to);
-    for (const { text } of found.settings) texts.add(shownPath(text));
+    for (const { text } of found.settings) texts.add(shownPath(inPageTerms(text)));
     isComplete &&= found.is_complete;
   }
   if (texts.size === 0) return true;
