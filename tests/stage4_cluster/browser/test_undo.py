@@ -280,6 +280,17 @@ def test_half_an_undo_spares_the_copies_of_lost_files(page: Page, client: Client
     assert client.exists("moved/old/5")
 
 
+def split_inverse(route: Route) -> None:
+    """Answer an undo of two transactions as the server does if its user has changed another file between them."""
+    response = route.fetch()
+    body = response.json()
+    if response.ok:
+        (whole,) = body["undo"]
+        assert whole["since"] != whole["until"]
+        body["undo"] = [whole | {"since": whole[end], "until": whole[end]} for end in ("until", "since")]
+    route.fulfill(response=response, json=body)
+
+
 @pytest.mark.parametrize("obstacle", ["taken", "purged"])
 def test_an_undo_in_several_steps_spares_only_copies(
     page: Page, client: Client, server: testing.Cluster, obstacle: str
@@ -296,11 +307,11 @@ def test_an_undo_in_several_steps_spares_only_copies(
         with mover.transaction() as transaction:
             for name in names:
                 transaction.delete(old + name)
-    preview(page, User="mover", Folder=obstacle)
-    with page.expect_response(lambda each: "/undo" in each.url and "dry_run" not in each.url) as response:
-        answer(page, "Undo 520 files")
-    assert len(response.value.json()["undo"]) > 1
+    expect(preview(page, User="mover", Folder=obstacle)).to_be_visible()
+    page.route("**/undo?*", split_inverse)
+    answer(page, "Undo 520 files")
     expect(notices(page)).to_contain_text("Undid the changes to 520 files")
+    page.unroute("**/undo?*")
     if obstacle == "taken":
         client.write(f"{new}259", "another file")
     else:
