@@ -355,3 +355,10 @@ def test_undoing_a_deletion_offers_the_files_that_the_history_still_has(page: Pa
     page.get_by_role("dialog", name="Only a part can be undone").get_by_role("button", name="Undo").click()
     expect(notices(page)).to_contain_text("No longer kept: partly/0")
     assert client.exists("partly/5")
+
+
+def test_the_preview_says_that_a_file_will_expire(page: Page, client: Client, server: testing.Cluster) -> None:
+    client.write("fleeting/a", "good")
+    with Client(server.servers, name="cache") as cache:
+        cache.write("fleeting/a", "bad", expires_in_seconds=1000)
+    expect(preview(page, User="cache", Folder="fleeting")).to_contain_text("1 file will expire")

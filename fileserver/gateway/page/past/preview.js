@@ -31,8 +31,13 @@ export async function planAll({ kept }, wanted, areIndependent = false) {
       spared.push(...left);
     }
   }
-  const joined = Object.keys(plans[0]).map((key) => [key, [...new Set(plans.flatMap((plan) => plan[key]))].sort()]);
+  const joined = Object.keys(plans[0]).map((key) => [key, join(plans.map((plan) => plan[key]))]);
   return { periods, spared, plan: Object.fromEntries(joined) };
+}
+
+/** Add up counts, or merge lists of paths. */
+function join(values) {
+  return Array.isArray(values[0]) ? [...new Set(values.flat())].sort() : values.reduce((sum, each) => sum + each);
 }
 
 /** Return the paths that a plan changes. */
@@ -52,7 +57,7 @@ export async function confirmPlan({ rights }, plan, title, introduction) {
   let obstacle = null;
   if (changed.length === 0) obstacle = "There is nothing that can be undone.";
   if (forbidden.length > 0) obstacle = `You may not change ${someOf(forbidden)}. Choose a folder that you may change.`;
-  const warning = obstacle ?? describeRisk(plan);
+  const warning = obstacle ?? describeRisks(plan);
   const undo = { name: "undo", text: `Undo ${plural(changed.length, "file")}`, kind: plan.deleted.length > 0 ? "danger" : "main" };
   const pressed = await ask({
     title,
@@ -81,7 +86,13 @@ function effectsOf({ broughtBack, replaced, deleted, skipped, unknown, unknownFo
   ];
 }
 
-function describeRisk({ notKept }) {
-  if (notKept.length === 0) return null;
-  return `Versioning is off for ${plural(notKept.length, "file")} that this replaces or deletes, so that may be final.`;
+function describeRisks({ notKept, expiring, withoutExpiry, staleJournals }) {
+  const risks = [
+    notKept.length > 0 &&
+      `Versioning is off for ${plural(notKept.length, "file")} that this replaces or deletes, so that may be final.`,
+    expiring > 0 && `${plural(expiring, "file")} will expire, but may have been permanent before.`,
+    withoutExpiry > 0 && `${plural(withoutExpiry, "file")} will have no expiry, but may have had one.`,
+    staleJournals > 0 && "Only a part of a SQLite database goes back, which can corrupt it.",
+  ];
+  return risks.filter(Boolean).join(" ");
 }

@@ -33,6 +33,9 @@ import { Conflict, fileTarget, queryOf } from "../files/requests.js";
  * @property {string[]} skipped the files that are in the way
  * @property {string[]} unknown the files whose earlier state isn't known
  * @property {string[]} unknownFolders the prefixes that may have more of those
+ * @property {number} expiring how many files will expire, although they may have been permanent
+ * @property {number} withoutExpiry how many files may lose an expiry
+ * @property {number} staleJournals how many journals of SQLite will no longer match their database
  */
 
 /** During an upgrade, a server may not know these routes, or the cluster may not have rules yet. */
@@ -247,7 +250,9 @@ export class Kept {
     const { body } = await this.#change("POST", `undo${query}`, { as: "json" });
     const { brought_back: broughtBack, replaced, deleted, not_kept: notKept } = body.plan;
     const { files: unknown = [], prefixes: unknownFolders = [] } = body.unknown ?? {};
-    return { broughtBack, replaced, deleted, notKept, skipped: body.skipped, unknown, unknownFolders };
+    const { expiring, withoutExpiry, staleJournals } = sharedResultOf(body);
+    const counts = { expiring, withoutExpiry, staleJournals };
+    return { broughtBack, replaced, deleted, notKept, skipped: body.skipped, unknown, unknownFolders, ...counts };
   }
 
   /** Return the version of the cluster's latest change. The user must be able to list the folder. */
