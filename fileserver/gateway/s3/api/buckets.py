@@ -52,8 +52,6 @@ from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings, is_valid_bu
 REGION: Final = "us-east-1"
 OWNERSHIP_HEADER: Final = "x-amz-object-ownership"
 _ONLY_FOR_OBJECTS: Final = ("list-type", "delimiter", "encoding-type")
-_S3CMD_ACCESS_TEST: Final = {"delimiter": "/"}
-"""The whole query with which ``s3cmd --configure`` lists the buckets. A sync sends more, or no delimiter."""
 _BUCKETS_MAX: Final = 10_000
 _DATED_AT_ONCE: Final = 250
 """The tasks that begin together share one turn of the gateway."""
@@ -65,8 +63,7 @@ async def list_buckets(call: S3Call) -> Response:
     This listing has no URL encoding, so it leaves out names that would make the document invalid.
     """
     query = call.query
-    meant_for_objects = next((each for each in _ONLY_FOR_OBJECTS if each in query), None)
-    if meant_for_objects and query != _S3CMD_ACCESS_TEST:
+    if meant_for_objects := next((each for each in _ONLY_FOR_OBJECTS if each in query), None):
         # The sender would take the answer for an empty bucket, and a sync would then delete its own files.
         why = (
             f"This request has {meant_for_objects}, so it lists objects, but it names no bucket. If the bucket is in "

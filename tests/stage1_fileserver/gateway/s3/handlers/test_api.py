@@ -431,16 +431,13 @@ def test_listing_buckets(s3, files):
         assert len(s3.list_buckets(Prefix="listed-", BucketRegion=region)["Buckets"]) == count
 
 
-@pytest.mark.parametrize("query", ["list-type=2", "delimiter=", "delimiter=%2F&prefix=", "encoding-type=url"])
+@pytest.mark.parametrize(
+    "query", ["list-type=2", "delimiter=", "delimiter=%2F", "delimiter=/&prefix=", "encoding-type=url"]
+)
 def test_a_listing_of_objects_without_a_bucket_never_looks_like_an_empty_bucket(server, query):
     status, _, body = raw(server, "GET", f"/?{query}")
     assert (status, b"names no bucket" in body) == (400, True)
     assert raw(server, "GET", "/?prefix=&max-keys=1&x-id=ListBuckets")[0] == 200
-
-
-def test_the_access_test_of_s3cmd_configure_lists_the_buckets(server):
-    status, _, body = raw(server, "GET", "/?delimiter=%2F")
-    assert (status, b"<ListAllMyBucketsResult" in body) == (200, True)
 
 
 def test_a_control_character_in_a_key_spoils_no_document(bucket):
