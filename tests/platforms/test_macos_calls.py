@@ -221,9 +221,14 @@ def test_the_limit_on_open_files_stays_below_a_hidden_maximum(monkeypatch: pytes
 
 @pytest.mark.parametrize("soft", [256, 1 << 20, resource.RLIM_INFINITY])
 def test_connections_fit_under_a_silent_cap_on_open_files(soft: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    settings = {
+        b"kern.maxfilesperproc": bytes(ctypes.c_int(24576)),
+        b"hw.memsize": bytes(ctypes.c_uint64(16 << 30)),
+        b"kern.memorystatus_level": bytes(ctypes.c_int(50)),
+    }
+
     def sysctlbyname(name, result, *_):
-        assert name == b"kern.maxfilesperproc"
-        ctypes.memmove(result, bytes(ctypes.c_int(24576)), 4)
+        ctypes.memmove(result, settings[name], len(settings[name]))
 
     limits = {resource.RLIMIT_NOFILE: (soft, resource.RLIM_INFINITY)}
     monkeypatch.setattr(ctypes.CDLL, "sysctlbyname", staticmethod(sysctlbyname), raising=False)
