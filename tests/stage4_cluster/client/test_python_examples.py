@@ -154,8 +154,9 @@ ELSEWHERE = [
     ("memcached.md", "SignedInClient"),
     ("s3.md", "import boto3"),
     ("s3-web.md", "generate_presigned_url"),
+    ("webhooks.md", "HTTPServer"),
 ]
-"""``memcached/test_memcached_examples.py`` and ``test_s3_recipes.py`` run these."""
+"""``memcached/test_memcached_examples.py``, ``test_s3_recipes.py`` and ``test_webhooks.py`` run these."""
 EXAMPLES = [
     (page.name, textwrap.dedent(match[3]))
     for page in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
