@@ -35,12 +35,11 @@ persistence:
 encryptedDisks: false
 
 # Memory limits the number of objects; see docs/sizing.md. A server needs at least 512Mi.
+# The limit defaults to the requested memory, or to 1Gi.
 resources:
   requests:
     cpu: 100m
-    memory: 1Gi
-  limits:
-    memory: 1Gi
+  limits: {}
 
 service:
   # S3 is on MinIO's port, which many applications' charts assume.
@@ -67,7 +66,7 @@ fullnameOverride: ""
 
 podAnnotations: {}
 podLabels: {}
-# On OpenShift, which assigns the ids, set runAsUser, runAsGroup and fsGroup to null.
+# On OpenShift, which assigns the ids, the chart leaves out runAsUser, runAsGroup and fsGroup.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10001

@@ -163,7 +163,16 @@ def test_the_chart_works_as_a_dependency_with_an_alias_and_a_condition(tmp_path:
 
 
 def test_a_long_release_name_leaves_room_for_the_pods_revision_label() -> None:
-    assert render(MINIMAL, release="a" * 53)["StatefulSet"]["metadata"]["name"] == "a" * 52
+    long_names = {render(MINIMAL, release="a" * 52 + end)["StatefulSet"]["metadata"]["name"] for end in "ab"}
+    assert [len(each) for each in long_names] == [52, 52]
+    assert render(MINIMAL, release="shop.v2")["StatefulSet"]["metadata"]["name"] == "shop-v2-quintet"
+
+
+@pytest.mark.parametrize(("kind", "size"), [("requests", "2Gi"), ("limits", "512Mi")])
+def test_one_memory_value_never_leaves_the_request_above_the_limit(kind, size):
+    pod = render(MINIMAL | {"resources": {kind: {"memory": size}}})["StatefulSet"]["spec"]["template"]["spec"]
+    resources = pod["containers"][0]["resources"]
+    assert resources["requests"].get("memory", size) == resources["limits"]["memory"] == size
 
 
 @pytest.mark.parametrize(

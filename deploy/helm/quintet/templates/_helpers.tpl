@@ -5,7 +5,13 @@
 {{/* The name of every object. A StatefulSet with more than 52 characters can't label its pods. */}}
 {{- define "quintet.fullname" -}}
 {{- $name := include "quintet.name" . }}
-{{- $generated := ternary .Release.Name (printf "%s-%s" .Release.Name $name) (contains $name .Release.Name) }}
+{{- /* A parent chart may use the release's name for its own objects. */}}
+{{- $generated := ternary .Release.Name (printf "%s-%s" .Release.Name $name) (and .Chart.IsRoot (contains $name .Release.Name)) }}
+{{- $generated = $generated | lower | replace "_" "-" | replace "." "-" }}
+{{- /* Releases whose names differ only at the end must not share a claim. */}}
+{{- if gt (len $generated) 52 }}
+{{- $generated = printf "%s-%s" (trunc 43 $generated) (sha256sum $generated | trunc 8) }}
+{{- end }}
 {{- default $generated .Values.fullnameOverride | trunc 52 | trimSuffix "-" }}
 {{- end }}
 

@@ -28,7 +28,11 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+        {{- $context := .Values.podSecurityContext }}
+        {{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
+        {{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" }}
+        {{- end }}
+        {{- toYaml $context | nindent 8 }}
       containers:
         - name: quintet
           image: {{ printf "%s:%s" .Values.image.repository (default .Chart.AppVersion .Values.image.tag) | quote }}
@@ -70,7 +74,9 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           resources:
-            {{- toYaml .Values.resources | nindent 12 }}
+            {{- $resources := deepCopy (default dict .Values.resources) }}
+            {{- $limit := dict "limits" (dict "memory" (dig "requests" "memory" "1Gi" $resources)) }}
+            {{- merge $resources $limit | toYaml | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
