@@ -139,7 +139,7 @@ def test_the_data_of_an_application_survives(machine: ContainerMachine) -> None:
     machine.run(application(UPLOAD))
     assert checked_buckets() == ["assets", "uploads"]
     run(guide("mv ~/quintet.new", "minio.md"))
-    assert run("stat --format %a ~/quintet.backup") == "600"
+    assert run("mv ~/quintet-*.backup ~/chosen; stat --format %a ~/chosen") == "600"
 
     run("kubectl delete pod shop-quintet-0")
     assert checked_buckets() == ["assets", "uploads"]
@@ -159,8 +159,8 @@ def test_the_data_of_an_application_survives(machine: ContainerMachine) -> None:
 
     # The backup has the previous secret, and lacks the newest bucket.
     machine.run(application("s3.delete_object(Bucket='uploads', Key='large')"))
-    run(guide("helm install restored", "minio.md"))
-    run(f"echo '  persistence: {{existingClaim: restored-quintet}}' >>values.yaml; {UPGRADE}")
+    claim = run("BACKUP=~/chosen\n" + guide("RESTORED=", "minio.md")).split()[-1]
+    run(f"echo '  persistence: {{existingClaim: {claim}}}' >>values.yaml; {UPGRADE}")
     assert checked_buckets() == ["assets", "uploads", "videos"]
     run("kubectl get pvc shop-quintet")
 
