@@ -60,8 +60,9 @@ def drop_if_unread(connection: socket.socket, seconds: float) -> None:
 
 def limit_unsent(connection: socket.socket, size_bytes: int) -> None:
     """Let the kernel take only this much output beyond what is in flight, if it has that option."""
-    with suppress(OSError, AttributeError):
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, size_bytes)
+    if sys.platform != "win32":
+        with suppress(OSError, AttributeError):
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, size_bytes)
 
 
 def protect_in_transit(passed: socket.socket, loop: AbstractEventLoop) -> None:
