@@ -116,6 +116,21 @@ def test_each_problem_says_what_is_wrong_and_what_to_do(facts: dict[str, Any], k
     assert problems_of(ServerStatus.parse(HEALTHY | facts)) == [problem], "release 0.4.0 sends no list"
 
 
+@pytest.mark.parametrize(
+    ("facts", "advice"),
+    [
+        ({}, "Purge kept versions"),
+        ({"space": {"locked_rules": 1}}, "--unlock"),
+        ({"failure": IMPORTING.message}, "If the restore stops"),
+    ],
+)
+def test_the_advice_on_memory_names_only_what_can_be_done(facts: dict[str, Any], advice: str) -> None:
+    status = ServerStatus.parse(HEALTHY | facts | {"memory_full": True, "memory_use": {"kept_bytes": 200 << 20}})
+    (problem,) = (each for each in problems_of(status) if each.kind == "memory_full")
+    assert "kept versions 200 MiB" in problem.message
+    assert advice in problem.advice
+
+
 def test_a_partial_opt_in_is_not_taken_for_an_old_release(monkeypatch) -> None:
     monkeypatch.setattr("fileserver.model.health.problems.RELEASED_VERSION", 3)
     (problem,) = problems_of(ServerStatus.parse(HEALTHY | versions(3, 4, 3)))

@@ -312,6 +312,14 @@ def test_a_change_between_two_selected_ones_is_flagged(store):
     assert [name for name, each in plan(store, 1, by=b"eve").items() if each.is_interleaved] == [b"s/a"]
 
 
+def test_a_deletion_counts_only_if_it_outlasts_its_transaction(store):
+    run(store, write(b"s/a", b"1"), write(b"s/b", b"2"), write(b"s/gone", b"3"))
+    swap = (rename(b"s/a", b"s/tmp"), rename(b"s/b", b"s/a"), rename(b"s/tmp", b"s/b"))
+    run(store, together(*swap, write(b"s/gone", b"4"), delete(b"s/gone")))
+    found = plan(store, 4, only_deletes=True)
+    assert {name: each.earlier for name, each in found.items()} == {b"s/gone": 3}
+
+
 def test_only_the_last_deletion_of_a_journal_counts(store):
     run(store, *[write(b"s/db-journal"), delete(b"s/db-journal")] * 2)
     reversal = plan(store, 1, only_deletes=True)[b"s/db-journal"]

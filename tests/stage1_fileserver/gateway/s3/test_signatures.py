@@ -21,6 +21,7 @@ from fileserver.gateway.s3.signatures import (
     has_s3_signature,
     headers_in_query,
     is_signed,
+    parameter_in_query,
     signature_of,
     sts_signature,
 )
@@ -349,3 +350,9 @@ def test_opening_a_url_for_an_upload_names_the_method(signer):
     request = signed(signer)
     request.method = "GET"
     assert ("presigned for GET" in refusal(request).message) == signer.endswith("url")
+
+
+def test_a_parameter_is_found_however_a_signer_spells_it():
+    request = signed("v4", "/b/k?X-Amz-Security-Token=a%2Bb")
+    assert parameter_in_query(request, "x-amz-security-token") == "a+b"
+    assert parameter_in_query(request, "expires") is None
