@@ -223,6 +223,7 @@ class Node:
         self._another_leads = runtime.signal()
         self.removed: Final = runtime.signal()
         """Set when this server isn't a member of the cluster any more, so that it should stop."""
+        self._has_set_peers = False
 
     # For the application
 
@@ -474,9 +475,7 @@ class Node:
             if isinstance(arrival, codec.Envelope):
                 self._receive_message(server_id, arrival, now_us)
             elif arrival is LinkChange.REFUSED_AS_REMOVED:
-                # One that is still catching up may have been added later than the other server knows.
-                if not self.raft.may_have_forgotten:
-                    self.removed.set()
+                self._refused_as_removed()
             elif arrival is LinkChange.CONNECTED:
                 self.raft.step(PeerConnected(server_id), now_us)
                 for callback in self.on_connected:
@@ -649,13 +648,28 @@ class Node:
             self._barrier_asked_of = self._followed
             self.raft.step(ReadBarrier(self._barriers.begin(now_us)), now_us)
 
+    def _set_peers(self, peers: frozenset[int]) -> None:
+        known = self.raft.configuration.addresses
+        addresses = {server: known.get(server, "") for server in sorted(peers)}
+        self._transport.set_peers(addresses, self.members_index)
+        self._has_set_peers = True
+
+    def _refused_as_removed(self) -> None:
+        if self.raft.may_have_forgotten:  # It may have been added later than the other server knows.
+            return
+        members = self.raft.configuration.members
+        own_id = self.options.server_id
+        if self.members_index and own_id in members and not self._has_set_peers:
+            # The transport began with a list that may lag behind the log. If the refusal is true, it will be repeated.
+            self._set_peers(members - {own_id})
+        else:
+            self.removed.set()
+
     def _carry_out(self) -> None:
         """Send and save what Raft says, in this order."""
         ready = self.raft.ready()
         if ready.peers is not None:
-            known = self.raft.configuration.addresses
-            addresses = {server: known.get(server, "") for server in sorted(ready.peers)}
-            self._transport.set_peers(addresses, self.members_index)
+            self._set_peers(ready.peers)
         if ready.messages:
             self._send(ready.messages)
         for chunk in ready.chunks_to_send:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+import trio
 from trio.testing import MockClock
 
 from tests.stage3_raftnode.node.clusters import NodeCluster, numbered, open_cluster
@@ -89,3 +90,18 @@ async def test_servers_are_found_at_the_addresses_that_they_say_they_have(autoju
         await cluster.servers[4].start()
         await cluster.until(lambda: leader.node.raft.configuration.voters == {1, 2, 3, 4})
         assert leader.transport.announced()[4] == cluster.configuration_of([4]).addresses[4]
+
+
+async def test_a_refusal_counts_only_once_the_transport_knows_the_log(autojump_clock: MockClock) -> None:
+    """A server that stopped right after it had joined begins with an older list of members than its log has."""
+    async with open_cluster(4, founders=(1, 2, 3)) as cluster:
+        await cluster.change_members(1, 2, 3, 4)
+        await cluster.servers[1].append(b"first")
+        await cluster.settle(b"first")
+        server = cluster.servers[4]
+        await server.stop()
+        await server.start()
+        for is_believed in (False, True):
+            server.node.inbox.refused_as_removed(1)
+            await trio.sleep(0.001)
+            assert server.node.removed.is_set() == is_believed
