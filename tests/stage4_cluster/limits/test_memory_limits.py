@@ -80,8 +80,8 @@ async def test_the_cache_shrinks_and_grows_with_the_free_memory(make_cluster: Ma
             memory = (await client.status())["memory"]
             return limit_bytes - memory["free_bytes"] if memory["free_bytes"] < limit_bytes else None
 
-        # The reserve is half of such a small limit, and the cache leaves five eighths free.
-        limit_bytes = await eventually("the server notices its limit", used_bytes) * 16 // 7
+        # The reserve is a quarter of such a small limit, and the cache leaves three eighths free.
+        limit_bytes = await eventually("the server notices its limit", used_bytes) * 16 // 11
         resource.prlimit(cluster.pid(1), resource.RLIMIT_AS, (limit_bytes, resource.RLIM_INFINITY))
         await eventually("the cache is empty", lambda: has_cached(0))
         assert cluster.memory_bytes(1) < before_bytes - len(content) // 2
