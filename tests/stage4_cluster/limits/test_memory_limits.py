@@ -15,12 +15,17 @@ from tests.support.line_client import change, connected
 pytestmark = pytest.mark.linux("prlimit")
 
 MIB = 1 << 20
-LITTLE_BYTES = 60 * MIB
+LITTLE_BYTES = 16 * MIB
+"""Less than a server's reserve, but enough for the stack of another thread."""
 PRINT_PEAK_KIB = """
 import resource, subprocess, sys
 subprocess.run(sys.argv[1:], check=True)
 print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)
 """
+
+
+def mapped_bytes(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/statm").read_text().split()[0]) * resource.getpagesize()
 
 
 @pytest.mark.parametrize("limits_leader", [True, False])
@@ -45,14 +50,14 @@ async def test_a_server_with_little_memory_is_not_filled_through_others(
         async def is_accepted() -> bool:
             return (await client.ask(change("write", "kept", b"z"))).startswith(b"OK ")
 
-        limit(cluster.memory_bytes(limited) + LITTLE_BYTES)
+        limit(mapped_bytes(cluster.pid(limited)) + LITTLE_BYTES)
         await eventually("changes are refused", is_refused)
         assert await client.read("kept") is not None
         await client.delete("deleted")
         limit(resource.RLIM_INFINITY)
         await eventually("changes are accepted again", is_accepted)
         await client.write("instead", b"x")
-        limit(cluster.memory_bytes(limited) + LITTLE_BYTES)
+        limit(mapped_bytes(cluster.pid(limited)) + LITTLE_BYTES)
         await eventually("changes are refused again", is_refused)
         cluster.kill(limited)
         await eventually("changes are accepted without the limited server", is_accepted)
@@ -71,9 +76,7 @@ async def test_the_cache_shrinks_and_grows_with_the_free_memory(make_cluster: Ma
         await client.write("large", content)
         await eventually("the file is cached", lambda: has_cached(len(content)))
         before_bytes = cluster.memory_bytes(1)
-        statm = await trio.Path(f"/proc/{cluster.pid(1)}/statm").read_text()
-        mapped_bytes = int(statm.split()[0]) * resource.getpagesize()
-        limit_bytes = mapped_bytes + 500 * MIB
+        limit_bytes = mapped_bytes(cluster.pid(1)) + 500 * MIB
         resource.prlimit(cluster.pid(1), resource.RLIMIT_AS, (limit_bytes, resource.RLIM_INFINITY))
 
         async def used_bytes() -> int | None:
