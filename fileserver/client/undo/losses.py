@@ -22,10 +22,10 @@ MAY_BE_ONLY_COPY: Final = "it may be the only copy of a deleted file that doesn'
 
 
 def log_only_copies(names: Sequence[Name]) -> None:
-    """Tell the user of a Python client which created files stay."""
+    """Tell the user of a Python client which possible only copies stay."""
     if names:
         logger = logging.getLogger("fileserver.client")
-        logger.warning("not deleted, because %s: %s", MAY_BE_ONLY_COPY, describe_files(names, repr))
+        logger.warning("not changed, because %s: %s", MAY_BE_ONLY_COPY, describe_files(names, repr))
 
 
 async def without_rule(session: AnySession, prefix: Name, names: Collection[Name]) -> set[Name]:
@@ -41,6 +41,17 @@ async def without_rule(session: AnySession, prefix: Name, names: Collection[Name
         return rule is not None and rule.state is RuleState.KEEPING
 
     return {name for name in names if not is_kept(name)}
+
+
+async def large_over_small(session: AnySession, unkept: Collection[Reversal]) -> list[Name]:
+    """Return the overwritten files that may be the copy of a deleted file whose content the history has dropped.
+
+    A move overwrites its target before it deletes its source, and the history drops the oldest content first. So the
+    target's earlier content can only have outlasted the source's if they were in different budgets.
+    """
+    were_small = [each.name for each in unkept if each.earlier and each.uploaded_bytes <= PIECE_BYTES]
+    present = await existing(session, were_small, is_exact=True)
+    return sorted(name for name, file in present.items() if file.size > PIECE_BYTES)
 
 
 async def beyond_history(session: AnySession, unkept: Collection[Reversal]) -> list[Name]:

@@ -31,7 +31,7 @@ from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.selection.pattern_mistakes import corrected
 from fileserver.client.session import Download, expect, files_in, status_in
 from fileserver.client.undo.databases import find_later_files, without_routine_deletions
-from fileserver.client.undo.losses import log_only_copies, without_rule
+from fileserver.client.undo.losses import large_over_small, log_only_copies, without_rule
 from fileserver.model.answers import UndoPage
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Unknown
@@ -69,7 +69,7 @@ class UndoPlan:
     unkept: set[Name] = attrs.Factory(set)
     """The files to replace or delete whose current version no retention rule keeps."""
     only_copies: list[Name] = attrs.Factory(list)
-    """The created files that aren't deleted, because they may have the content of a deleted file that is skipped."""
+    """The files that stay, because they may hold the content of a deleted file that is skipped."""
     expired: list[Name] = attrs.Factory(list)
     """The files that don't come back because they have expired."""
     blocked: list[Name] = attrs.Factory(list)
@@ -156,8 +156,12 @@ class UndoPlan:
             database = self.ready.get(database_of(name))
             # A newer journal would corrupt the database that goes back.
             if database is None or not database.earlier or database.name not in self.databases:
-                del self.ready[name]
-                self.only_copies.append(name)
+                self.keep_as_only_copy(name)
+
+    def keep_as_only_copy(self, name: Name) -> None:
+        """Leave a file as it is, and report why."""
+        del self.ready[name]
+        self.only_copies.append(name)
 
     def skip_carried_changes(self, sources: Iterable[Name]) -> None:
         """Put the files in the way to which renames may have carried a change that has to stay."""
@@ -278,9 +282,8 @@ async def plan_undo(
     _advise_wider_folder(plan, query, reversals)
     await _avoid_clashes(session, plan)
     plan.unkept = await without_rule(session, query.name, [name for name, each in plan.ready.items() if each.current])
-    if plan.final_deletions and await _skips_deleted_file(session, query, plan):
-        plan.keep_only_copies()
-        await _avoid_clashes(session, plan)  # The files that now stay may be in the way.
+    if plan.unkept:
+        await _spare_only_copies(session, query, plan)
     versions = {name: each.earlier for name, each in plan.ready.items()}
     plan.stale_journals = await find_stale_journals(session, versions, later)
     return plan
@@ -354,15 +357,29 @@ def _skip_outdated(plan: UndoPlan, later: Name, *, is_covered: bool) -> None:
             plan.leave_alone(name, why)
 
 
-async def _skips_deleted_file(session: AnySession, query: PreviewUndo, plan: UndoPlan) -> bool:
-    """Return whether the changes have deleted any of the unknown or conflicting files, or may have."""
-    if plan.unknown.prefixes:
-        return True
+async def _spare_only_copies(session: AnySession, query: PreviewUndo, plan: UndoPlan) -> None:
+    """Leave the files alone that may hold the content of a deleted file which doesn't come back."""
+    skipped = await _skipped_deletions(session, query, plan)
+    if not skipped and not plan.unknown.prefixes:
+        return
+    plan.keep_only_copies()
+    if not skipped.isdisjoint(plan.unknown.names):
+        replaced = [each for name, each in plan.ready.items() if name in plan.unkept]
+        # A database and its journals go back together.
+        independent = [each for each in replaced if database_of(each.name) not in plan.databases]
+        for name in await large_over_small(session, independent):
+            plan.keep_as_only_copy(name)
+    if plan.only_copies:
+        await _avoid_clashes(session, plan)  # The files that now stay may be in the way.
+
+
+async def _skipped_deletions(session: AnySession, query: PreviewUndo, plan: UndoPlan) -> set[Name]:
+    """Return the unknown or conflicting files that the changes have deleted."""
     skipped = {*plan.unknown.names, *plan.conflicts}
     if not skipped:
-        return False
+        return set()
     deletions, _ = await preview(session, replace(query, only_deletes=True))
-    return any(each.name in skipped for each in deletions)
+    return skipped.intersection(each.name for each in deletions)
 
 
 async def preview(session: AnySession, query: PreviewUndo) -> tuple[list[Reversal], UndoScope]:

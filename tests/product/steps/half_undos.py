@@ -43,7 +43,7 @@ def _through_s3(world, method, *paths, data=None):
 
 
 @contextmanager
-def _moved_files(world, sizes, *, has_rule):
+def _moved_files(world, sizes, *, has_rule, replaces=False):
     """Write files, and move them through S3. The retention rule covers only the copies."""
     check_way(world, "s3")
     with separate_folder(world) as folder:
@@ -52,6 +52,8 @@ def _moved_files(world, sizes, *, has_rule):
         contents = [world.data(size) for size in sizes]
         for number, data in enumerate(contents):
             _through_s3(world, "write", f"{folder}old/{number}", data=data)
+            if replaces:
+                _through_s3(world, "write", f"{folder}new/{number}", data=world.data(9))
         before, copies = _version_now(world), {}
         for number, data in enumerate(contents):
             original, path = f"{folder}old/{number}", f"{folder}new/{number}"
@@ -95,6 +97,14 @@ def undo_move_beyond_history(world, sizes, has_rule):
         for _ in range(2):  # By the repetition, the undo's own changes have pushed more out of the history.
             result = world.fs(*words, "--skip-unknown")
             _check_content(world, move, result, has_rule=has_rule)
+
+
+@step("undo", weight=0.2)
+def undo_move_over_small_files(world):
+    """The history still has what the move has replaced, but not the large files that it has moved."""
+    with _moved_files(world, (160_000, 9, 160_000), has_rule=False, replaces=True) as move:
+        result = world.fs("undo", move.folder, "--since", move.since, "--skip-unknown")
+        _check_content(world, move, result, has_rule=False)
 
 
 @step("undo", weight=0.3, way=("fs", "client", "async", "http"), has_rule=(False, True))

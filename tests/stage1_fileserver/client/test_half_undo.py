@@ -77,9 +77,34 @@ def test_copies_stay_if_originals_are_unknown_unless_a_rule_keeps_them(files, to
     assert 0 < len(result["unknown"]) < len(photos)
     left = [] if has_rule else [f"{top}new/{name}" for name in photos]
     assert result["skipped"] == left
-    assert all(f"not deleted: {name}: it may be the only copy" in done.stderr.decode() for name in left)
+    assert all(f"not changed: {name}: it may be the only copy" in done.stderr.decode() for name in left)
     assert [each.text_name for each in files.list(f"{top}new/")] == left
     assert len(files.list(f"{top}old/")) == len(photos) - len(result["unknown"])
+
+
+@pytest.mark.parametrize("replaced_bytes", [0, 10, 128 * 1024, 128 * 1024 + 1, PHOTO_BYTES])
+def test_a_move_over_existing_files_loses_no_photo(files, top, undo, replaced_bytes):
+    for number in range(6):
+        files.write(f"{top}new/{number}", bytes(replaced_bytes))
+    photos, since = store(files, top, 6, PHOTO_BYTES)
+    move_as_s3_does(files, top, photos)
+    for _ in range(2):
+        done = undo("--since", since, "--skip-unknown", "--json")
+        assert done.returncode == 0
+        assert json.loads(done.stdout)["unknown"]
+        assert {*contents(files, top).values()} >= {*photos.values()}
+
+
+def test_overwritten_files_go_back_if_they_can_t_be_the_copy_of_an_unknown_file(files, top, undo):
+    files.write(f"{top}video", bytes(2 * HISTORY_BYTES))
+    files.write(f"{top}notes", "good")
+    photos, since = store(files, top, 1, PHOTO_BYTES)
+    files.delete(f"{top}video")
+    files.write(f"{top}notes", "bad")
+    files.write(f"{top}old/0", bytes(PHOTO_BYTES))
+    done = undo("--since", since, "--skip-unknown", "--json")
+    assert json.loads(done.stdout)["unknown"] == [f"{top}video"]
+    assert contents(files, top) == {"notes": b"good", "old/0": photos["0"]}
 
 
 def test_copies_stay_if_an_original_s_name_is_taken(files, script, top, caplog):
@@ -123,7 +148,7 @@ def test_a_revert_that_skips_an_original_deletes_copies_only_if_a_rule_keeps_the
     assert done.returncode == 0
     left = {} if has_rule else {f"new/{name}": content for name, content in photos.items()}
     assert contents(files, top) == {"old/1": photos["1"], **left}
-    assert (f"not deleted: {top}new/0" in done.stderr.decode()) is not has_rule
+    assert (f"not changed: {top}new/0" in done.stderr.decode()) is not has_rule
 
 
 def test_an_excluded_file_does_not_count_as_skipped(files, top, undo):

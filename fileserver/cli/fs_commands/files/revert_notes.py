@@ -39,9 +39,9 @@ def report_expired(names: Sequence[bytes]) -> None:
 
 
 def report_only_copies(names: Sequence[bytes]) -> None:
-    """Name the created files that stay."""
+    """Name the possible only copies, which stay."""
     for name in names:
-        warn(f"not deleted: {shown_name(name)}: {MAY_BE_ONLY_COPY}")
+        warn(f"not changed: {shown_name(name)}: {MAY_BE_ONLY_COPY}")
 
 
 def report_blocked(names: Sequence[bytes], command: str = "revert") -> None:

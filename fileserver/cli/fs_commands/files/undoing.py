@@ -153,7 +153,7 @@ def _show_plan(plan: UndoPlan, *, as_json: bool) -> None:
     for name, why in sorted(plan.conflicts.items()):
         print_line(shown(f"in the way: {name.decode()}: {why}"))
     for name in plan.only_copies:
-        print_line(shown(f"not deleted: {name.decode()}: {MAY_BE_ONLY_COPY}"))
+        print_line(shown(f"not changed: {name.decode()}: {MAY_BE_ONLY_COPY}"))
 
 
 def _warn_of_losses(client: Client, plan: UndoPlan) -> bool:

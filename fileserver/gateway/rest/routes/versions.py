@@ -205,7 +205,7 @@ def _describe_revert(instant: Instant, before: Instant, count: int, plan: Plan) 
         result["expired"] = len(plan.expired)
     details = []
     if plan.only_copies:
-        details.append(f"not deleted: {describe_files(plan.only_copies)}: {MAY_BE_ONLY_COPY}")
+        details.append(f"not changed: {describe_files(plan.only_copies)}: {MAY_BE_ONLY_COPY}")
     if plan.blocked:
         result["blocked"] = len(plan.blocked)
         advice = "wait for its release, or delete the lock if its holder has stopped, and revert again"
