@@ -191,7 +191,7 @@ def _confirm_discarding(bar: Bar, names: Sequence[Name], concern: Concern) -> No
 async def _copy_once(pair: Pair, bar: Bar, *, is_dry_run: bool, as_json: bool) -> None:
     """Say what was copied and what wasn't, and fail if the target lacks data that the user may read."""
     asks = pair.deletes and not is_dry_run and is_terminal(sys.stdin)
-    once = Pass(pair, bar, partial(_confirm_discarding, bar) if asks else None)
+    once = Pass(pair, bar, partial(_confirm_discarding, bar) if asks else None, warn)
     changing = list[Name]()
     with bar.shown():
         await once.compare(is_dry_run=is_dry_run)
