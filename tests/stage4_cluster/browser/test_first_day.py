@@ -33,7 +33,8 @@ from tests.support.s3_clients import s3_client
 pytestmark = [pytest.mark.slow, pytest.mark.in_every_sample]
 SECRET = "7c1e94b0d3a85f26e07b49c2"
 TABS_MAX = 60
-AXE = Path(os.environ.get("NODE_PATH", ""), "axe-core", "axe.min.js")
+_AXE_PLACES = [Path(folder, "axe-core", "axe.min.js") for folder in os.environ.get("NODE_PATH", "").split(os.pathsep)]
+AXE = next(filter(Path.exists, _AXE_PLACES), _AXE_PLACES[0])
 BOTO3 = "import boto3; boto3.client('s3').put_object(Bucket='photos', Key='from-boto3', Body=b'3')"
 
 
