@@ -161,7 +161,7 @@ def test_while_memory_is_short_a_rename_works_and_other_changes_find_no_space(tm
         with Mounted([str(address)], tmp_path / "mount") as mounted:
             top = mounted.ready().path
             client.write("old", b"x")
-            limit_bytes = 1024 * process_figure(pids[0], "status", "VmData") * 3 // 2  # Half of it is the reserve.
+            limit_bytes = 1024 * process_figure(pids[0], "status", "VmData") * 5 // 4  # A quarter of it is the reserve.
             resource.prlimit(pids[0], resource.RLIMIT_DATA, (limit_bytes, resource.RLIM_INFINITY))
             until(is_refused)
             (top / "old").rename(top / "new")
