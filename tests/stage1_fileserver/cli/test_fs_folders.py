@@ -228,8 +228,10 @@ def test_files_that_keep_vanishing_cost_few_log_entries(fs, client, monkeypatch,
     fill(client, "big/", 6000)
     doomed = {each.name for each in client.list("big/")[::10]}
     exchange = Connection.exchange
+    round_trips = []
 
     def delete_first(connection, calls, *seconds):
+        round_trips.append(len(calls))
         named = {each.name for call in calls for each in getattr(call.request, "commands", ())}
         vanishing = doomed & named
         doomed.difference_update(vanishing)
@@ -242,7 +244,9 @@ def test_files_that_keep_vanishing_cost_few_log_entries(fs, client, monkeypatch,
     before = client.status()["last_index"]
     assert fs(*command.split()).returncode == 0
     assert not doomed
-    assert client.status()["last_index"] - before < 50
+    assert len(round_trips) < 50
+    # The server ends an entry when its time slice is over, so a busy machine needs more entries than round trips.
+    assert client.status()["last_index"] - before < sum(round_trips) / 10
     assert len(client.list("big/")) == left
     assert len(client.list("to/")) == made
 
