@@ -8,6 +8,7 @@ import re
 import shutil
 import socket
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -27,6 +28,8 @@ DISK_BYTES = 16 * MIB
 TURNOVERS = 10
 UPLOAD_BYTES = 300_000
 LONG_FOLDERS = 50
+SPACE_CHECKS = 20
+SPACE_CHECK_SECONDS = 0.01
 
 MountDisk: TypeAlias = Callable[[Path], None]
 
@@ -172,11 +175,25 @@ async def test_another_program_takes_all_space_and_inodes(mount_disk: MountDisk,
         assert client.read("lock").content == b"holder"
 
 
+def has_lasting_space(place: Path) -> bool:
+    """Return whether space stays free for longer than a server takes to move it from one file to another.
+
+    A program that wins that race does shrink the reserve, which the manual lists as an exception.
+    """
+    for _ in range(SPACE_CHECKS):
+        if not shutil.disk_usage(place).free:
+            return False
+        time.sleep(SPACE_CHECK_SECONDS)
+    return True
+
+
 def take_free_space(cluster: ProcessCluster) -> None:
     for server_id in cluster.ids:
-        with (cluster.place(server_id) / "other").open("ab", buffering=0) as data, suppress(OSError):
-            while True:
-                data.write(bytes(1 << 16))
+        place = cluster.place(server_id)
+        if has_lasting_space(place):
+            with (place / "other").open("ab", buffering=0) as data, suppress(OSError):
+                while True:
+                    data.write(bytes(1 << 16))
 
 
 async def keep_full(cluster: ProcessCluster, client: Client) -> None:
