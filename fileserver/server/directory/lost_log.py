@@ -7,6 +7,7 @@ from pathlib import Path
 
 from fileserver.config import ConfigError
 from fileserver.server.directory import members_file
+from fileserver.server.directory.last_state import LAST_STATE_NAME
 from raftnode.storage.clock_file import CLOCK_NAME
 from raftnode.storage.errors import LogCorrupt
 from raftnode.storage.filesystem import FileSystem
@@ -22,7 +23,8 @@ def has_lost_everything(filesystem: FileSystem, directory: Path) -> bool:
         names = filesystem.list_directory(directory)
     except OSError:  # Opening the storage creates the directory, or explains the error.
         return False
-    had_log = CLOCK_NAME in names  # The clock file is created only after the first segment is durable.
+    # Both files are created only after the first segment is durable. A short run may have written only the second.
+    had_log = CLOCK_NAME in names or LAST_STATE_NAME in names
     has_data = any(name.endswith((".seg", ".snap")) for name in names)
     return had_log and not has_data and read_record(filesystem, directory) is None
 

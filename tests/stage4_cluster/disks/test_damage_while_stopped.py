@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+import trio
 
 from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.log_end import LOG_END_NAME
@@ -232,13 +233,19 @@ async def test_a_single_server_recovers_from_its_snapshot_alone(make_cluster: Ma
 
 
 @pytest.mark.slow
-async def test_a_single_server_does_not_start_empty_after_losing_its_whole_log(make_cluster: MakeCluster) -> None:
+@pytest.mark.parametrize("also_missing", ["clock", "last-state"])
+async def test_a_single_server_does_not_start_empty_after_losing_its_whole_log(
+    make_cluster: MakeCluster, also_missing: str
+) -> None:
+    """A run of less than a second leaves no clock file, and a crash leaves no last state."""
     cluster = make_cluster(1)
     await cluster.start()
     async with connected(cluster.port(1)) as client:
         await client.write("balance", b"latest")
-    await cluster.stop(1)
     directory = cluster.place(1)
+    await eventually("the clock is saved", trio.Path(directory / "clock").exists)
+    await cluster.stop(1)
+    (directory / also_missing).unlink()
     assert not [*directory.glob("*.snap")]
     delete_logs(directory)
     assert check(directory)[0]
