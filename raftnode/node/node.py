@@ -166,7 +166,9 @@ class Node:
         self.raft: Final = Raft(
             options.server_id, members, options.raft, generator, _restored(recovered), self._now_us()
         )
-        if self.raft.configuration is not options.configuration:
+        self._are_peers_outdated = self.raft.configuration is not options.configuration
+        """Whether the transport still has the list of members that it began with, which may lag behind the log."""
+        if self._are_peers_outdated:
             self.raft.choose_peers()
         self.scrubber: Final = Scrubber(storage, options.scrub_period_us, log, runtime)
         self._entry_reader = EntryReader(self.raft, storage, self._step, self.scrubber.suspect, runtime)
@@ -223,7 +225,6 @@ class Node:
         self._another_leads = runtime.signal()
         self.removed: Final = runtime.signal()
         """Set when this server isn't a member of the cluster any more, so that it should stop."""
-        self._has_set_peers = False
 
     # For the application
 
@@ -648,28 +649,21 @@ class Node:
             self._barrier_asked_of = self._followed
             self.raft.step(ReadBarrier(self._barriers.begin(now_us)), now_us)
 
-    def _set_peers(self, peers: frozenset[int]) -> None:
-        known = self.raft.configuration.addresses
-        addresses = {server: known.get(server, "") for server in sorted(peers)}
-        self._transport.set_peers(addresses, self.members_index)
-        self._has_set_peers = True
-
     def _refused_as_removed(self) -> None:
         if self.raft.may_have_forgotten:  # It may have been added later than the other server knows.
             return
-        members = self.raft.configuration.members
-        own_id = self.options.server_id
-        if self.members_index and own_id in members and not self._has_set_peers:
-            # The transport began with a list that may lag behind the log. If the refusal is true, it will be repeated.
-            self._set_peers(members - {own_id})
-        else:
-            self.removed.set()
+        if self._are_peers_outdated:  # This turn updates them. If the refusal is true, it will be repeated.
+            return
+        self.removed.set()
 
     def _carry_out(self) -> None:
         """Send and save what Raft says, in this order."""
         ready = self.raft.ready()
         if ready.peers is not None:
-            self._set_peers(ready.peers)
+            known = self.raft.configuration.addresses
+            addresses = {server: known.get(server, "") for server in sorted(ready.peers)}
+            self._transport.set_peers(addresses, self.members_index)
+            self._are_peers_outdated = False
         if ready.messages:
             self._send(ready.messages)
         for chunk in ready.chunks_to_send:

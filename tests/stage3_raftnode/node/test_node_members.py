@@ -102,6 +102,7 @@ async def test_a_refusal_counts_only_once_the_transport_knows_the_log(autojump_c
         await server.stop()
         await server.start()
         for is_believed in (False, True):
-            server.node.inbox.refused_as_removed(1)
+            for peer in (1, 2):  # All peers are dialled at once, so their refusals can arrive in the same turn.
+                server.node.inbox.refused_as_removed(peer)
             await trio.sleep(0.001)
             assert server.node.removed.is_set() == is_believed
