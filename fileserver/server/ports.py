@@ -31,6 +31,8 @@ from fileserver.server.service.access import AccessControl
 from fileserver.server.service.scheduler import processor_us
 from fileserver.server.service.service import Service
 
+LAST_REQUESTS_SECONDS: Final = 1.0
+"""How long a stopping server goes on serving the gateway, whose requests can take several steps."""
 LAST_RESPONSES_SECONDS: Final = 1.0
 """How long the gateway can go on sending what the server has told it."""
 
@@ -118,6 +120,11 @@ class Ports:
         """Serve clients. Until now, their connections have waited in the kernel's backlog."""
         nursery.start_soon(self.gateway.run)
         await nursery.start(self._clients.run)  # Last: a server that replies accepts connections on all ports.
+
+    async def drain_gateway(self) -> None:
+        """Go on serving a gateway that was told to stop, until its requests are finished or the time is up."""
+        with trio.move_on_after(LAST_REQUESTS_SECONDS):
+            await self.gateway.ended.wait()
 
     async def stop(self) -> None:
         """Answer the requests in flight. A server that has left the cluster sends its clients to another one."""

@@ -94,6 +94,7 @@ async def serve(
             if stopped_by_client.is_set() and store.users.by_name and len(member.node.raft.configuration.members) > 1:
                 await trio.sleep(STOP_TOGETHER_SECONDS)
             if not member.transport.ended.is_set():
+                await ports.drain_gateway()
                 await member.prepare_to_stop()
             await ports.stop()
             if member.transport.ended.is_set():

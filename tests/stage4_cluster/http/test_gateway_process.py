@@ -22,6 +22,13 @@ from tests.support.clusters import ROOT, MakeCluster, ProcessCluster, eventually
 from tests.support.gateway import Answer, Web
 from tests.support.programs import children
 
+PATIENT_STOP = (
+    "from fileserver.gateway import serving\n"
+    "from fileserver.server import ports\n"
+    "serving.LAST_RESPONSES_SECONDS = ports.LAST_REQUESTS_SECONDS = 60\n"
+)
+"""Keeps a busy machine from using up the time that a stop grants to requests."""
+
 
 def web_of(cluster: ProcessCluster) -> Web:
     """Return the HTTP port of server 1."""
@@ -203,6 +210,26 @@ async def test_it_stops_with_the_server(make_cluster: MakeCluster) -> None:
         assert not is_running(process)
         while watcher.recv(1000):
             pass
+
+
+async def test_a_request_that_has_begun_is_finished_before_the_server_stops(
+    make_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    (tmp_path / "sitecustomize.py").write_text(PATIENT_STOP)
+    cluster = make_cluster(1)
+    cluster.prefix = ("env", f"PYTHONPATH={tmp_path}:{ROOT}")
+    await cluster.start()
+    web = web_of(cluster)
+    with web.connect() as client:
+        client.sendall(b"PUT /files/x HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4\r\nExpect: 100-continue\r\n\r\n")
+        assert b" 100 " in client.recv(1000)
+        cluster.ask_to_stop(1)
+        await trio.sleep(1)  # A server that doesn't wait for the gateway takes no more requests by now.
+        client.sendall(b"last")
+        assert client.recv(1000).startswith(b"HTTP/1.1 201 ")
+    assert await cluster.exit_status(1) == 0
+    await cluster.start(1)
+    assert web("GET", "/files/x").body == b"last"
 
 
 async def test_a_certificate_that_has_been_lost_since_the_server_started(
