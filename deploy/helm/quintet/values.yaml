@@ -35,7 +35,7 @@ persistence:
 encryptedDisks: false
 
 # Memory limits the number of objects; see docs/sizing.md. A server needs at least 512Mi.
-# The limit defaults to the requested memory, or to 1Gi.
+# The limit defaults to 1Gi, or to the requested memory from 1000Mi up.
 resources:
   requests:
     cpu: 100m

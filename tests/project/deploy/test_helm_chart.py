@@ -175,6 +175,13 @@ def test_one_memory_value_never_leaves_the_request_above_the_limit(kind, size):
     assert resources["requests"].get("memory", size) == resources["limits"]["memory"] == size
 
 
+@pytest.mark.parametrize("size", ["64Mi", "128M", "256Mi", "0.25Gi"])
+def test_a_small_memory_request_does_not_lower_the_limit(size):
+    """Applications' charts request this little for MinIO, which then has no limit."""
+    resources = container_of(render(MINIMAL | {"resources": {"requests": {"memory": size}}}))["resources"]
+    assert (resources["requests"]["memory"], resources["limits"]["memory"]) == (size, "1Gi")
+
+
 @pytest.mark.parametrize(
     ("values", "named"),
     [

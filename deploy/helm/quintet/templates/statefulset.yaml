@@ -75,7 +75,10 @@ spec:
             timeoutSeconds: 5
           resources:
             {{- $resources := deepCopy (default dict .Values.resources) }}
-            {{- $limit := dict "limits" (dict "memory" (dig "requests" "memory" "1Gi" $resources)) }}
+            {{- $requested := dig "requests" "memory" "1Gi" $resources }}
+            {{- /* A request that was copied from MinIO's values is often less than the server needs. */}}
+            {{- $isSmall := regexMatch "^([0-9]{1,3}Mi?|0[.][0-9]+Gi?)$" (toString $requested) }}
+            {{- $limit := dict "limits" (dict "memory" (ternary "1Gi" $requested $isSmall)) }}
             {{- merge $resources $limit | toYaml | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
