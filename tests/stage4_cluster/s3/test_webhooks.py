@@ -133,6 +133,26 @@ def test_a_late_event_has_its_own_date_after_its_version_was_destroyed_or_restor
     assert max(dates[:2]) < dates[2]
 
 
+def test_purged_versions_keep_their_events_but_not_their_metadata(receiver, state):
+    with testing.cluster() as cluster, Client(cluster.servers) as client:  # Its history keeps content.
+        assert fs(cluster.servers, "notify", "b/", "--state", state, "--set-position", "now").returncode == 0
+        client.write("b/leaked", b"secret", attributes={"owner": "anna"})
+        client.delete("b/leaked")
+        assert fs(cluster.servers, "purge", "b/leaked").returncode == 0
+        client.write("b/last", b"")
+        with notifying(state, cluster.servers, "b/", receiver.url):
+            assert receiver.until("b/last") == [(CREATED, "b/leaked"), (REMOVED, "b/leaked"), (CREATED, "b/last")]
+    assert object_in(receiver.accepted[0]).keys() == {"key", "size", "sequencer"}
+
+
+def test_a_lock_is_reported_like_any_file(cluster, client, receiver, state):
+    with notifying(state, cluster.servers, "b/", receiver.url):
+        with client.lock("b/job"):
+            pass
+        client.write("b/last", b"")
+        assert receiver.until("b/last") == [(CREATED, "b/job"), (REMOVED, "b/job"), (CREATED, "b/last")]
+
+
 def test_a_server_that_runs_alone_is_not_taken_for_another_cluster(receiver, state):
     with (
         standalone_server() as address,
