@@ -1248,7 +1248,7 @@ class MemoryNeed(Enum):
     NONE = auto()
     """Always."""
     RECOVERY = auto()
-    """It brings back kept versions or a backup, so it may use a part of the reserve."""
+    """While a part of the reserve is free. This is for bringing back kept versions or a backup."""
     GROWTH = auto()
     """Only while the whole reserve is free."""
 

@@ -22,7 +22,7 @@ _KINDS: Final = {"write": CREATED, "append": CREATED, "delete": REMOVED, "expire
 
 
 class Event(NamedTuple):
-    """A change that the receiver has yet to accept. Its attributes are fetched later, since they can take 8 KiB."""
+    """A change that the receiver has yet to accept. Its attributes are fetched later, since they may be 8 KiB long."""
 
     version: int
     kind: str

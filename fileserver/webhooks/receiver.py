@@ -165,8 +165,9 @@ class Receiver:
         stream.sendall(b"".join(self._http.send(each) or b"" for each in (head, h11.Data(body), h11.EndOfMessage())))
         if hasattr(socket, "TCP_QUICKACK"):  # Simple servers send their body only once their head is acknowledged.
             stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
-        while not isinstance(response := self._next_event(stream, deadline), h11.Response):
-            pass  # An interim reply, such as 102.
+        response = self._next_event(stream, deadline)
+        while not isinstance(response, h11.Response):  # Skip interim replies, such as 102.
+            response = self._next_event(stream, deadline)
         self._finish(stream)
         return response
 
@@ -179,7 +180,7 @@ class Receiver:
             self._http.start_next_cycle()
         except (OSError, h11.ProtocolError):
             self.close()
-        if self._http.trailing_data[0]:  # Those bytes could pass for the reply to the next event.
+        if self._http.trailing_data[0]:  # Extra bytes could pass for the reply to the next event.
             self.close()
 
     def _next_event(self, stream: socket.socket, deadline: float) -> object:

@@ -21,14 +21,14 @@ _log: Final = logging.getLogger(__name__)
 
 
 class Eviction(StrEnum):
-    """Why a connection was the one to be closed for the sake of others."""
+    """Why a connection was closed to make room for others."""
 
     IDLE = auto()
-    """It was between two requests, so its client loses nothing."""
+    """The connection was between two requests, so its client loses nothing."""
     UNAUTHENTICATED = auto()
-    """It hadn't signed in."""
+    """The client hadn't signed in."""
     STALLED = auto()
-    """Its client had stopped sending or reading."""
+    """The client had stopped sending or reading."""
 
 
 class Overload:

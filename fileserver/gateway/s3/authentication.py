@@ -165,7 +165,7 @@ class Authenticator:
             temporary = None
         name = _signer(signature, temporary)
         is_share_link = name == ANYONE and given is None and temporary is None
-        if is_share_link:  # It only expires. Its sender is nobody in particular.
+        if is_share_link:  # Its signature only sets an expiry, and identifies no user.
             chunks = signature.verify(request, SECRET_OF_ANYONE)
             return Requester(self._upstreams.open(Principal(request.address)), "", chunks)
         current = self._keys.get(name)

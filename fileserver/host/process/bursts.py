@@ -17,7 +17,7 @@ class Load(Enum):
     IDLE = auto()
     BUSY = auto()
     BURST_ENDED = auto()
-    """It was idle, but busy before that."""
+    """The process was idle, but busy before that."""
 
 
 class Bursts:
