@@ -19,7 +19,7 @@ from fileserver.client.core.failures import (
     NotAServerError,
     OutOfSpaceError,
 )
-from fileserver.client.core.messages import ERRORS, Reply, encode, exception_for, status_in, successful
+from fileserver.client.core.messages import ERRORS, Reply, encode, exception_for, status_in
 from fileserver.client.core.request_ids import RequestIds
 from fileserver.client.core.stream import STALL_SECONDS, Stream
 from fileserver.client.errors import (
@@ -34,7 +34,7 @@ from fileserver.client.forks import OriginalProcess
 from fileserver.config import Address
 from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, UndoPage, VersionPage
 from fileserver.model.commands import DECLARATIONS, MemoryNeed, Proposal, memory_need
-from fileserver.model.errors import NotApplied, Reason
+from fileserver.model.errors import DENIED, NotApplied, Reason
 from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import GetStatus, ListFiles, Locate, PreviewUndo
 from fileserver.model.s3.puts import small_put_in
@@ -65,6 +65,7 @@ _CLOSING: Final = (BadRequestError, DamagedContentError)
 """The refusals that explain why a server closes the connection in the middle of a batch."""
 _KEEPING_CONNECTION: Final = (NoSuchFileError, VersionError, GoneError)
 """After other errors the server may close the connection."""
+_DENIED_TO_USER: Final = "this needs a permission that you don't have: ask an admin for it"
 
 
 class Connection:
@@ -81,6 +82,7 @@ class Connection:
         """The session's count of replaced clusters when this server last belonged to the present one."""
         self.token: str | None = None
         """The token that signed in, if the session may switch to another one."""
+        self.is_signed_in = False
         self.reply_seconds = 0.0
         """How long the last reply took to begin."""
         self.is_reusable = True
@@ -104,6 +106,18 @@ class Connection:
     def close(self) -> None:
         """Close the connection."""
         self.stream.channel.close()
+
+    def exception_for(self, reply: Reply) -> ClientError | AttemptError:
+        """Return the exception for one of the `ERRORS` that has arrived here."""
+        exception = exception_for(reply, self.server)
+        if self.is_signed_in and exception.error == DENIED:  # The server's frozen text advises to sign in.
+            exception.args = (str(exception).replace(DENIED.message, _DENIED_TO_USER),)
+        return exception
+
+    def raise_if_error(self, item: Reply) -> None:
+        """Raise the exception for an item that is one of the `ERRORS`."""
+        if type(item) in ERRORS:
+            raise self.exception_for(item)
 
     def needs_check(self, call: Call) -> bool:
         """Return whether to `check` the server first. A short request to a server that has just replied needn't."""
@@ -202,7 +216,7 @@ class Connection:
                     if type(reply) not in ERRORS:
                         call.reply = reply
                     elif call.error is None:
-                        call.error = error_reply = exception_for(reply, self.server)
+                        call.error = error_reply = self.exception_for(reply)
                         if isinstance(error_reply, AttemptError) and not call.is_change:
                             error_reply.maybe_applied = False
                         if not isinstance(error_reply, _KEEPING_CONNECTION):
@@ -253,7 +267,7 @@ class Connection:
     async def receive_early(self, seconds: float, *, is_last: bool) -> None:
         """Receive a reply to a request that hasn't been sent completely. Raise it if it is an error or the last one."""
         try:
-            successful(await self.stream.receive(seconds), self.server)
+            self.raise_if_error(await self.stream.receive(seconds))
         except AttemptError as failure:
             failure.maybe_applied = False  # The server can't execute an incomplete request.
             raise

@@ -7,7 +7,7 @@ from typing import Final, Self, TypeAlias, TypeVar
 
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.failures import AttemptError
-from fileserver.client.core.messages import encode, expect, successful
+from fileserver.client.core.messages import encode, expect
 from fileserver.client.errors import ClientError
 from fileserver.model.answers import (
     Contents,
@@ -137,7 +137,7 @@ class Download(Loan):
 
     def _take(self, item: Item) -> Item:
         try:
-            successful(item, self._connection.server)
+            self._connection.raise_if_error(item)
         except AttemptError as failure:
             failure.maybe_applied = False  # A query changes nothing.
             raise

@@ -25,10 +25,11 @@ from fileserver.client.core.driver import Channel, Driver, RacingDriver
 from fileserver.client.core.failures import AttemptError, NoConnectionError, NotAServerError, OtherClusterError
 from fileserver.client.errors import DeniedError
 from fileserver.config import Address
+from fileserver.model.access.users import NOT_SIGNED_IN
 from fileserver.model.errors import Reason
 from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import SignIn
-from fileserver.protocol.requests import Request
+from fileserver.protocol.requests import ActAs, Request
 
 Auth: TypeAlias = tuple[str, str] | Callable[[Address], tuple[str, str] | None]
 """A user and a token; or a function that returns these for a server, or None not to sign in there."""
@@ -137,6 +138,8 @@ class Servers:
             await self._authenticate(connection, until)
             for request in self.greeting:
                 await connection.request(request, until - self._driver.now(), _SIGN_IN_SECONDS)
+                if isinstance(request, ActAs) and request.credential != NOT_SIGNED_IN:
+                    connection.is_signed_in = True
         except BaseException as error:
             if isinstance(error, AttemptError) and error.redirect is None:
                 self.avoid(connection)
@@ -160,6 +163,7 @@ class Servers:
             if isinstance(auth, RenewableAuth):
                 auth.note_sign_in(token, is_accepted=False)
             raise
+        connection.is_signed_in = True
         if isinstance(auth, RenewableAuth):
             auth.note_sign_in(token, is_accepted=True)
             connection.token = token

@@ -29,7 +29,7 @@ from fileserver.client.core.connection import Connection
 from fileserver.client.core.downloads import Download, pass_on
 from fileserver.client.core.driver import Driver
 from fileserver.client.core.failures import AttemptError, NoConnectionError, NoReplyError, TokenPendingError
-from fileserver.client.core.messages import ERRORS, Reply, encode, exception_for, name_file, status_in
+from fileserver.client.core.messages import ERRORS, Reply, encode, name_file, status_in
 from fileserver.client.core.retries import OnlyAttempt, Patience, Retries
 from fileserver.client.core.servers import Auth, Servers
 from fileserver.client.core.uploads import Upload
@@ -517,7 +517,7 @@ async def _send_all(call: Call, commands: Sequence[Command], author: bytes, conn
                 reply = await stream.receive(seconds)
             if type(reply) in ERRORS:
                 call.request = Proposal((command,))
-                raise exception_for(reply, connection.server)
+                raise connection.exception_for(reply)
     except NoReplyError as failure:
         failure.maybe_applied = True
         raise

@@ -18,7 +18,7 @@ from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.downloads import Loan, Release
 from fileserver.client.core.failures import AttemptError, NoReplyError, NotAServerError
-from fileserver.client.core.messages import LONG_BYTES, Reply, encode, successful
+from fileserver.client.core.messages import LONG_BYTES, Reply, encode
 from fileserver.client.core.stream import BUFFERED_BYTES_MAX, joined
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.files import Attributes
@@ -118,16 +118,16 @@ class Upload(Loan):
             seconds += min(size_bytes, BUFFERED_BYTES_MAX) / _REPLICATED_BYTES_PER_SECOND
             reply_seconds = seconds
         try:
-            replies = [
-                successful(await connection.receive_reply(reply_seconds, seconds), connection.server)
-                for _ in range(self._owed_replies + 1)
-            ]
+            for _ in range(self._owed_replies):
+                connection.raise_if_error(await connection.receive_reply(reply_seconds, seconds))
+            reply = await connection.receive_reply(reply_seconds, seconds)
+            connection.raise_if_error(reply)
         except NoReplyError as failure:
             fits = size_bytes <= (connection.status.max_file_bytes or math.inf)
             failure.maybe_applied = fits and not isinstance(failure, NotAServerError)
             raise
         connection.is_reusable = True
-        return replies[-1]
+        return reply
 
     async def _collect(self, piece: bytes) -> None:
         """Gather content of unknown size for the next ``more`` request, and send that when it is due."""

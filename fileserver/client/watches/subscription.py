@@ -16,7 +16,7 @@ from typing import Final
 from fileserver.client.core.connection import STATUS_SECONDS, Connection
 from fileserver.client.core.driver import Driver
 from fileserver.client.core.failures import LateReplyError, NoReplyError
-from fileserver.client.core.messages import encode, expect, status_in, successful
+from fileserver.client.core.messages import encode, expect, status_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import ProtocolError
 from fileserver.client.watches.feed import Feed
@@ -131,7 +131,7 @@ class Subscription:
         if type(item) is EventPage:
             self._add_events(item)
         else:
-            successful(item, self.connection.server)
+            self.connection.raise_if_error(item)
             if not expected:
                 raise ProtocolError(f"expected an event, got {type(item).__name__}")
             on_reply = expected.popleft()

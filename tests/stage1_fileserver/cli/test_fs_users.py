@@ -76,6 +76,15 @@ def test_a_users_life(fs: Run, fs_as: Run, root: str, tmp_path: Path) -> None:
     assert fs_as("anna", new, "read", "secret").returncode == 2
 
 
+def test_only_somebody_who_is_not_signed_in_is_told_to_sign_in(fs: Run, fs_as: Run, root: str, tmp_path: Path) -> None:
+    anna = fs_as("root", root, "users", "add", "anna", "--write", "anna/").stdout.decode().strip()
+    fs_as("root", root, "users", "remove", "anyone")
+    (tmp_path / "large").write_bytes(bytes(5 << 20))
+    for command in (("write", "x", "1"), ("read", "x"), ("put", tmp_path / "large", "x")):
+        assert one_line(fs_as("anna", anna, *command)).endswith("that you don't have: ask an admin for it")
+    assert "sign in" in one_line(fs("write", "x", "1"))
+
+
 def test_odd_users_neither_break_nor_disguise_the_list(fs_as: Run, root: str, alone: Address) -> None:
     with Client([alone], auth=("root", root)) as client:
         run(client.session.call(Proposal((SetUser("a\ufff9b".encode(), b"read " + b"x" * 5000, exists=False),))))

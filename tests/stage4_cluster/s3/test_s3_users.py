@@ -191,6 +191,13 @@ def test_unsigned_requests_are_those_of_the_certificate(site):
     assert refusal(s3.get_object, Bucket="b", Key="k") == "AccessDenied"
 
 
+def test_only_an_unsigned_request_is_told_to_sign_in(site):
+    s3 = site.s3(*site.add("anna", read=["other/"]))
+    url = s3.generate_presigned_url("get_object", {"Bucket": "b", "Key": "k"})
+    signed, unsigned = (site.fetch("GET", target, None, {})[1] for target in (url, url.partition("?")[0]))
+    assert (b"ask an admin" in signed, b"sign in" in signed, b"sign in" in unsigned) == (True, False, True)
+
+
 def test_a_large_body_is_not_awaited_without_permission(site):
     s3 = site.s3(*site.add("anna", read=["b/"]))
     url = s3.generate_presigned_url("put_object", {"Bucket": "b", "Key": "k"})
