@@ -85,6 +85,12 @@ def test_only_somebody_who_is_not_signed_in_is_told_to_sign_in(fs: Run, fs_as: R
     assert "sign in" in one_line(fs("write", "x", "1"))
 
 
+def test_revoke_says_what_still_works(fs_as: Run, root: str) -> None:
+    assert "current tokens and client certificates still work" in one_line(
+        fs_as("root", root, "users", "revoke", "root")
+    )
+
+
 def test_odd_users_neither_break_nor_disguise_the_list(fs_as: Run, root: str, alone: Address) -> None:
     with Client([alone], auth=("root", root)) as client:
         run(client.session.call(Proposal((SetUser("a\ufff9b".encode(), b"read " + b"x" * 5000, exists=False),))))

@@ -393,7 +393,7 @@ def revoke(cluster: ClusterAccess, name: str | None, all_users: bool) -> None:
         raise click.UsageError("name a user, or use --all")
     with cluster.connected() as client:
         run(client.session.call(Proposal((RevokeSecrets(b"" if name is None else encode_client(name)),))))
-    warn("revoked; present tokens and client certificates still work, and so do machines that have already joined")
+    warn("revoked; current tokens and client certificates still work, and so do machines that have already joined")
 
 
 @users.command()
