@@ -16,5 +16,6 @@ def prefix_warning(subject: str, prefix: str) -> str | None:
         folder = prefix.rstrip("*") or "''"
         return f"in {subject} {prefix} the * is no wildcard but part of the name; for all files, use {folder}"
     if prefix and not prefix.endswith(("/", "-", "_", ".", ":")):
-        return f"{subject} {prefix} also covers names such as {prefix}2/; for only the folder, use {prefix}/"
+        advice = f"if you mean a folder, and not a file or a lock, use {prefix}/"
+        return f"{subject} {prefix} also covers names such as {prefix}2/; {advice}"
     return None

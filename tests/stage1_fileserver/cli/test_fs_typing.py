@@ -202,7 +202,7 @@ def test_sizes(fs, client, typed, size):
 def test_a_prefix_that_is_no_folder_gets_a_warning(fs):
     done = fs("quota", "shop", "--files", "1")
     assert done.returncode == 0
-    assert one_line(done).endswith("shop also covers names such as shop2/; for only the folder, use shop/")
+    assert one_line(done).endswith("such as shop2/; if you mean a folder, and not a file or a lock, use shop/")
     assert lines(fs("quota", "shop", "--none")) == []
     token = fs(*shlex.split("users add anna --admin '' --write shop --read 'a/*' --read log- --read b/"))
     warnings = [line for line in token.stderr.decode().splitlines() if line.startswith("warning: ")]
