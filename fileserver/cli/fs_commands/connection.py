@@ -392,7 +392,8 @@ def ask_for_token(user: str, file: str | None, variable: str = "token") -> str:
     if (token := secret_of(file_option, file, variable)) is not None:
         return token
     if not is_terminal(sys.stdin):
-        fail(f"the token of {user} is missing: set {variable_for(variable)}, or use {file_option}")
+        piping = "" if is_target else " FILE; to read it from a pipe, use --token-file -"
+        fail(f"the token of {user} is missing: set {variable_for(variable)}, or use {file_option}{piping}")
     where = " in the standby" if is_target else ""
     return bare_secret(getpass.getpass(f"Token of {user}{where}: "))
 

@@ -53,7 +53,7 @@ def _parse_fingerprint(_context: click.Context, _option: click.Parameter, text: 
     "--token-file",
     type=PathOption(),
     metavar="FILE",
-    help="Read the token from this file. Default: QUINTET_TOKEN, or a prompt.",
+    help="Read the token from this file; - is standard input. Default: QUINTET_TOKEN, or a prompt.",
 )
 @click.option(
     "--fingerprint",

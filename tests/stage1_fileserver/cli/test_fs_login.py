@@ -104,6 +104,14 @@ def test_other_servers_never_get_the_token(alone: Address, anna: Path, monkeypat
         assert "the token of anna is missing" in one_line(invoke("fs", "--user", "anna", "users"))
 
 
+def test_login_says_how_to_pipe_a_token(alone: Address, anna: Path) -> None:
+    login = "login", str(alone), "--user", "root"
+    token = anna.with_name("root").read_bytes() + b"\n"
+    *_, option, value = one_line(invoke("fs", *login, content=token)).split()
+    assert invoke("fs", *login, option, value, content=token).returncode == 0
+    assert login_file.load().user == "root"
+
+
 def test_a_failed_login_leaves_the_earlier_one(alone: Address, anna: Path, stored: Path) -> None:
     before = stored.read_bytes()
     for arguments, why in (
