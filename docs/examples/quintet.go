@@ -216,6 +216,9 @@ func (c *Client) attempt(ctx context.Context, server int64, r request) outcome {
 
 // open returns a successful response, whose body the caller must close.
 func (c *Client) open(ctx context.Context, server int64, r request) (*http.Response, error) {
+	if c.Token != "" && c.User == "" { // The request would be anonymous.
+		return nil, &RefusedError{Status: http.StatusUnauthorized, Detail: "a token needs its user: set User too"}
+	}
 	base := strings.TrimSuffix(c.servers[server%int64(len(c.servers))], "/")
 	outgoing, err := http.NewRequestWithContext(ctx, r.method, base+r.target, bytes.NewReader(r.body))
 	if err != nil {

@@ -47,6 +47,7 @@ export class Quintet {
     if (!Array.isArray(servers) || servers.length === 0 || !servers.every(isHttpUrl)) {
       throw new TypeError(`${JSON.stringify(servers)} isn't a list of URLs such as ["http://localhost:8180"]`);
     }
+    if (token && !user) throw new TypeError("a token needs its user: pass { user, token }");
     if (!(timeoutMs > 0)) throw new TypeError(`timeoutMs must be a positive number or Infinity, not ${timeoutMs}`);
     this.#servers = servers.map((server) => server.replace(/\/$/, ""));
     this.#timeoutMs = Math.min(timeoutMs, TIMEOUT_MS_MAX);

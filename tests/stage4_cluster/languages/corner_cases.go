@@ -26,6 +26,15 @@ func main() {
 	require(err != nil, err)
 	client, _ := quintet.New(os.Args[1:]...)
 
+	nameless, _ := quintet.New(os.Args[1:]...)
+	nameless.Token = "secret"
+	_, _, err = nameless.List(ctx, "")
+	require(quintet.Status(err) == 401, err)
+	err = nameless.Watch(ctx, "", 0, nil)
+	require(quintet.Status(err) == 401, err)
+	err = nameless.WithLock(ctx, "lock", 5*time.Second, nil)
+	require(quintet.Status(err) == 401, err)
+
 	path := "a/../50%25 +&?#é"
 	content := make([]byte, 256)
 	for i := range content {

@@ -201,6 +201,7 @@ def test_first_guesses_either_work_or_throw(cluster, client):
         assert.throws(() => new Quintet(["localhost:8180"]), /isn't a list of URLs/);
         assert.throws(() => new Quintet(["http://localhost:8180/#/config"]), /isn't a list of URLs/);
         assert.throws(() => new Quintet(["http://localhost:8180"], { timeoutMs: 0 }), /must be a positive number/);
+        assert.throws(() => new Quintet(["http://localhost:8180"], { token: "secret" }), /a token needs its user/);
         await assert.rejects(client.list(), /a prefix must be a string/);
         await assert.rejects(client.watch(["a/", "b/"], 0).next(), /a prefix must be a string/);
         await assert.rejects(client.watch("", 0, { abort: true }).next(), /unknown option abort/);
