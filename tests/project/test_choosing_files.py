@@ -30,8 +30,8 @@ SHOW_EVERY_FILE = {
 """Functions that only show what exists, locks included."""
 DO_AS_TOLD = {
     "cli/fs_commands/files/organizing.py:_Job",
-    "cli/fs_commands/files/organizing.py:_check_clashes",
     "cli/fs_commands/files/organizing.py:_folder",
+    "cli/fs_commands/files/organizing.py:_names_near_targets",
     "gateway/rest/routes/folders.py:_delete_listed",
     "gateway/rest/routes/folders.py:delete",
     "gateway/rest/routes/folders.py:move",

@@ -6,9 +6,9 @@ import logging
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
-from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError
+from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError, NotAppliedError
 from fileserver.client.history.past import AnySession
-from fileserver.client.session import expect
+from fileserver.client.session import Session, expect
 from fileserver.model.answers import Excerpt
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import Name
@@ -43,6 +43,25 @@ async def find_stale_journals(session: AnySession, earlier: Mapping[Name, int], 
         elif earlier.get(database_of(name)):
             versions[name] = None
     return [name for name in sorted(versions) if is_journal(name, await _head_of(session, name, versions[name]))]
+
+
+async def find_journals(session: Session, names: Iterable[Name]) -> list[Name]:
+    """Return those of some names that are journals now. It only serves a warning, so a failure counts as none."""
+    names = sorted(name for name in names if not is_too_long(name))
+    try:
+        replies = await session.ask_all([ReadRange(name, 0, MAGIC_BYTES) for name in names])
+    except NotAppliedError:
+        return []
+    heads = {name: reply for name, reply in zip(names, replies, strict=True) if isinstance(reply, Excerpt)}
+    return [name for name, head in heads.items() if is_journal(name, bytes_of(head.content))]
+
+
+def explain_leftover_journal(journal: bytes) -> str:
+    """Return the warning for a journal that stays where a transfer, a copy or a move puts a database."""
+    return (
+        f"only the target has {journal.decode(errors='backslashreplace')}: if that is the journal of an earlier "
+        "SQLite database, move it away before a program opens the new one, or SQLite may corrupt that"
+    )
 
 
 def explain_stale_journal(journal: Name) -> str:

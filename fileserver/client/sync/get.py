@@ -14,6 +14,7 @@ from typing import Final
 import attrs
 
 from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError
+from fileserver.client.history.databases import explain_leftover_journal
 from fileserver.client.history.past import skipping_notes
 from fileserver.client.selection.clashes import namesakes_in, obstacle_for
 from fileserver.client.selection.paths import (
@@ -40,6 +41,7 @@ from fileserver.client.sync.transfer import RemoteTree, Transfer
 from fileserver.model.attributes.metadata import USUAL_DIRECTORY_PERMISSIONS, permissions_of
 from fileserver.model.files import Name
 from fileserver.model.names import name_of
+from fileserver.model.sqlite_files import MAGIC_BYTES, is_journal, journals_of
 from fileserver.platforms.entries import entries
 from fileserver.platforms.local_names import why_forbidden
 
@@ -170,6 +172,8 @@ class _Attempt:
         self._target: Final = target
         self._known: Final = known
         self._local: dict[bytes, LocalFile] = {}
+        self._excluded: set[bytes] = set()
+        """The local paths that the patterns leave alone."""
         self._remote: dict[bytes, RemoteFile] = {}
         self._touched: Final[set[bytes]] = set()
         """What was created or changed in some way, but hasn't been reported yet."""
@@ -271,6 +275,7 @@ class _Attempt:
             for path, error in tree.errors.items():
                 transfer.report.failed(path, reason_for(error))
         self._local = tree.files
+        self._excluded = tree.excluded
         kept = tree.excluded | tree.errors.keys() | (tree.files.keys() & remote.skipped)
         kept |= tree.files.keys() & lost
         kept |= {path for path in remote.files.keys() - self._remote.keys() if why_forbidden(path)} & tree.files.keys()
@@ -526,11 +531,24 @@ class _Attempt:
             else:
                 if path not in self._retimed:
                     self.has_changed = True
-                    self._transfer.report_journals(path, self._remote, self._local)
+                    self._report_journals(path)
                 remote = self._remote.get(path)
                 self._transfer.report.changed("get", path, remote.size_bytes if remote else 0)
 
         return report
+
+    def _report_journals(self, path: bytes) -> None:
+        """Name the SQLite journals that stay next to a downloaded file, although the source doesn't have them."""
+        transfer = self._transfer
+        if is_directory(path):
+            return
+        for journal in journals_of(path):
+            is_unlisted = path in transfer.roots or journal in self._excluded
+            may_stay = is_unlisted or (journal in self._local and not self._rules.deletes)
+            if journal in self._remote or not may_stay:
+                continue
+            if is_journal(journal, transfer.directory.head_of(journal, MAGIC_BYTES)):
+                transfer.report.warn(explain_leftover_journal(journal))
 
     def fail(self, path: bytes, why: str) -> None:
         """Report a failure that another run may overcome."""

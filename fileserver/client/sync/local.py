@@ -170,6 +170,15 @@ class Directory:
             raise OSError(errno.EINVAL, "it is no longer a regular file")
         return FileIO(descriptor)
 
+    def head_of(self, path: bytes, size_bytes: int) -> bytes:
+        """Return the first bytes of a regular file, or none if it can't be read."""
+        with suppress(OSError):
+            found = self.find(path)
+            if found is not None and stat.S_ISREG(found.mode):  # Opening a device can have effects.
+                with self.read(path) as file:
+                    return file.read(size_bytes)
+        return b""
+
     def read_link(self, path: bytes) -> bytes:
         """Return the target of a link."""
         with self.beside(path) as (directory, name):

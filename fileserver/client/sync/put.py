@@ -9,6 +9,7 @@ from io import FileIO
 from typing import Final
 
 from fileserver.client.errors import GoneError, NoSuchFileError, NotAppliedError, VersionError
+from fileserver.client.history.databases import explain_leftover_journal, find_journals
 from fileserver.client.selection.choosing import select_file
 from fileserver.client.selection.clashes import find_obstacles, obstacles_among
 from fileserver.client.selection.paths import (
@@ -36,9 +37,10 @@ from fileserver.model.attributes.metadata import (
     format_time,
     permissions_of,
 )
-from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, PATH_BYTES_MAX
+from fileserver.model.files import MODE_ATTRIBUTE, MTIME_ATTRIBUTE, PATH_BYTES_MAX, Name
 from fileserver.model.keeping.kept import Unknown
 from fileserver.model.names import name_of
+from fileserver.model.sqlite_files import MAGIC_BYTES, has_magic_number, journals_of
 from fileserver.platforms.entries import entries
 from fileserver.platforms.local_names import why_forbidden
 
@@ -232,7 +234,24 @@ class Put:
                 else:
                     await self._write(path, source, local, await Digests(STORED).add_file(file, local.size_bytes))
         self._report.changed("put", path, local.size_bytes)
-        self._transfer.report_journals(path, self._local, self._remote.files)
+        await self._report_journals(path)
+
+    async def _report_journals(self, path: bytes) -> None:
+        """Name the SQLite journals that stay next to an uploaded file, although the source doesn't have them."""
+        transfer = self._transfer
+        shown: dict[Name, bytes] = {}
+        if path not in transfer.roots:
+            for journal in journals_of(path):
+                stays = journal in self._remote.excluded or (journal in self._remote.files and not self._rules.deletes)
+                if stays and journal not in self._local:
+                    shown[name_of(transfer.remote_path(journal))] = journal
+        elif has_magic_number(transfer.directory.head_of(path, MAGIC_BYTES)):  # Spare other files the requests.
+            for journal in journals_of(transfer.roots[path]):
+                if journal not in transfer.roots.values():
+                    shown[name_of(journal)] = journal
+        if shown:
+            for name in await find_journals(transfer.client.session, shown):
+                self._report.warn(explain_leftover_journal(shown[name]))
 
     async def _keep(self, path: bytes, local: LocalFile, remote: RemoteFile) -> bool:
         """Return whether the cluster has the right content. If so, correct the metadata and report the file."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 import attrs
@@ -10,13 +10,12 @@ import attrs
 from fileserver.client.selection.choosing import Selection, may_read_all, select, select_file
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.selection.paths import ancestors_of, as_folder, is_directory, last_of, parent_of
-from fileserver.client.sync.local import Directory, LocalFile, Tree
+from fileserver.client.sync.local import Directory, Tree
 from fileserver.client.sync.parallel import gathered
 from fileserver.client.sync.remote import Remote, RemoteFile, remote_file
 from fileserver.client.sync.report import Report
 from fileserver.model.keeping.kept import Unknown
 from fileserver.model.names import name_of, path_of
-from fileserver.model.sqlite_files import JOURNAL_SUFFIXES
 
 
 @attrs.frozen
@@ -102,20 +101,6 @@ class Transfer:
             if not self.is_excluded(path):
                 shown = self.remote_path(path).decode(errors="backslashreplace")
                 self.report.warn(f"skipped, because it is a lock: {shown}")
-
-    def report_journals(
-        self, path: bytes, source: Container[bytes], target: Mapping[bytes, LocalFile | RemoteFile]
-    ) -> None:
-        """Name the SQLite journals that stay next to a transferred file, although the source doesn't have them."""
-        if self.rules.deletes:
-            return
-        for journal in (path + suffix for suffix in JOURNAL_SUFFIXES):
-            if journal in target and journal not in source and target[journal].size_bytes:
-                shown = journal.decode(errors="backslashreplace")
-                self.report.warn(
-                    f"only the target has {shown}: if that is the journal of an earlier SQLite database, "
-                    "move it away before a program opens the new one, or SQLite may corrupt that"
-                )
 
     def local_files(self) -> Tree:
         """List the local side."""

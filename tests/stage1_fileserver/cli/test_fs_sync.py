@@ -38,6 +38,9 @@ pytestmark = pytest.mark.full
 
 # ruff: noqa: F811
 
+DATABASE = b"SQLite format 3\0"
+WAL = bytes.fromhex("377f0682002de218")
+
 
 def test_a_tree_comes_out_identical_and_is_then_skipped(fs: Run) -> None:
     make_real_tree(Path("in"))
@@ -63,7 +66,7 @@ def test_a_log_that_stays_next_to_a_newer_database_is_named(fs: Run) -> None:
         errors = fs("put", "in", "t/copy/", *options).stderr + fs("get", "t/mirror/", "out", *options).stderr
         return re.findall(r"only the target has (\S+):", errors.decode())
 
-    make_files(Path("in"), {"db": b"old", "db-wal": b"log", "db-journal": b""})
+    make_files(Path("in"), {"db": b"old", "db-wal": WAL, "db-journal": b""})
     fs("put", "in", "t/mirror/")
     assert warned_of() == []
     Path("in/db-wal").unlink()
@@ -71,7 +74,35 @@ def test_a_log_that_stays_next_to_a_newer_database_is_named(fs: Run) -> None:
     Path("in/db").write_bytes(b"newer")
     fs("put", "in", "t/mirror/", "--delete")
     assert warned_of("--delete", "--dry-run") == []
+    assert warned_of("--delete", "--dry-run", "--exclude", "*-wal") == ["db-wal", "db-wal"]
     assert warned_of() == ["db-wal", "db-wal"]
+
+
+@pytest.mark.parametrize(
+    ("command", "journals"),
+    [
+        ("put new/db t/old/db", ["t/old/db-wal"]),
+        ("put new/db new/other t/old/", ["t/old/db-wal"]),
+        ("put pair/db pair/db-wal t/old/", []),
+        ("put new/db t/old/notes", []),
+        ("get t/new/db old/db", ["db-wal"]),
+        ("get t/pair/db t/pair/db-wal old", []),
+        ("get t/new/db old/notes", []),
+        ("cp t/new/db t/old/db", ["t/old/db-wal"]),
+        ("cp t/pair/db t/pair/db-wal t/old/", []),
+        ("cp t/new/db t/old/notes", []),
+        ("cp -r t/new/ t/old", ["t/old/db-wal"]),
+        ("mv t/new/db t/old/", ["t/old/db-wal"]),
+        ("mv t/new/ t/old", ["t/old/db-wal"]),
+    ],
+)
+def test_a_journal_that_stays_next_to_a_replaced_database_is_named(fs: Run, command: str, journals: list[str]) -> None:
+    make_files(Path("old"), {"db": DATABASE + b"old", "db-wal": WAL, "db-journal": b"", "notes-journal": b"a diary"})
+    make_files(Path("new"), {"db": DATABASE + b"new", "other": b""})
+    make_files(Path("pair"), {"db": DATABASE + b"new", "db-wal": WAL + b"new"})
+    assert fs("put", "old", "new", "pair", "t/").returncode == 0
+    done = fs(*command.split())
+    assert (done.returncode, re.findall(r"only the target has (\S+):", done.stderr.decode())) == (0, journals)
 
 
 def test_a_new_mode_is_transferred(fs: Run) -> None:

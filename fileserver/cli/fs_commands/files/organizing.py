@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import shlex
 import sys
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import suppress
 from typing import Final, Literal, NamedTuple, TypeAlias
 
@@ -23,6 +23,7 @@ from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
 from fileserver.cli.outcome import CHANGED_JSON
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, VersionError
+from fileserver.client.history.databases import explain_leftover_journal, find_journals
 from fileserver.client.selection.clashes import find_obstacles, obstacles_among
 from fileserver.client.session import run
 from fileserver.host.process.exit_status import Exit
@@ -30,6 +31,7 @@ from fileserver.model.commands import BY_PREFIX_FILES_MAX, Command, Copy, Delete
 from fileserver.model.errors import Reason
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.names import is_too_long, path_of
+from fileserver.model.sqlite_files import database_of, journals_of
 
 _TRANSACTION_FILES: Final = 500
 """The files in one transaction."""
@@ -92,11 +94,14 @@ def mv(cluster: ClusterAccess, sources: Sequence[str], target: str, dry_run: boo
     with cluster.connected() as client:
         job = _Job(client, "move", dry_run, as_json)
         selections = _aimed(client, job.select(sources, _file, _folder), sources, target)
-        _check_clashes(client, selections, leaving={name for each in selections for name in each.names})
+        leaving = {name for each in selections for name in each.names}
+        staying = _names_near_targets(client, selections) - leaving
+        _check_clashes(selections, staying)
         if folders := [(each.prefix, each.target) for each in selections if each.is_folder]:
             from fileserver.cli.fs_commands.files import left_behind  # noqa: PLC0415 - only folders need these imports
 
             left_behind.announce_left_behind(client, folders, is_dry_run=dry_run)
+        _warn_of_journals(client, selections, staying, leaving)
         job.run(selections)
 
 
@@ -120,7 +125,9 @@ def cp(
     with cluster.connected() as client:
         job = _Job(client, "copy", dry_run, as_json)
         selections = _aimed(client, job.select(sources, *_finders(recursive)), sources, target)
-        _check_clashes(client, selections)
+        staying = _names_near_targets(client, selections)
+        _check_clashes(selections, staying)
+        _warn_of_journals(client, selections, staying)
         job.run(selections)
 
 
@@ -162,7 +169,8 @@ def mkdir(cluster: ClusterAccess, folders: Sequence[str], may_exist: bool, as_js
     changed = False
     with cluster.connected() as client:
         prefixes = [with_slash(_name(client, each, destroys=True)) for each in folders]
-        _check_clashes(client, [_Selection(each, [each], each) for each in prefixes])
+        selections = [_Selection(each, [each], each) for each in prefixes]
+        _check_clashes(selections, _names_near_targets(client, selections))
         for prefix in prefixes:
             is_new = not is_folder(client, prefix)
             try:
@@ -257,11 +265,8 @@ def _check_overlap(selections: Sequence[_Selection]) -> None:
             raise BadRequestError(f"the new path of {name.decode()} would be longer than {PATH_BYTES_MAX} bytes")
 
 
-def _check_clashes(client: Client, selections: Sequence[_Selection], leaving: Container[bytes] = ()) -> None:
-    """End the program if a new file would get the name of a folder, or a new folder that of a file.
-
-    The cluster allows that, but no local directory could hold both. Files that are ``leaving`` are in nobody's way.
-    """
+def _names_near_targets(client: Client, selections: Sequence[_Selection]) -> set[bytes]:
+    """Return the files in the target folders, and those whose names clash with a target."""
     around = run(find_obstacles(client.session, [each.target for each in selections]))
     # An empty folder brings nothing that could clash inside its target.
     targets = [each.target for each in selections if each.is_folder and each.names != [each.prefix]]
@@ -269,8 +274,16 @@ def _check_clashes(client: Client, selections: Sequence[_Selection], leaving: Co
     for folder in (*targets, *(around.keys() - present)):
         with suppress(DeniedError):
             present.update(file.name for file in client.scan(folder))
+    return present
+
+
+def _check_clashes(selections: Sequence[_Selection], staying: Set[bytes]) -> None:
+    """End the program if a new file would get the name of a folder, or a new folder that of a file.
+
+    The cluster allows that, but no local directory could hold both.
+    """
     new = [new for each in selections for _, new in each.pairs()]
-    if obstacles := obstacles_among([name for name in present if name not in leaving], new):
+    if obstacles := obstacles_among(staying, new):
         obstacle = shown(min(obstacles).decode(), sys.stderr)
         is_tree = obstacle.endswith("/")
         flags = ["-r"] if is_tree else []
@@ -278,6 +291,17 @@ def _check_clashes(client: Client, selections: Sequence[_Selection], leaving: Co
         what = "a folder, which a file can't replace" if is_tree else "a file, so it can't be a folder too"
         loss = "it and all its files" if is_tree else "it"
         fail(f"{obstacle.removesuffix('/')} is {what}: choose another name, or first delete {loss} with {command}")
+
+
+def _warn_of_journals(
+    client: Client, selections: Sequence[_Selection], staying: Set[bytes], leaving: Set[bytes] = frozenset()
+) -> None:
+    """Name the SQLite journals that stay next to new files. Those of single files aren't listed in ``staying``."""
+    new_names = {new for each in selections for _, new in each.pairs()}
+    candidates = {name for name in staying if database_of(name) in new_names}
+    candidates.update(journal for each in selections if not each.is_folder for journal in journals_of(each.target))
+    for journal in run(find_journals(client.session, candidates - new_names - leaving)):
+        warn(shown(explain_leftover_journal(journal), sys.stderr))
 
 
 # Making the changes
