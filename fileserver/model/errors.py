@@ -247,10 +247,16 @@ class Explained:
 
     @property
     def shown_message(self) -> str:
-        """The explanation for people. The frozen text about a quota advises what a locked rule forbids."""
+        """The explanation for people.
+
+        The frozen texts about a quota advise what a locked rule forbids, and omit uploads, which no listing shows.
+        """
+        uploads = "unfinished S3 uploads count too, so first abort any that were abandoned"
+        if self.reason is Reason.OVER_QUOTA:
+            return f"{self.message}; {uploads}"
         if self.reason is Reason.OVER_QUOTA_KEPT:
             cause, _, _ = self.message.partition(":")
-            return f"{cause}: an admin can raise the quota, or remove versions that aren't protected"
+            return f"{cause}; {uploads}. An admin can raise the quota, or remove versions that aren't protected"
         return self.message
 
 
