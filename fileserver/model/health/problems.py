@@ -383,7 +383,8 @@ def _content(status: ServerStatus, server: str) -> _Found:
     if damaged := status.content.damaged_files:
         advice = (
             "`bin/fs backup` names files that are lost. "
-            "Rewrite or delete those, and then drop their earlier versions with `bin/fs purge NAME`. "
+            "Rewrite or delete those, and back up again, which says how to purge only the lost kept versions. "
+            "If the warning stays, drop their earlier versions with `bin/fs purge NAME`. "
             "That removes the intact ones too, so first save any that you need."
         )
         if len(status.servers) == 1:

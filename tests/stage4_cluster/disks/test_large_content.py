@@ -6,6 +6,7 @@ import fcntl
 import json
 import os
 import re
+import shlex
 import shutil
 import struct
 import subprocess
@@ -395,6 +396,27 @@ async def test_a_copy_replaces_the_lost_files_of_its_target(make_cluster: MakeCl
 
 def kept_beside(backup: Path) -> list[bytes]:
     return [each.read_bytes() for each in backup.parent.glob(f"{backup.name}.*")]
+
+
+async def test_the_advice_on_a_lost_kept_version_spares_the_intact_ones(
+    make_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    cluster = make_cluster(1, **ON_DISK)
+    await cluster.start()
+    assert fs(cluster, "keep", "k/")[0] == 0
+    intact = int(fs(cluster, "write", "k/a b", "intact")[1])
+    await write_out_of_the_log(cluster, {"k/a%20b": noise(1, 200_000)})
+    damage(blobs_of(cluster, 1)[0])
+    assert fs(cluster, "write", "k/a b", "written again")[0] == 0
+    backup = "backup", "--into", str(tmp_path / "series")
+    status, said = fs(cluster, *backup)
+    assert (status, "write the lost files again" in said) == (5, False)
+
+    (advice,) = re.findall(" (purge --version .*)", said)
+    assert fs(cluster, *shlex.split(advice))[0] == 0
+    assert fs(cluster, *backup)[0] == 0
+    assert fs(cluster, "read", "--version", str(intact), "k/a b") == (0, "intact")
+    await until_content(cluster, damaged_files=0)
 
 
 async def test_backups_and_copies_have_all_but_the_lost_files(make_cluster: MakeCluster, tmp_path: Path) -> None:

@@ -8,6 +8,7 @@ from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Final
 
 from fileserver.cli.common import fail, interruptible, warn
+from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, NotAppliedError, OutcomeUnknownError, UnreachableError
 from fileserver.config import Address
@@ -16,6 +17,7 @@ from fileserver.model.errors import Reason
 from fileserver.model.files import Name
 from fileserver.model.names import path_of
 from fileserver.model.settings import ClusterSettings
+from fileserver.store.formats.dumped_rows import row_named
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 
 if TYPE_CHECKING:
@@ -98,8 +100,20 @@ def fail_if_lost(lost: Sequence[Name], done: str) -> None:
             f"{path_in_backup(name)}: not {done}, because its content is damaged and no running server has another copy"
         )
     if lost:
-        advice = "start the servers that are down, or write the lost files again from an earlier backup"
+        advice = "start the servers that are down"
+        if any(SEPARATOR not in name for name in lost):
+            advice += ", or write the lost files again from an earlier backup"
+        if purges := [_purge_command(name) for name in lost if SEPARATOR in name]:
+            warn("a kept version can't be written again; if no server can still have a copy, remove it for good:")
+            for command in purges:
+                warn(f"  {command}")
         fail(f"{counted(len(lost), 'file')} couldn't be {done}: {advice}", Exit.PARTLY_DONE)
+
+
+def _purge_command(dumped_name: Name) -> str:
+    """Return the command that removes one kept version, and spares the file's other versions."""
+    row = row_named(dumped_name)
+    return command_line("purge", "--version", str(row.id), "--", row.name.decode(errors="replace"))
 
 
 def warn_of_unverified(names: Collection[Name]) -> None:
