@@ -179,7 +179,8 @@ class DiskSpace:
             return None  # A server with room lacks only what nobody can send.
         return (
             "only the servers that would be removed have all large files: "
-            "start the others or make room on them, and wait for them"
+            "start the others or make room on them, and wait for them. If the others have damaged content and the "
+            "removed ones are gone for good, first rewrite or delete the damaged files, and purge their lost versions"
         )
 
     def _keeps_up(self, follower: int) -> bool:

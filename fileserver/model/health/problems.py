@@ -222,7 +222,13 @@ def _serving(status: ServerStatus, server: str) -> _Found:
     elif status.behind_entries > BEHIND_ENTRIES_MAX:
         yield "behind", f"{server} is {status.behind_entries:,} log entries behind", catch_up
     elif status.awaits_vote:
-        yield "behind", f"{server} has joined, but has no vote yet", "Wait. If that lasts, see the leader's server.log."
+        advice = "Wait. If that lasts, see the leader's server.log."
+        if status.content.damaged_files:
+            advice = (
+                "First deal with the damaged content, since a server that may have its last copy isn't replaced. "
+                "If that doesn't help, see the leader's server.log."
+            )
+        yield "behind", f"{server} has joined, but has no vote yet", advice
     elif status.may_have_forgotten:
         yield "behind", f"{server} lacks data, so its vote doesn't count yet", "Start all other servers."
 

@@ -281,3 +281,10 @@ def test_full_disks_explain_a_silent_standby() -> None:
 def test_a_recent_restore_stands_in_for_a_backup():
     status = ServerStatus.parse({"leader": 1} | backup(None) | {"last_restore": "2030-01-03T11:00:00.000000Z"})
     assert problems_of(status) == []
+
+
+def test_a_replacement_that_damaged_content_holds_up_is_not_told_to_wait() -> None:
+    status = ServerStatus.parse({"id": 2, "leader": 1, "awaits_vote": True, "content": {"damaged_files": 1}})
+    waiting, damaged = problems_of(status)
+    assert (waiting.kind, damaged.kind) == ("behind", "content_damaged")
+    assert waiting.advice.startswith("First deal with the damaged content")

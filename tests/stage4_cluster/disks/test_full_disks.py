@@ -269,6 +269,7 @@ async def test_servers_are_not_removed_in_favour_of_one_without_room(mount: Moun
     done = run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "members", "remove", "1", "2")
     assert done.returncode != 0
     assert "only the servers that would be removed have all large files" in done.stderr
+    assert "If the others have damaged content" in done.stderr
 
 
 @pytest.mark.slow
