@@ -54,7 +54,7 @@ async def test_a_server_with_another_content_is_found_and_stops(make_cluster: Ma
     cluster.expect_end(other)
     status, said = verify(cluster, other)
     assert status == 1
-    assert f"server {other} differs and has stopped" in said
+    assert f"server {other} differs and has stopped: move its folder {cluster.place(other).name} away" in said
     assert await cluster.exit_status(other) == 1
     cluster.launch(other)
     assert await cluster.exit_status(other) == 1

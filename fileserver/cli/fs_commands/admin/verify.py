@@ -86,8 +86,8 @@ def verify(cluster: ClusterAccess, as_json: bool) -> None:
             click.echo(f"server {server} differs, but still runs ({refusals[server]}): stop it yourself", err=True)
             continue
         click.echo(
-            f"server {server} differs and has stopped: move its directory away and start it, so that it gets "
-            "everything from the others",
+            f"server {server} differs and has stopped: move its folder server-{server} away, but keep its "
+            "configuration and certificates. Then start it, so that it gets everything from the others",
             err=True,
         )
     if late := [server for server in silent if server not in unreadable]:
