@@ -79,9 +79,9 @@ _SPARE_SHARE: Final = 1 / 32
 _SPARE_BYTES: Final = 32 * _MIB
 """What to free beyond the missing reserve, for the changes that are waiting and the log's next segments."""
 _FREE_INODES: Final = (
-    "Each file or kept version above 4 KiB takes an inode. Delete or purge some that you will never need again, or "
-    "move the server to a file system with more inodes, such as XFS. `du --inodes -x` on that machine shows what uses "
-    "them."
+    "Each file or kept version above 4 KiB takes an inode. Delete some that you will never need again, and purge them "
+    "if a retention rule keeps them. Or move the server to a file system with more inodes, such as XFS. "
+    "`du --inodes -x` on that machine shows what uses them."
 )
 _MAKE_ROOM: Final = (
     "Delete files, purge kept versions, remove other programs' files or enlarge the disk. `bin/fs status --disk` shows "
