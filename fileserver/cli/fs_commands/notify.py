@@ -170,7 +170,8 @@ def _supervise(notifier: Notifier, path: Path, saved: SavedPosition, *, as_json:
     except WrongCluster as error:
         fail(
             f"{error}, as after a restore, a recover or a failover: repeat the command with `--set-position 0` to "
-            "report all existing files, or with `--set-position now` to skip them"
+            "report all existing files, or with `--set-position now` to skip them. Without --service, that only "
+            "saves the position, so then start the command again as before"
         )
     finally:
         notifier.stop()

@@ -241,6 +241,7 @@ def test_another_cluster_is_refused_while_running_and_at_the_start(cluster, clie
             assert again.wait(60) == 2
     assert "--set-position" in command.output
     assert "belongs to the cluster" in again.output
+    assert "then start the command again" in again.output
     assert (state.read_text(), position_in(state)) == (saved, version)
     assert len(receiver.attempts) == 1
 
