@@ -210,6 +210,14 @@ def test_malformed_details(reply: bytes) -> None:
         parse([reply])
 
 
+def test_a_dump_of_an_older_server_may_keep_checking_after_its_last_file() -> None:
+    head, empty = DumpHead(9, 1), FilePage([], 0)
+    page = FilePage([(b"a", File(1, 0, 1, b"x"))], 0)
+    reply = stream(Dump(skips_lost=True), head, empty, page, empty, empty)
+    assert reply.endswith(b"x\r\nCHECKING\r\nCHECKING\r\nEND\r\n")
+    assert rows(parse([reply, b"OK 1\r\n"])) == rows([head, page, End(), 1])
+
+
 @pytest.mark.parametrize("files", [0, 5])
 def test_an_error_ends_a_dump(files: int) -> None:
     head, error = DumpHead(9, files), errors.Busy(Reason.DUMP_TOO_SLOW, retry_seconds=10)

@@ -326,13 +326,16 @@ class Streams:
         self._dumps[view] = query.with_settings
         try:
             version = store.version
-            count = sum(map(store.count, prefixes)) + settings.rows
+            remaining = sum(map(store.count, prefixes)) + settings.rows
             text = (yield from _joined(caller, settings_lines(settings, dump_format))) if query.with_settings else b""
             release = FIRST_RELEASES[dump_format] if has_named_fields(dump_format) else ""
-            yield DumpHead(version, count, text, dump_format, release)
+            yield DumpHead(version, remaining, text, dump_format, release)
             known = None if query.known is None else KnownContent(query.known)
             limits = _HALF_PAGE_ITEMS, PAGE_BYTES if known is None else _COMPARED_BYTES
             while view in self._dumps and (files := next_of_both(view, kept, *limits)) is not None:
+                if not (files or remaining):
+                    break  # Only newer files are left. Older clients refuse an empty page after the last file.
+                remaining -= len(files)
                 # The client decides how long a dump takes, so it may have lost its permission since the last page.
                 allowed = _dumped_prefixes(self._access.rights(caller), query)
                 if allowed != prefixes and not all(is_within(each, allowed) for each in prefixes):

@@ -232,3 +232,13 @@ def test_a_dump_passes_many_newer_files_in_several_turns(client: Client) -> None
         parts.append(client.takes())
     assert b"".join(parts) == b"DUMP 2 2\r\n" + file(b"a", 1, large) + file(b"z", 2) + b"END\r\n"
     assert [*dropwhile(not_, reversed(parts))].count(b"") > 2
+
+
+@pytest.mark.parametrize("newer_files", [1, 3 * PAGE_ITEMS])
+def test_a_backup_ends_after_its_last_file_although_newer_files_follow(client: Client, newer_files: int) -> None:
+    large = write_large(client.backend, b"a", 16)  # The dump waits for its reader after this file.
+    client.sends(b"salvage\r\n")
+    client.server.complete_all()
+    client.backend.apply(*[Write(b"new%d" % number, b"") for number in range(newer_files)])
+    reply = b"".join(iter(lambda: send_next(client), b""))
+    assert reply.partition(large)[2] == b"\r\nEND\r\n"
