@@ -136,14 +136,16 @@ def _refresh_cluster(source: Path | None, units: Sequence[str]) -> bool:
         return False
     if not login.members or not {*login.members} <= {*new.members}:
         return False
+    # The members may be reachable only through published ports, as under Compose.
+    shared = login._replace(named=tuple(each for each in login.named if each in new.named))
     authority = TlsFiles(ca=new.tls.ca).read().ca if new.tls else None
     with _as_job(), _trusting(login, authority) as tls:
         adopted = login._replace(cluster_id=new.cluster_id)
-        status = _status_at(login.members, adopted._replace(tls=tls))
+        status = _status_at(shared.servers, adopted._replace(tls=tls))
         if status is None:
             return False
         auth = (login.user, login.token) if login.user and login.token else None
-        _check(login._replace(named=()), tls, auth)  # This fails until the restore has brought the job's user back.
+        _check(shared, tls, auth)  # This fails until the restore has brought the job's user back.
         login_file.save(adopted, authority)
     print(f"switched to the cluster {new.cluster_id}, as {source} has")
     if units and login.cluster_id not in status.predecessors:  # Running jobs follow only a successor.
