@@ -58,7 +58,10 @@ def new(empty: Address) -> Run:
 def test_everything_comes_back_and_no_version_is_used_again(fs: Run, backup: Path, new: Run, empty: Address) -> None:
     done = new("restore", backup)
     assert (done.returncode, done.stdout[:20]) == (0, b"1,202 files restored")
-    assert [line.partition(b": ")[0] for line in done.stderr.splitlines()] == [b"to do"]
+    assert [line.partition(b": ")[0] for line in done.stderr.splitlines()] == [b"to do"] * 2
+    assert b"cluster.json" in done.stderr
+    assert b"certbot" not in done.stderr
+    assert b"on a machine with systemd" in done.stderr.partition(b"--service")[0]
     before_deleting = done.stderr.partition(b"copy --delete")[0]
     assert b"standby may have newer files" in before_deleting
     assert b"copy back" in before_deleting

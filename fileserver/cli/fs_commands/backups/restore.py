@@ -210,10 +210,16 @@ def _list_remaining_tasks(restored: Backup, *, uses_tls: bool) -> None:
         warn("the members are restricted again: for a join token, run bin/fs members invite on a server's machine")
     if uses_tls:
         warn("to do: backups don't contain the CA: if this cluster has a new one, give its ca.pem to all clients")
+    warn("to do: backups don't contain cluster.json: repeat your changes on each server, such as a move to port 443")
+    if domains := [domain.name for domain in restored.settings.domains]:
+        warn(
+            "to do: backups don't contain what renews certificates: if you used them, set up "
+            f"certbot and the timer quintet-domain@NAME.timer again for {', '.join(domains)}; see docs/one-server.md"
+        )
     warn(
-        "to do: backups don't contain jobs: install the nightly one again with "
-        "sudo quintet-fs backup --into DIR --service, "
-        "and likewise any mounts. Webhooks also need --set-position 0 to report all files, or --set-position now. "
+        "to do: backups don't contain jobs: schedule the nightly backup again (on a machine with systemd, "
+        "run sudo quintet-fs backup --into DIR --service), "
+        "and set up any mounts. Webhooks also need --set-position 0 to report all files, or --set-position now. "
         "A standby may have newer files than this backup: list the differences with "
         "copy --check, and copy back what you need. Only then resume its copy with one pass of copy --delete, "
         "which discards the rest"
