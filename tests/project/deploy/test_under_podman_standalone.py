@@ -100,3 +100,8 @@ def test_the_service_of_the_guide() -> None:
         run_application(SECOND_USE)
         assert "InvalidAccessKeyId" in run(download)
         assert run(". ./.env; echo $S3_SECRET") not in run("docker compose logs 2>&1")
+
+        run(guide("mv ~/s3.new", "minio.md"))
+        run("docker compose down; sed -i s/s3-data/s3-restored/ compose.yml")
+        assert "restored, as they were" in run(guide("--name s3-restore", "minio.md"))
+        run_application(SECOND_USE)
