@@ -62,8 +62,13 @@ class Transfer:
 
     async def wait_to_upload(self, size_bytes: int) -> None:
         """Wait for the slot for a body of this size. Raises Problem if that takes too long."""
-        if not self.try_upload(size_bytes):
-            await self._wait()
+        if self.try_upload(size_bytes):
+            return
+        # A large upload makes the kernel grow its socket's buffer to megabytes, for good. The connection's next upload
+        # would fill that while it waits, and control groups of version 2 count it as ours. A new socket takes 128 KiB.
+        if size_bytes > SMALL_BYTES_MAX:
+            self._wire.must_close = True
+        await self._wait()
 
     def release(self) -> None:
         """Let the next transfer begin."""

@@ -162,6 +162,7 @@ def test_abandoned_transfers_store_nothing_and_keep_no_slot(site, bucket, ending
         with bucket.connect() as connection:
             connection.sendall(bucket.put(f"later/{number}", len(CONTENT)) + CONTENT)
             status = status_on(connection)
+        with bucket.connect() as connection:  # An upload that has waited closes its connection.
             connection.sendall(bucket.get(f"later/{number}"))
             with response_on(connection) as download:
                 return status, download.read() == CONTENT
