@@ -10,6 +10,7 @@ import signal
 import socket
 import stat
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +19,9 @@ from fileserver.host.logs import server_log
 from fileserver.host.process import heap
 
 _PR_SET_PDEATHSIG: Final = 1
+_OOM_SCORE_MAX: Final = 1000
+_OOM_SCORE_INCREASE: Final = 500
+"""The kernel adds half of the memory limit to this process's size. A server that fills it alone is still larger."""
 
 
 def main() -> None:
@@ -25,6 +29,7 @@ def main() -> None:
     if len(sys.argv) not in (2, 4) or not stat.S_ISSOCK(os.fstat(0).st_mode):
         sys.exit("bin/fileserver starts this process when its HTTP or S3 port is used")
     _end_with_parent()
+    _attract_oom_killer()
     heap.reuse_buffers()
     sys.setswitchinterval(0.0005)  # While a thread computes, the loop waits this long before each of its callbacks.
     server_id = int(sys.argv[1])
@@ -58,6 +63,17 @@ def _end_with_parent() -> None:
     prctl = getattr(ctypes.CDLL(None), "prctl", None)
     if prctl is not None:
         prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+
+
+def _attract_oom_killer() -> None:
+    """Let Linux kill this process instead of the larger server if a crowd of clients exhausts the memory.
+
+    That frees the crowd's memory, and the server starts another gateway. See proc_pid_oom_score_adj(5).
+    """
+    file = Path("/proc/self/oom_score_adj")
+    with suppress(OSError):
+        inherited = int(file.read_text(encoding="ascii"))
+        file.write_text(str(min(inherited + _OOM_SCORE_INCREASE, _OOM_SCORE_MAX)), encoding="ascii")
 
 
 if __name__ == "__main__":
