@@ -17,6 +17,7 @@ from threading import Barrier, Event
 
 import pytest
 
+from tests.support.forms import CONTENT_TYPE, form_body
 from tests.support.mounts import until
 from tests.support.prepared_servers import PATIENCE_SECONDS
 from tests.support.s3.public_bucket import PublicBucket, response_on, status_on
@@ -196,6 +197,29 @@ def test_slow_uploads_are_not_cut_and_do_not_block_other_requests(bucket):
         finally:
             may_hurry.set()
         assert uploads.result() == {200: STREAMS}
+
+
+def test_browsers_on_slow_links_post_forms_without_being_refused(bucket):
+    have_begun = Barrier(STREAMS, timeout=PATIENCE_SECONDS)
+    fields = bucket.s3.generate_presigned_post("pub", "forms/${filename}")["fields"]
+
+    def post(number):
+        body = form_body(fields, CONTENT, filename=str(number))
+        head = bucket.head("POST", "/pub", f"Content-Type: {CONTENT_TYPE}", f"Content-Length: {len(body)}")
+        with bucket.connect() as connection:
+            connection.sendall(head + body[:PIECE_BYTES])
+            have_begun.wait()
+            hurry_at = time.monotonic() + 12
+            sent_bytes = 1_500_000  # More than the gateway collects before it streams a file of unknown size.
+            connection.sendall(body[PIECE_BYTES:sent_bytes])
+            while time.monotonic() < hurry_at:
+                time.sleep(0.5)
+                sent_bytes += connection.send(body[sent_bytes : sent_bytes + 10_000])
+            connection.sendall(body[sent_bytes:])
+            return status_on(connection)
+
+    assert outcomes(post) == {204: STREAMS}
+    assert_all_stored(bucket, "forms/")
 
 
 def test_visitors_on_slow_links_get_whole_downloads_while_others_wait(bucket):
