@@ -10,7 +10,7 @@ from http import HTTPStatus
 from typing import Final
 
 from fileserver.gateway.http.tls import Tls, TlsBuffers
-from fileserver.gateway.http.unauthenticated import Stranger
+from fileserver.gateway.http.unauthenticated import UnauthenticatedConnection
 from fileserver.gateway.http.wire import Wire
 from fileserver.host.http.errors import Problem
 from fileserver.host.http.probes import NEEDS_HTTPS
@@ -36,12 +36,12 @@ class Opening:
         self._wire.set_reading(is_on=len(self._input) < READ_BYTES)
         self._wire.wake()
 
-    async def run(self, stranger: Stranger | None) -> bytes | None:
+    async def run(self, unauthenticated: UnauthenticatedConnection | None) -> bytes | None:
         """Return the beginning of the first request, which may be empty; None if the connection must be closed."""
         wire = self._wire
         if not await self._wait_for_input():
             return None
-        while stranger is not None and not stranger.has_place:
+        while unauthenticated is not None and not unauthenticated.has_place:
             await wire.next_event()
             if wire.must_close:
                 return None

@@ -14,7 +14,7 @@ from fileserver.server.frontends.socket_connection import SocketConnection
 from fileserver.server.service.access import AccessControl
 from raftnode.network.tls.tls_socket import TlsSocket
 
-STRANGER_RECEIVE_BYTES: Final = 4096
+UNAUTHENTICATED_RECEIVE_BYTES: Final = 4096
 """How much to receive from such a connection at once, and how far ahead of the request in flight.
 
 A large change may follow a sign-in at once. It stays in the kernel until the sign-in is answered.
@@ -29,7 +29,7 @@ _FREE_BYTES: Final = 4096
 def has_sent_ahead(connection: SocketConnection) -> bool:
     """Return whether to receive nothing more from such a connection until its earlier requests are answered."""
     pending = connection.conversation.input
-    return pending.is_unparsed and pending.parser.unparsed_bytes >= STRANGER_RECEIVE_BYTES
+    return pending.is_unparsed and pending.parser.unparsed_bytes >= UNAUTHENTICATED_RECEIVE_BYTES
 
 
 @attrs.define

@@ -23,7 +23,7 @@ _SHORT_BYTES: Final = 8 * 1024
 def is_in_long_request(connection: SocketConnection) -> bool:
     """Return whether a client is in the middle of content that is too small for a staging, but adds up in a crowd."""
     parser = connection.conversation.input.parser
-    # Strangers have their own budget, and must not take the turns of users.
+    # Unauthenticated clients have their own budget, and must not take the turns of users.
     return parser.held_bytes > _SHORT_BYTES and parser.in_request and not connection.is_unauthenticated
 
 
