@@ -46,10 +46,10 @@ async def without_rule(session: AnySession, prefix: Name, names: Collection[Name
 async def large_over_small(session: AnySession, unkept: Collection[Reversal]) -> list[Name]:
     """Return the overwritten files that may be the copy of a deleted file whose content the history has dropped.
 
-    A move overwrites its target before it deletes its source, and the history drops the oldest content first. So the
-    target's earlier content can only have outlasted the source's if they were in different budgets.
+    A move overwrites its target before it deletes its source, and the history drops the oldest content first. So in the
+    history, the target's earlier content can only have outlasted the source's if they were in different budgets.
     """
-    were_small = [each.name for each in unkept if each.earlier and each.uploaded_bytes <= PIECE_BYTES]
+    were_small = [each.name for each in unkept if each.needs_upload and each.uploaded_bytes <= PIECE_BYTES]
     present = await existing(session, were_small, is_exact=True)
     return sorted(name for name, file in present.items() if file.size > PIECE_BYTES)
 

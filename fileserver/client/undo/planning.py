@@ -367,8 +367,12 @@ async def _spare_only_copies(session: AnySession, query: PreviewUndo, plan: Undo
         replaced = [each for name, each in plan.ready.items() if name in plan.unkept]
         # A database and its journals go back together.
         independent = [each for each in replaced if database_of(each.name) not in plan.databases]
-        for name in await large_over_small(session, independent):
+        # Under a suspended rule, a kept version outlasts whatever the history had of the deleted file.
+        spared = [each.name for each in independent if not each.needs_upload]
+        spared += await large_over_small(session, independent)
+        for name in sorted(spared):
             plan.keep_as_only_copy(name)
+        plan.skip_dependents(spared)
     if plan.only_copies:
         await _avoid_clashes(session, plan)  # The files that now stay may be in the way.
 

@@ -10,6 +10,8 @@ from fileserver.client.session import run
 from fileserver.client.undo import applying
 from fileserver.client.undo.applying import Undo
 from fileserver.client.undo.planning import Mistake, plan_undo
+from fileserver.model.commands import Proposal, SetRule
+from fileserver.model.keeping.kept import RuleState
 from tests.support.programs import invoke
 from tests.support.without_raft import server_without_raft
 
@@ -93,6 +95,37 @@ def test_a_move_over_existing_files_loses_no_photo(files, top, undo, replaced_by
         assert done.returncode == 0
         assert json.loads(done.stdout)["unknown"]
         assert {*contents(files, top).values()} >= {*photos.values()}
+
+
+def test_a_move_over_kept_versions_loses_no_file_while_the_rule_is_suspended(files, top, undo):
+    files.keep(top)
+    files.write(f"{top}new/0", "kept")
+    run(files.session.call(Proposal((SetRule(top.encode(), int(RuleState.SUSPENDED)),))))
+    photos, since = store(files, top, 1, 10)
+    move_as_s3_does(files, top, photos)
+    for _ in range(15):
+        files.write("busy", bytes(HISTORY_BYTES // 10))
+    done = undo("--since", since, "--skip-unknown")
+    assert done.returncode == 0
+    assert f"not changed: {top}new/0: it may be the only copy" in done.stderr.decode()
+    assert contents(files, top) == {"new/0": photos["0"]}
+
+    files.keep(top)
+    moved = files.read(f"{top}new/0").version
+    assert undo("--since", since, "--skip-unknown").returncode == 0
+    assert contents(files, top) == {"new/0": b"kept"}
+    assert files.read(f"{top}new/0", version=moved).content == photos["0"]
+
+
+def test_a_renamed_file_stays_if_its_old_name_has_a_possible_only_copy(files, top, undo):
+    files.write(f"{top}video", bytes(2 * HISTORY_BYTES))
+    files.write(f"{top}log.1", "older")
+    since = files.write(f"{top}log", "rotated") + 1
+    files.delete(f"{top}video")
+    files.rename(f"{top}log", f"{top}log.1")
+    files.write(f"{top}log", bytes(PHOTO_BYTES))
+    assert undo("--since", since, "--skip-unknown", "--skip-changed").returncode == 0
+    assert contents(files, top) == {"log": bytes(PHOTO_BYTES), "log.1": b"rotated"}
 
 
 def test_overwritten_files_go_back_if_they_can_t_be_the_copy_of_an_unknown_file(files, top, undo):
