@@ -233,6 +233,18 @@ class WatchTooSlow:
     last_sent: int
 
 
+HAS_LEGAL_HOLD: Final = "has a legal hold"
+"""What a server adds to the name in `Reason.PROTECTED`, if it applies."""
+_RELEASE_HOLD: Final = (
+    "an admin of the bucket can release that hold through S3, as with "
+    "aws s3api put-object-legal-hold --version-id ID --legal-hold Status=OFF; any other protection has to run out"
+)
+_UNLOCK: Final = (
+    "As a last resort, the operator can run bin/fs keep PREFIX --unlock, which lifts all protection under the prefix, "
+    "so that versions past a rule's limit are removed for good"
+)
+
+
 @value
 class Explained:
     """The base of errors that come with an explanation."""
@@ -250,6 +262,7 @@ class Explained:
         """The explanation for people.
 
         The frozen texts about a quota advise what a locked rule forbids, and omit uploads, which no listing shows.
+        The one about protection names only the widest remedy, and not its cost.
         """
         uploads = "unfinished S3 uploads count too, so first abort any that were abandoned"
         if self.reason is Reason.OVER_QUOTA:
@@ -257,6 +270,10 @@ class Explained:
         if self.reason is Reason.OVER_QUOTA_KEPT:
             cause, _, _ = self.message.partition(":")
             return f"{cause}; {uploads}. An admin can raise the quota, or remove versions that aren't protected"
+        if self.reason is Reason.PROTECTED:
+            cause, _, _ = self.message.rpartition(": ")
+            remedy = _RELEASE_HOLD if HAS_LEGAL_HOLD in cause else "wait until that ends"
+            return f"{cause}: {remedy}. {_UNLOCK}"
         return self.message
 
 

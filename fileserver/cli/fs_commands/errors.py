@@ -72,7 +72,10 @@ def add_advice_on_locks(error: library.ClientError, client: library.Client) -> N
             "any mistakes; `keep --dry-run` counts what a shorter rule would remove"
         )
         if any(rule.locked or rule.object_lock for rule in client.rules(error.name)):
-            advice = "Versions here are protected, and only the operator can lift that, with `bin/fs keep --unlock`"
+            advice = (
+                "Versions here are protected. The operator's `bin/fs keep --unlock` lifts all protection under a "
+                "prefix, so that versions past a rule's limit are removed for good"
+            )
         error.args = (f"{error}. {advice}",)
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from fileserver.model.commands import Aborted, Result
-from fileserver.model.errors import Invalid, Reason
+from fileserver.model.errors import HAS_LEGAL_HOLD, Invalid, Reason
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import Fate
 from fileserver.protocol.details import json_date
@@ -37,5 +37,5 @@ def _describe(fate: Fate) -> str:
         until = "at least until" if fate.protected_while_current else "until"
         parts.append(f"must stay {until} {json_date(fate.protected_until)}")
     if fate.legal_hold:
-        parts.append("has a legal hold")
+        parts.append(HAS_LEGAL_HOLD)
     return " and ".join(parts)

@@ -87,6 +87,20 @@ def test_a_refusal_names_the_date_and_keeps_its_reason(root, name):
     assert ask(root, b"delete missing\r\ncas a x").startswith(b"ERR_FILE_NOT_FOUND\r\n")
 
 
+@pytest.mark.parametrize(("is_held", "remedy"), [(True, "--legal-hold Status=OFF"), (False, "wait until that ends")])
+def test_a_refusal_advises_the_narrowest_remedy_first_and_names_the_cost_of_unlocking(root, is_held, remedy):
+    version = retain(root, b"conf/a")
+    ask(root, b"legal-hold conf/a %d %d" % (version, is_held))
+    ask(root, b"delete conf/a")
+    shown = parse_error(ask(root, b"purge %d 0 conf/a" % version).rstrip()).shown_message
+    first, _, cost = shown.partition("--unlock")
+    assert first.startswith(f"version {version} of conf/a, which must stay until {FUTURE}")
+    assert remedy in first
+    assert ("release" in first) is is_held
+    assert "all protection under the prefix" in cost
+    assert "removed for good" in cost
+
+
 def test_a_refusal_for_a_current_version_names_the_earliest_date(root):
     ask(root, b"lock-rule 1000000000 conf/")
     assert b"conf/a, which must stay at least until " in ask(root, b"delete-version conf/a 2")
