@@ -76,6 +76,11 @@ DETAILED_FILES = st.builds(
     st.integers(0, DATE_US_MAX),
 )
 DESCRIBED_FILES = DETAILED_FILES.map(lambda file: file._replace(content=b""))
+DUMPED_PARTS = st.one_of(
+    st.builds(FilePage, st.lists(st.tuples(NAMES, DETAILED_FILES), max_size=2), ZERO),
+    st.builds(answers.LostFile, NAMES),
+)
+TOO_SLOW = errors.Busy(Reason.DUMP_TOO_SLOW, retry_seconds=10)
 EVENTS = CONTENT.flatmap(
     lambda data: st.builds(Event, NUMBERS, KINDS, NAMES, st.just(len(data)), TIMES, ZERO, OPTIONAL_NAMES, st.just(data))
 )
@@ -183,6 +188,16 @@ def test_a_dump_with_a_lost_file(cuts: Iterable[int]) -> None:
     page = FilePage([(b"b", File(1, 0, 1, b"x", (), 7))], 0)
     parts = [DumpHead(9, 2), FilePage([], 0), answers.LostFile(b"a"), page]
     assert parse(split(stream(Dump(with_details=True, skips_lost=True), *parts), cuts)) == [*parts, End()]
+
+
+@given(st.lists(DUMPED_PARTS, max_size=6), st.none() | st.just(TOO_SLOW), CUTS)
+def test_keep_alives_and_errors_may_come_anywhere_in_a_dump(
+    parts: list[FilePage | answers.LostFile], error: errors.Error | None, cuts: Iterable[int]
+) -> None:
+    head = DumpHead(9, len(rows(parts)))
+    query = Dump(with_details=True, skips_lost=True)
+    reply = stream(query, head, *parts, error) if error else stream(query, head, *parts)
+    assert rows(parse(split(reply + b"OK 1\r\n", cuts))) == [head, *rows(parts), error or End(), 1]
 
 
 def test_the_longest_description_of_a_file() -> None:

@@ -4,22 +4,47 @@ from __future__ import annotations
 
 from itertools import dropwhile
 from operator import not_
+from unittest.mock import patch
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
-from fileserver.model.answers import FilePage, Fingerprints
-from fileserver.model.commands import Delete, Write
+from fileserver.model.answers import DumpHead, FilePage, Fingerprints
+from fileserver.model.commands import Command, Delete, Rename, SetRule, Write
 from fileserver.model.content.contents import PIECE_BYTES, as_content
 from fileserver.model.errors import Busy, NotApplied, Reason
+from fileserver.model.keeping.kept import RuleState
 from fileserver.model.queries import Dump
 from fileserver.protocol.encoder import encode_request
-from fileserver.protocol.replies import encode_error
-from fileserver.protocol.reply_parser import ReplyParser
+from fileserver.protocol.replies import CHECKING, END, encode_error, encode_stream
+from fileserver.protocol.reply_parser import End, ReplyParser
 from fileserver.server.service.queries.streams import DUMPS_MAX, PAGE_BYTES, PAGE_ITEMS
 from fileserver.server.service.reply_budget import OUTPUT_BYTES_MAX
 from tests.support.fake_backend import SECOND_US, Client, ManualBackend, Server
+from tests.support.protocol.replies import parse
 
 pytestmark = [pytest.mark.full, pytest.mark.covered]
+
+NAMES = st.text("abz", min_size=1, max_size=3).map(str.encode)
+CHANGES = st.lists(
+    st.one_of(
+        st.builds(Write, NAMES, st.binary(max_size=2), st.integers(0, 3)),
+        st.builds(Delete, NAMES),
+        st.builds(Rename, NAMES, NAMES),
+    ),
+    max_size=8,
+)
+DUMPS = st.sampled_from(
+    [
+        Dump(),
+        Dump(b"a", with_details=True),
+        Dump(with_details=True, skips_lost=True),
+        Dump(b"a", with_details=True, skips_lost=True, with_digests=True),
+        Dump(with_settings=True, with_details=True, skips_lost=True, with_kept=True),
+        Dump(with_settings=True, with_details=True, skips_lost=True, with_kept=True, known=b""),
+    ]
+)
 
 
 @pytest.fixture
@@ -242,3 +267,39 @@ def test_a_backup_ends_after_its_last_file_although_newer_files_follow(client: C
     client.backend.apply(*[Write(b"new%d" % number, b"") for number in range(newer_files)])
     reply = b"".join(iter(lambda: send_next(client), b""))
     assert reply.partition(large)[2] == b"\r\nEND\r\n"
+
+
+def dump_during(client: Client, query: Dump, rounds: list[list[Command]]) -> bytes:
+    """Return a dump with tiny pages. After each of its items, apply a round of changes, and let a second pass."""
+    backend = client.backend
+    remaining_rounds = iter(rounds)
+    reply = b""
+    with patch("fileserver.server.service.queries.streams._HALF_PAGE_ITEMS", 2):
+        for pieces in encode_stream(query, client.service.streams.open(client.conversation, query)):
+            reply += b"".join(pieces)
+            if changes := next(remaining_rounds, None):
+                backend.apply(*changes)
+                backend.now_us += SECOND_US
+                backend.tick()
+    return reply
+
+
+@given(DUMPS, st.booleans(), CHANGES, st.lists(CHANGES, max_size=6))
+def test_changes_during_a_dump_only_add_keep_alives_before_its_last_file(
+    query: Dump, keeps_versions: bool, earlier: list[Command], rounds: list[list[Command]]
+) -> None:
+    def files_in(reply: bytes) -> list[object]:
+        head, *items, last = parse([reply])
+        assert isinstance(head, DumpHead)
+        assert last == End()
+        return [head, *(each for item in items if isinstance(item, FilePage) for each in item.files)]
+
+    client = Client()
+    if keeps_versions:
+        client.backend.apply(SetRule(b"", RuleState.KEEPING.value, 0, 2))
+    for change in earlier:
+        client.backend.apply(change)
+    undisturbed = dump_during(client, query, [])
+    reply = dump_during(client, query, rounds)
+    assert files_in(reply) == files_in(undisturbed)
+    assert not reply.endswith(CHECKING + END), "clients before 0.12.0 refuse this"
