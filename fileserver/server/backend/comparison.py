@@ -47,7 +47,7 @@ class Comparison:
         self.files = 0
         """How many files have been hashed."""
         self.large_bytes = 0
-        """How much content of blobs has been hashed, which shows progress within a large file."""
+        """How much of blobs and of kept versions' records has been hashed. It shows progress where `files` can't."""
         self.unreadable: bytes | None = None
         """The name of a file whose content neither the disk nor another server has supplied."""
         self.digest: str | None = None
@@ -132,7 +132,9 @@ class Comparison:
                 return
             if files:
                 first_name, _ = files[0]
-                if SEPARATOR not in first_name:
+                if SEPARATOR in first_name:
+                    self.large_bytes += sum(len(name) for name, _ in files)
+                else:
                     self.files += len(files)
         if self._store.checkpoint is checkpoint:  # Otherwise a later one has ended the view.
             await self._scrub()
