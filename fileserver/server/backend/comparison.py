@@ -31,6 +31,8 @@ from raftnode.sessions.submissions import Submission
 
 SLICE_FILES: Final = 500
 SLICE_BYTES: Final = 4 << 20
+_NEWER_SLICES_MAX: Final = 10
+"""How many slices of newer files are passed between two pauses. Clients can't create that many during a pause."""
 UNREADABLE_PAUSE_US: Final = 1_000_000
 UNREADABLE_ATTEMPTS: Final = 120
 """After this many failed reads, the comparison gives up: its view keeps deleted content from being freed."""
@@ -126,7 +128,7 @@ class Comparison:
         self.unreadable = None
         self._damaged = []
         digest = blake2b(checkpoint.summary, digest_size=DIGEST_BYTES)
-        while (files := checkpoint.next_slice(SLICE_FILES, SLICE_BYTES)) is not None:
+        while (files := _next_files(checkpoint)) is not None:
             if not await self._add(digest, files, checkpoint):
                 checkpoint.close()
                 return
@@ -189,6 +191,15 @@ class Comparison:
 
         proposal = Proposal((ReportDigest(checkpoint.name, self._node.options.server_id, digest.encode()),))
         self._node.submit(Submission(encode_batch([proposal], self._store.cluster_version), reported))
+
+
+def _next_files(checkpoint: CheckpointState) -> list[tuple[bytes, File]] | None:
+    """Return the next slice, which is empty if only newer files came; None at the end."""
+    for _ in range(_NEWER_SLICES_MAX):
+        files = checkpoint.next_slice(SLICE_FILES, SLICE_BYTES)
+        if files != []:
+            return files
+    return []
 
 
 def _update(digest: blake2b, pieces: Sequence[bytes]) -> None:

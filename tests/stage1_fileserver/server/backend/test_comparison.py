@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import islice
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -43,3 +44,11 @@ def test_each_slice_of_kept_versions_shows_progress() -> None:
     assert len(seen) > 3
     assert seen == sorted(set(seen))
     assert max(files for files, _ in seen) == 1
+
+
+@pytest.mark.parametrize("files_per_pause", [1, 2 * SLICE_FILES])
+def test_hashing_ends_while_clients_keep_creating_files(files_per_pause: int) -> None:
+    store = new_store()
+    run(store, write(b"a"), propose(Checkpoint(b"x")))
+    writes = (write(b"new%09d" % number) for number in range(10 * files_per_pause))
+    assert len(progress_of(store, lambda: run(store, *islice(writes, files_per_pause)))) < 5
