@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 import time
 from collections import deque
 from contextlib import ExitStack, closing, suppress
@@ -12,7 +13,9 @@ from string import ascii_letters, digits
 import pytest
 
 from fileserver.backup.standby.comparing import Pair, WrongSource
+from fileserver.backup.standby.drift import DriftFinder
 from fileserver.client import BadRequestError, Client, NoSuchFileError
+from fileserver.client.drivers.blocking import _Channel
 from fileserver.client.session import run
 from fileserver.client.watches.feed import Feed
 from fileserver.model.commands import (
@@ -523,3 +526,24 @@ def test_a_full_transaction_arrives_as_one(source, target, top):
                 changes.write(f"{top}{number}", "1")
         catch_up(standby, source)
     assert len(watch.wait_for_transaction(30)) == 1000
+
+
+def test_the_watch_of_the_target_is_drained_although_tls_delivers_one_record_at_a_time(servers, top, monkeypatch):
+    receive = _Channel.receive
+
+    async def receive_record(channel, seconds):
+        data = await receive(channel, seconds)
+        if commit := re.search(rb"COMMIT \d+\r\n", data):
+            data, channel._unread = data[: commit.end()], data[commit.end() :]  # noqa: SLF001 - like its TLS buffer
+        return data
+
+    monkeypatch.setattr(_Channel, "receive", receive_record)
+    with Client([servers[0].address()]) as source, Client([servers[1].address()]) as target:
+        pair = Pair(source.session, target.session, top.encode(), deletes=True)
+        run(pair.refresh())
+        with closing(DriftFinder(pair, confirm_seconds=60)) as drift:
+            run(drift.start())
+            for number in range(200):
+                target.write(f"{top}{number}", "")
+            run(drift.find(source_version=0))
+    assert len(drift.repairs) > 100  # The last changes may still be on their way.
