@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
+from unittest.mock import patch
 
 from fileserver.server.directory.replay import replay
 from raftnode.storage.filesystem import OsFileSystem
@@ -14,6 +15,7 @@ from tests.support.clusters import MakeCluster, ProcessCluster
 from tests.support.dates import date_of_upgrade
 from tests.support.disks.checks import verify
 from tests.support.line_client import connected
+from tests.support.programs import invoke
 from tests.support.steady_work import steady_work
 
 
@@ -89,3 +91,9 @@ async def test_no_server_believes_a_digest_that_the_others_have_not_reported(fiv
         await make_checkpoint(client, "forged")
         assert (await client.ask(b"compare forged 0\r\n")).startswith(b"ERR_CMD_ERR no majority")
         assert await client.write("still", b"serving")
+
+
+async def test_verify_says_so_if_no_server_has_finished(five: ProcessCluster) -> None:
+    with patch("fileserver.cli.fs_commands.admin.verify._checkpoints", return_value={}):
+        done = invoke("fs", "--servers", f"127.0.0.1:{five.port(1)}", "verify")
+    assert (done.returncode, done.stderr.partition(b";")[0]) == (4, b"no server could be compared")

@@ -71,7 +71,8 @@ def verify(cluster: ClusterAccess, as_json: bool) -> None:
             if unreadable:
                 fail(UNREADABLE_ADVICE, Exit.FAILED)
             advice = f"running, but slow or out of reach: {named(hidden)}" if hidden else f"start {named(silent)}"
-            fail(f"only {named(digests)} could be compared; {advice}", Exit.NOT_APPLIED)
+            compared = f"only {named(digests)}" if digests else "no server"
+            fail(f"{compared} could be compared; {advice}", Exit.NOT_APPLIED)
         different = [server for server, each in digests.items() if each != digest]
         compare = Compare(name.encode(), digest.encode())
         refusals = _stop(cluster, client, status, different, compare) if different else {}
