@@ -191,7 +191,7 @@ def release_0_11(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="session")
 def latest_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a folder with the release whose cluster version this build uses by default."""
+    """Return a folder with the first release of the cluster version that this build uses by default."""
     return _checkout_of(RELEASES[FIRST_RELEASES[RELEASED_VERSION]], tmp_path_factory)
 
 

@@ -83,14 +83,17 @@ def test_users_get_exactly_the_recorded_cluster_versions():
 def test_a_build_with_an_open_cluster_version_is_a_development_build():
     """Only the commit that is a release may lack an open version, so the commit before it must not have finished it."""
     advice = "open the next cluster version; see docs/development/releases.md"
-    release = FIRST_RELEASES[SUPPORTED_VERSION]
-    if release in finished_in((ROOT / "CHANGELOG.md").read_text()):
+    changelog = (ROOT / "CHANGELOG.md").read_text()
+    release = re.findall(r"(?m)^## ([\d.]+)", changelog)[0]
+    if release in finished_in(changelog):
         command = ["git", "-C", ROOT, "show", "HEAD~:CHANGELOG.md"]
         earlier = subprocess.run(command, capture_output=True, text=True, check=False).stdout
         assert release not in finished_in(earlier), advice
+        assert SUPPORTED_VERSION == RELEASED_VERSION
         assert __version__ == release
     else:
         assert SUPPORTED_VERSION == RELEASED_VERSION + 1, advice
+        assert FIRST_RELEASES[SUPPORTED_VERSION] == release
         assert __version__ == f"{release}.dev0"
 
 

@@ -65,6 +65,18 @@ async def test_a_rolling_upgrade_under_load_loses_nothing(make_cluster, request,
     await cluster.start()
     cluster.checkout = ROOT
     cluster.variables = variables
+    await restart_under_load(cluster, expected)
+
+
+async def test_a_rolling_downgrade_within_a_cluster_version_loses_nothing(make_cluster, latest_release):
+    cluster = make_cluster(3, snapshot_log_bytes=20_000)
+    await cluster.start()
+    cluster.checkout = latest_release
+    await restart_under_load(cluster, RELEASED_VERSION)
+
+
+async def restart_under_load(cluster, expected):
+    """Restart the servers one at a time from the cluster's checkout, and check the data and the cluster version."""
     pasts = {}
 
     async def let_clients_work(server, folder):
