@@ -363,13 +363,15 @@ async def _spare_only_copies(session: AnySession, query: PreviewUndo, plan: Undo
     if not skipped and not plan.unknown.prefixes:
         return
     plan.keep_only_copies()
-    if not skipped.isdisjoint(plan.unknown.names):
+    has_unknown_deletion = not skipped.isdisjoint(plan.unknown.names)
+    if has_unknown_deletion or plan.unknown.prefixes:
         replaced = [each for name, each in plan.ready.items() if name in plan.unkept]
         # A database and its journals go back together.
         independent = [each for each in replaced if database_of(each.name) not in plan.databases]
         # Under a suspended rule, a kept version outlasts whatever the history had of the deleted file.
         spared = [each.name for each in independent if not each.needs_upload]
-        spared += await large_over_small(session, independent)
+        if has_unknown_deletion:  # If the history had dropped the deletion itself, it would lack the overwrite too.
+            spared += await large_over_small(session, independent)
         for name in sorted(spared):
             plan.keep_as_only_copy(name)
         plan.skip_dependents(spared)

@@ -117,6 +117,24 @@ def test_a_move_over_kept_versions_loses_no_file_while_the_rule_is_suspended(fil
     assert files.read(f"{top}new/0", version=moved).content == photos["0"]
 
 
+def test_a_file_over_a_kept_version_stays_if_the_history_has_dropped_the_whole_move(files, top, undo):
+    folder = f"{top}new/"
+    files.keep(folder)
+    files.write(f"{folder}0", "kept")
+    run(files.session.call(Proposal((SetRule(folder.encode(), int(RuleState.SUSPENDED)),))))
+    photos, since = store(files, top, 1, 10)
+    move_as_s3_does(files, top, photos)
+    for _ in range(60):
+        with files.transaction() as changes:
+            for number in range(500):
+                changes.write(f"busy{number}", bytes(100))
+    done = undo("--since", since, "--skip-unknown")
+    assert done.returncode == 0
+    assert f"perhaps files in {top}" in done.stderr.decode()
+    assert f"not changed: {folder}0: it may be the only copy" in done.stderr.decode()
+    assert contents(files, top) == {"new/0": photos["0"]}
+
+
 def test_a_renamed_file_stays_if_its_old_name_has_a_possible_only_copy(files, top, undo):
     files.write(f"{top}video", bytes(2 * HISTORY_BYTES))
     files.write(f"{top}log.1", "older")
