@@ -158,14 +158,17 @@ def test_a_restricted_cluster_on_port_443_grows_and_replaces_a_machine(make_mach
     assert playbook.run([first, second, third]).count("Port 443") == 3
     assert playbook.run([first, second, third]) == []
 
+    # The machines have joined at the same time, so either may have got the lower id.
+    ids = {each["client"]: each["id"] for each in json.loads(first.run("quintet-fs status --json"))["servers"]}
+    second_id, third_id = ids[f"{second.address}:8080"], ids[f"{third.address}:8080"]
     third.kill()
     remaining = [first, second, spare]
     changed = playbook.run(remaining, status=2)
     assert ("Join" in changed, "Port 443" in changed) == (True, False)
-    assert "server 3" in playbook.output.partition("TASK [Health]")[2]
-    first.run("sudo quintet-fs members remove 3")
+    assert f"server {third_id} at {third.address}" in playbook.output.partition("TASK [Health]")[2]
+    first.run(f"sudo quintet-fs members remove {third_id}")
     assert playbook.run(remaining) == []
-    assert voters(first) == [1, 2, 4]
+    assert voters(first) == [1, second_id, 4]
 
     playbook.variables |= {"quintet_port_443": "http"}
     playbook.run(remaining, status=2)
