@@ -251,7 +251,9 @@ class _Trial:
 
     def _purge_long_names(self) -> None:
         for folder in range(LONG_FOLDERS):
-            self._demand(b"purge * 1 long/%02d/\r\n" % folder)
+            # One request purges a limited number of versions, which is tiny in some runs.
+            while self._demand(b"purge * 1 long/%02d/\r\n" % folder).line != b"OK 0":
+                pass
 
     def _free_advised_space(self) -> None:
         """Enlarge each disk by as much as its server asks for."""
@@ -292,8 +294,8 @@ class _Trial:
             self._pause(SECOND_US)
         return reply.word == b"OK"
 
-    def _demand(self, *requests: bytes, words: tuple[bytes, ...] = (b"OK",)) -> None:
-        """Repeat requests until the last one gets one of these replies.
+    def _demand(self, *requests: bytes, words: tuple[bytes, ...] = (b"OK",)) -> Reply:
+        """Repeat requests until the last one gets one of these replies, and return that.
 
         A lack of space is no excuse, except that the set-up's writes may have to wait for the first snapshot.
         """
@@ -305,6 +307,7 @@ class _Trial:
                 what = requests[-2:][0][:40]
                 raise Violation(f"on disks that fill with {self._filling.name}, {what!r} gets {reply.line!r}")
             self._pause(RETRY_US)
+        return reply
 
     def _ask(self, *requests: bytes) -> Reply:
         """Send requests to any running server, and return the last reply."""
