@@ -37,6 +37,8 @@ class Change(NamedTuple):
     may_be_unrecorded: bool
     """A rule keeps neither a change of times alone, nor a version that is removed by its own transaction. And once
     the history has dropped the details of a lock, it no longer shows that the lock has removed a file."""
+    is_transient: bool = False
+    """Whether its transaction has changed the file again."""
 
     @property
     def is_deletion(self) -> bool:
@@ -66,7 +68,8 @@ class Selection:
 
     def selects(self, change: Change, now: int) -> bool:
         """Return whether a change is to be taken back. An expiry has no author, and is no deletion."""
-        is_right_kind = change.is_deletion if self.only_deletes else not (change.is_expiry and self.by is not None)
+        is_lasting_deletion = change.is_deletion and not change.is_transient
+        is_right_kind = is_lasting_deletion if self.only_deletes else not (change.is_expiry and self.by is not None)
         return is_right_kind and self.includes(change.transaction, change.author, now)
 
 
@@ -293,7 +296,9 @@ def _changes_in(model: FilesModel) -> dict[bytes, list[Change]]:
 
 
 def _add(changes: list[Change], change: Change) -> None:
-    """Add a file's next change, and mark those that a rule may not have recorded."""
+    """Add a file's next change, and mark those that are transient, or that a rule may not have recorded."""
+    if changes and changes[-1].transaction == change.transaction:
+        changes[-1] = changes[-1]._replace(is_transient=True)
     changes.append(change)
     if not change.after.version and change.before.version in change.transaction:
         together = [each for each in changes if each.transaction == change.transaction]
