@@ -145,7 +145,7 @@ BROAD_BUGS = {
         "store/tables/clients.py", "restore", "clients = [each.replace(b'\\0', b'?') for each in clients]"),
     "packing-loses-dates": BroadBug("packed-files", "packing",
         _ENTRIES, "encode_entry", "file = (*file[:5], 1, *file[6:])"),
-    "packing-loses-attributes": BroadBug("private-file-with-tags", "files",
+    "packing-loses-attributes": BroadBug("packed-files", "packing",
         _ENTRIES, "_decode_attributes", "return ()"),
     "quotas-overlook-packed-files": BroadBug("packed-files", "packing",
         _PAGES, "sizes", "return iter(())"),
