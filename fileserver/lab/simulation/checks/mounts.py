@@ -309,6 +309,8 @@ class MountChecker:
         call = Call(mount, holder, next(self._numbers), self.now(), verb, paths, flags, reached)
         call.may_change_names = verb != "list"
         self._calls[call] = None
+        for state in self._before_pending_renames(call):
+            self._observe(call, state)
         self._observe(call)
         if self._waits_for_removal(call):
             call.errors.add(errno.ENOENT)
@@ -324,6 +326,19 @@ class MountChecker:
             self._observe(lagging, state)
         lagging.since = since
         call.errors |= lagging.errors & {errno.ENOENT}
+
+    def _before_pending_renames(self, call: Call) -> list[int]:
+        """Return the state before each rename of a directory on a call's path whose reply the same mount still awaits.
+
+        Linux keeps the old name until then, so the call may find the directory as if it had come first.
+        """
+        return [
+            state - 1
+            for state, others in self._unclaimed.items()
+            for other in others
+            if other.verb == "rename" and other.mount == call.mount
+            if any(path.startswith(other.paths[0] + b"/") for path in call.paths)
+        ]
 
     def _waits_for_removal(self, call: Call) -> bool:
         """Return whether the same mount has removed a directory on a call's path, and hasn't got the reply yet.
