@@ -28,6 +28,7 @@ DISK_BYTES = 16 * MIB
 TURNOVERS = 10
 UPLOAD_BYTES = 300_000
 LONG_FOLDERS = 50
+FLOOD_BATCHES = 200
 SPACE_CHECKS = 20
 SPACE_CHECK_SECONDS = 0.01
 
@@ -393,17 +394,27 @@ async def test_a_sparse_copy_gets_its_reserve_back(mount_disk: MountDisk, make_c
     assert "no room for a snapshot" not in cluster.log(1)
 
 
+def flood_until_refused(cluster: ProcessCluster) -> None:
+    """Send changes from ever new clients, and stop at a moment when they have used up the allowance.
+
+    The first refusal isn't final: each snapshot replaces an estimate with a real size, which may admit more clients.
+    """
+    with socket.create_connection(("127.0.0.1", cluster.port(1)), 60) as flood, flood.makefile("rb") as replies:
+        for batch in range(2 * FLOOD_BATCHES):
+            names = [os.urandom(32).hex().encode() for _ in range(200)]
+            flood.sendall(b"".join(b"once %b 1 delete missing\r\n" % name for name in names))
+            answers = b"".join(replies.readline() for _ in names)
+            if batch >= FLOOD_BATCHES and b"kept versions or idempotency keys" in answers:
+                return
+    pytest.fail("the flood isn't refused")
+
+
 async def test_a_flood_of_new_clients_leaves_room_for_snapshots(mount: Mount, make_cluster: MakeCluster) -> None:
     cluster = make_cluster(1)
     with await start_with_state(lambda place: mount(place, DISK_BYTES), cluster) as client:
         await keep_full(cluster, client)
         for _ in range(2):
-            with socket.create_connection(("127.0.0.1", cluster.port(1)), 60) as flood, flood.makefile("rb") as replies:
-                for _ in range(200):
-                    names = [os.urandom(32).hex().encode() for _ in range(200)]
-                    flood.sendall(b"".join(b"once %b 1 delete missing\r\n" % name for name in names))
-                    last_replies = [replies.readline() for _ in names]
-            assert any(b"kept versions or idempotency keys" in reply for reply in last_replies)
+            flood_until_refused(cluster)
             turn_log_over(cluster, client, lambda: None)
             await cluster.stop(1)
             await cluster.start()
