@@ -149,7 +149,7 @@ def test_a_file_that_a_lifecycle_rule_deletes_says_when(page, s3):
     expiration = s3.head_object(Bucket="logs", Key="access")["Expiration"]
     day = re.search(r", 0?(\d+ \w+ \d+)", expiration)[1].replace("Sep", "Sept")
     page.goto("/#/files/logs/")
-    expect(page.get_by_role("row", name="access")).to_contain_text(re.compile("[23] days"))
+    expect(page.get_by_role("row", name="access")).to_contain_text(re.compile("[34] days"))  # At midnight UTC.
     page.get_by_role("link", name="access").click()
     expect(page.get_by_role("article")).to_contain_text(f"A lifecycle rule deletes it on {day}")
     expect(page.get_by_role("article")).not_to_contain_text("Never expires")
