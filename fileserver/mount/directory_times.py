@@ -7,7 +7,8 @@ all other mounts each time. So the time is saved like a write: after a pause, an
 from __future__ import annotations
 
 import errno
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Final, TypeAlias
 
@@ -53,6 +54,13 @@ class DirectoryTimes:
             self._unsaved[directory] = first_at, now
             self._noted.set()
 
+    @contextmanager
+    def saved_by_caller(self, directory: Node) -> Iterator[None]:
+        """Cancel a directory's pending save if the block succeeds. It could store the time of somebody else's edit."""
+        noted = self._unsaved.get(directory)
+        yield
+        self._forget(directory, noted)
+
     async def save_after_pauses(self) -> None:
         """Save the times that are due, until cancelled."""
         while True:
@@ -92,9 +100,12 @@ class DirectoryTimes:
             translated = error if isinstance(error, OSError) else RequestError(error)
             if translated.errno == errno.EIO:
                 return False
+        self._forget(directory, noted)
+        return True
+
+    def _forget(self, directory: Node, noted: tuple[float, float] | None) -> None:
         if self._unsaved.get(directory) is noted:  # Otherwise it has changed again during the save.
             self._unsaved.pop(directory, None)
-        return True
 
     async def _save(self, directory: Node, call: _Call) -> None:
         nodes = self._nodes

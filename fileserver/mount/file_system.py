@@ -290,8 +290,9 @@ class FileSystem:
             shown_ns = self._nodes.stat(directory).mtime_ns
             if change.mtime_ns is None and shown_ns != self._nodes.metadata(directory).mtime_ns:
                 change = change._replace(mtime_ns=shown_ns)
-            await self._tree.ensure_marker(directory)
-            await self._contents.change(directory, change, may_defer=False)
+            with self._tree.times.saved_by_caller(directory):
+                await self._tree.ensure_marker(directory)
+                await self._contents.change(directory, change, may_defer=False)
             if directory.is_private and change.mtime_ns is not None:
                 directory.entries_changed = EntryChange(version, change.mtime_ns)
 

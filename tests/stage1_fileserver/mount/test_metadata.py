@@ -114,6 +114,19 @@ def test_saving_the_time_of_a_directory_changes_no_time(a: Path, b: Path, client
     assert times_of(b) >= there
 
 
+def test_a_time_that_was_set_leaves_no_save_pending(a: Path, client: Client, folder: str) -> None:
+    """Such a save would store the time of somebody else's edit, and give rsync something to do again."""
+    for name in ("copy/", "later/"):
+        client.write(folder + name, b"")
+    (a / "copy/file").touch()
+    os.utime(a / "copy", ns=(5, 5))
+    client.append(f"{folder}copy/file", b"edit")
+    set_version = client.info(f"{folder}copy/").version
+    (a / "later/file").touch()
+    until(lambda: client.info(f"{folder}later/").version > set_version)  # Times are saved in the order of the changes.
+    assert client.info(f"{folder}copy/").version == set_version
+
+
 def test_a_time_advances_after_a_machine_whose_clock_is_ahead(a: Path, client: Client, folder: str) -> None:
     client.write(f"{folder}inbox/", b"", attributes={"mtime": str(int(time.time()) + 3600)})
     before = times_of(a / "inbox")
