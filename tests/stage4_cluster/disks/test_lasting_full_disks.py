@@ -399,13 +399,17 @@ def flood_until_refused(cluster: ProcessCluster) -> None:
 
     The first refusal isn't final: each snapshot replaces an estimate with a real size, which may admit more clients.
     """
+    was_refused_in_time = False
     with socket.create_connection(("127.0.0.1", cluster.port(1)), 60) as flood, flood.makefile("rb") as replies:
         for batch in range(2 * FLOOD_BATCHES):
             names = [os.urandom(32).hex().encode() for _ in range(200)]
             flood.sendall(b"".join(b"once %b 1 delete missing\r\n" % name for name in names))
             answers = b"".join(replies.readline() for _ in names)
-            if batch >= FLOOD_BATCHES and b"kept versions or idempotency keys" in answers:
-                return
+            if b"kept versions or idempotency keys" in answers:
+                if batch >= FLOOD_BATCHES:
+                    assert was_refused_in_time
+                    return
+                was_refused_in_time = True
     pytest.fail("the flood isn't refused")
 
 
