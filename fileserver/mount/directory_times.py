@@ -92,7 +92,8 @@ class DirectoryTimes:
         noted = self._unsaved.get(directory)
         try:
             async with self._names, directory.mutex:
-                await self._save(directory, call)
+                if directory in self._unsaved:  # A caller may have saved it while this waited for its turn.
+                    await self._save(directory, call)
         except CONDITION_FAILED:
             self._nodes.doubt(directory)
             return True
