@@ -57,7 +57,7 @@ async def test_the_latest_release_opens_the_data_of_this_build(make_cluster, lat
 
 
 @needs_open_version
-@pytest.mark.parametrize("release", ["latest_release", "release_0_10", "main_after_0_10"])
+@pytest.mark.parametrize("release", ["latest_release", "release_0_10", "main_after_0_10", "release_0_12"])
 @pytest.mark.parametrize(("variables", "expected"), [({}, RELEASED_VERSION), (OPT_IN, SUPPORTED_VERSION)])
 async def test_a_rolling_upgrade_under_load_loses_nothing(make_cluster, request, release, variables, expected):
     cluster = make_cluster(3, snapshot_log_bytes=20_000)
