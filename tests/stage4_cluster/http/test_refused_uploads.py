@@ -6,8 +6,10 @@ from contextlib import closing
 
 import pytest
 from botocore.awsrequest import AWSHTTPConnectionPool, AWSHTTPSConnectionPool
+from urllib3.exceptions import ProtocolError
 
 from fileserver.client import Client
+from fileserver.host.http.limits import UNAUTHENTICATED_BYTES_MAX
 from fileserver.testing import cluster
 from tests.support import ports
 from tests.support.clusters import ROOT
@@ -33,9 +35,14 @@ def port():
 
 
 @pytest.fixture(params=CONFIGURATIONS)
-def proxied(request, read_only_cluster, port, certificates, tmp_path):
+def configuration(request):
+    return request.param
+
+
+@pytest.fixture
+def proxied(configuration, read_only_cluster, port, certificates, tmp_path):
     """Yield a pool of botocore's connections, which can wait for 100 Continue, and the path of a file."""
-    api, name = request.param.split("-")
+    api, name = configuration.split("-")
     pem = tmp_path / "files.pem"
     pem.write_text((certificates / "server-1.pem").read_text() + (certificates / "server-1.key").read_text())
     listener = f":{port}" if name == "caddy" else f"127.0.0.1:{port}"
@@ -57,9 +64,16 @@ def proxied(request, read_only_cluster, port, certificates, tmp_path):
 
 
 @pytest.mark.parametrize("headers", [{"Expect": b"100-continue"}, {}], ids=["waiting", "eager"])
-def test_the_request_after_a_refused_upload(proxied, headers):
+def test_the_request_after_a_refused_upload(configuration, proxied, headers):
     pool, path = proxied
     for size_bytes in (0, 3, 100_000, 1 << 20, 20 << 20):
         refusal = pool.urlopen("PUT", path, body=bytes(size_bytes), headers=headers)
         assert refusal.status in (401, 403), size_bytes
-        assert pool.urlopen("GET", path).data == b"kept", size_bytes
+        try:
+            following = pool.urlopen("GET", path)
+        except ProtocolError:
+            # If a refusal overtakes the body, nginx announces keep-alive but then closes the connection.
+            if not (configuration.endswith("nginx") and size_bytes > UNAUTHENTICATED_BYTES_MAX):
+                raise
+            following = pool.urlopen("GET", path)
+        assert following.data == b"kept", size_bytes
