@@ -94,7 +94,6 @@ def install(prefix: Path, on_path: Path) -> None:
         if is_new:
             make(release, python)
         link(current, release)
-        # PREFIX/bin stays a directory, because a running server may have its Python there: 0.4.0 was installed so.
         for name in tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"]:
             link(prefix / "bin" / name, current / "bin" / name)
             if on_path != prefix / "bin":

@@ -138,12 +138,12 @@ class Environment:
     def is_foreign(self) -> bool:
         """Whether something is there that belongs to somebody else. ``bin/_bootstrap`` applies the same rule.
 
-        Until 0.5.0, only ``quintet-place`` was written. uv leaves ``.lock`` in each environment that it manages. Such
-        an environment is given up, because uv replaces and removes packages, and would undo each repair.
+        uv leaves ``.lock`` in each environment that it manages. Such an environment is given up, because uv replaces
+        and removes packages, and would undo each repair.
         """
         if self.path.is_symlink() or os.path.exists(self.path / ".lock"):
             return True
-        return self.path.exists() and not os.path.exists(self.mark) and not os.path.exists(self.place)
+        return self.path.exists() and not os.path.exists(self.mark)
 
     def is_ready(self, kind: str) -> bool:
         """Whether the environment is complete and up to date."""
@@ -208,7 +208,6 @@ def make(environment: Environment, kind: str) -> None:
     try:
         if is_new:
             create_empty(environment, python)
-        environment.mark.touch()  # An environment of 0.5.0 has none yet.
         for each in LOCK_FILES:
             environment.stamp(each).unlink(missing_ok=True)
         # If pip is killed, it later mistakes half-installed packages for complete ones. So the next run starts afresh.

@@ -136,20 +136,9 @@
 
     - name: Restrict the members
       when: quintet_members_restricted is defined
-      block:
-        - name: Read the cluster version
-          ansible.builtin.command: "{{ fs }} status --json"
-          register: status
-          changed_when: false
-        - name: Members
-          ansible.builtin.command: "{{ fs }} members restrict {{ '' if quintet_members_restricted | bool else '--off' }} --json"
-          when: (status.stdout | from_json).cluster_version >= 10
-          register: result
-          changed_when: *changed
-        - name: Show that the cluster is too old
-          ansible.builtin.debug:
-            msg: "warning: the members aren't restricted yet. Run this again once all servers use release 0.11.0 or later."
-          when: result is skipped and quintet_members_restricted | bool
+      ansible.builtin.command: "{{ fs }} members restrict {{ '' if quintet_members_restricted | bool else '--off' }} --json"
+      register: result
+      changed_when: *changed
 
     - name: Users
       ansible.builtin.command:

@@ -48,7 +48,7 @@ class NewerBackup(BadBackup):
 class ArchiveWriter:
     """Writes a backup file."""
 
-    def __init__(self, file: BinaryIO, format_number: int = 1) -> None:
+    def __init__(self, file: BinaryIO, format_number: int = max(_FIRST_LINES)) -> None:
         self._file: Final = file
         self._digest: Final = sha256()
         self._block: Final = bytearray()

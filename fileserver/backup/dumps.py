@@ -12,25 +12,21 @@ from typing import Final
 from fileserver.backup.archive import BadBackup, NewerBackup
 from fileserver.backup.checks import why_file_is_refused, why_settings_are_refused
 from fileserver.client import Client, NotAppliedError, ProtocolError
-from fileserver.client.errors import BadRequestError, DeniedError, UnsupportedError
+from fileserver.client.errors import UnsupportedError
 from fileserver.client.session import Download, expect, run
 from fileserver.client.streaming.local_file import COLLECTED_BYTES_MAX
 from fileserver.model import queries
 from fileserver.model.answers import FINGERPRINT_BYTES, DumpHead, FilePage, Fingerprints, LostFile
 from fileserver.model.errors import Error
 from fileserver.model.files import File, Name
-from fileserver.model.formats.dump_formats import WITH_ORIGINS, WITHOUT_ORIGINS, has_named_fields
 from fileserver.model.formats.released.settings_text import without_empty_settings
 from fileserver.model.formats.settings import parse_settings
 from fileserver.model.names import path_of
 from fileserver.model.schema import UnknownField
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.values import replace
 from fileserver.protocol.reply_buffer import MalformedReplyError, NewerDumpError
 from fileserver.protocol.reply_parser import End, Item, ReplyParser, Streamed
 from fileserver.store.tables.kept.dump_view import SEPARATOR
-
-_NO_KEYS: Final = "this server's release can't back up secret keys: upgrade it, or leave out --with-keys"
 
 
 class Interrupted(NotAppliedError):
@@ -48,7 +44,7 @@ class DumpedFiles:
         self.lost_versions: Final[list[Name]] = []
         """The kept versions so far that no server could read, with their details."""
         self.fingerprints: Final = deque[bytes]()
-        """One for each file, if the query asks for them and the server's release has them. The caller removes them."""
+        """One for each file, if the query asks for them. The caller removes them."""
         self.refusal: str | None = None
         """Why a restore would refuse the dump, as far as `checked_pages` has read it."""
         self._items: Final = items
@@ -139,8 +135,8 @@ class DumpedFiles:
 
 @contextmanager
 def dump_of(client: Client, query: queries.Dump) -> Iterator[DumpedFiles]:
-    """Yield a dump, with all options that the server's release has. Reading it can raise Interrupted."""
-    with _download(client, replace(query, with_details=True, skips_lost=True)) as download:
+    """Yield a dump. Reading it can raise Interrupted."""
+    with run(client.session.download(query)) as download:
         try:
             yield DumpedFiles(_received(download))
         except NewerBackup as error:
@@ -182,26 +178,3 @@ def items_in(pieces: Iterable[bytes]) -> Iterator[Item]:
         except MalformedReplyError as error:
             raise ProtocolError(str(error)) from error
     raise ProtocolError("not a dump: it ends too early")
-
-
-def _download(client: Client, query: queries.Dump) -> Download:
-    """Begin a dump, without the options that the server's release lacks. Every release can be backed up."""
-    try:
-        return run(client.session.download(query))
-    except DeniedError:
-        raise
-    except BadRequestError as error:
-        knows_request = not isinstance(error, UnsupportedError)
-        if knows_request and has_named_fields(query.dump_format):  # Releases up to 0.8.0 find the number too high.
-            return _download(client, replace(query, dump_format=WITH_ORIGINS))
-        if query.with_keys:
-            raise UnsupportedError(_NO_KEYS) from error
-        if knows_request:
-            if query.dump_format == WITH_ORIGINS:  # Release 0.4.0 finds one field too many.
-                return _download(client, replace(query, dump_format=WITHOUT_ORIGINS, known=None))
-            raise
-        if query.with_kept:
-            return _download(client, replace(query, with_kept=False, dump_format=WITHOUT_ORIGINS, known=None))
-        if query.skips_lost:
-            return _download(client, replace(query, skips_lost=False))
-        return run(client.session.download(replace(query, with_details=False)))  # No file has a date or attributes yet.

@@ -24,7 +24,6 @@ from typing import BinaryIO, Final, NamedTuple
 
 from fileserver.backup.archive import BadBackup
 from fileserver.model.content.contents import PIECE_BYTES
-from fileserver.model.formats.dump_formats import has_named_fields
 from fileserver.model.names import name_of, path_of
 
 MANIFEST: Final = "manifest"
@@ -33,7 +32,7 @@ OTHER: Final = b"other/"
 """The folder for kept versions, and for files whose paths can't be local paths."""
 _FIRST_LINE: Final = b"quintet manifest 2\n"
 _RELEASED_FIRST_LINE: Final = b"quintet manifest 1\n"
-"""Begins a manifest without named fields, which releases up to 0.8.0 can read."""
+"""Begins a manifest without named fields, as releases up to 0.8.0 wrote it."""
 _CHECKSUM_LINE_BYTES: Final = 65
 _END_BYTES_MAX: Final = 200
 _match_head: Final = re.compile(rb"DUMP (\d{1,20}) ").match
@@ -86,11 +85,10 @@ class Summary(NamedTuple):
     """The cluster's. The manifest has it in the head of the dump."""
 
 
-def write_manifest(file: BinaryIO, dump_format: int, pieces: Iterable[bytes | Summary]) -> None:
+def write_manifest(file: BinaryIO, pieces: Iterable[bytes | Summary]) -> None:
     """Write the pieces of a dump and the summary that follows them."""
-    first_line = _FIRST_LINE if has_named_fields(dump_format) else _RELEASED_FIRST_LINE
-    digest = sha256(first_line)
-    file.write(first_line)
+    digest = sha256(_FIRST_LINE)
+    file.write(_FIRST_LINE)
     for piece in pieces:
         if isinstance(piece, Summary):
             data = b"backup %d files %d lost %d\n" % (piece.number, piece.files, piece.lost)

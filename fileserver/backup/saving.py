@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Callable
-from itertools import chain, islice
+from itertools import chain
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -15,19 +15,18 @@ from fileserver.backup.progress import Progress
 from fileserver.backup.record_index import IndexWriter
 from fileserver.backup.restoring import check
 from fileserver.backup.sources import opened
-from fileserver.client import BadRequestError, Client, DeniedError, ProtocolError, UnsupportedError
+from fileserver.client import Client, DeniedError, ProtocolError
 from fileserver.client.session import run
 from fileserver.host.durable_file import new_file
 from fileserver.model import queries
 from fileserver.model.answers import FilePage
 from fileserver.model.commands import NoteBackup
 from fileserver.model.content.contents import loaded_pieces
-from fileserver.model.errors import Reason
-from fileserver.model.formats.dump_formats import NEWEST_REQUEST, has_named_fields
+from fileserver.model.formats.dump_formats import NEWEST_REQUEST
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file
 from raftnode import portable
 
-EVERYTHING: Final = queries.Dump(with_settings=True, with_kept=True, dump_format=NEWEST_REQUEST)
+EVERYTHING: Final = queries.Dump(with_settings=True, with_details=True, skips_lost=True, dump_format=NEWEST_REQUEST)
 ATTEMPTS: Final = 3
 """How often to begin. If a server stops in the middle, the backup starts again with another one."""
 
@@ -123,41 +122,18 @@ def _may_have_more(earlier: Path, dump: DumpedFiles) -> bool:
 
 
 def note_backup(client: Client, dump: DumpedFiles) -> None:
-    """Tell the cluster that a backup is flushed, unless it lacks content or can't be restored.
-
-    A cluster has no place for this note until all of its servers are upgraded. Raises ClientError.
-    """
-    if not dump.is_restorable_in_full:
-        return
-    try:
+    """Tell the cluster that a backup is flushed, unless it lacks content or can't be restored. Raises ClientError."""
+    if dump.is_restorable_in_full:
         run(client.session.call_idempotent([NoteBackup()]))
-    except BadRequestError as error:
-        if not isinstance(error, UnsupportedError) and error.reason is not Reason.NEEDS_UPGRADE:
-            raise
-
-
-def _archive_format(dump: DumpedFiles, *, has_details: bool) -> int:
-    """Return the lowest format that holds a dump, so that the cluster's own release can restore it."""
-    if has_named_fields(dump.head.dump_format):
-        return 5
-    if dump.head.has_origins:
-        return 4
-    if dump.settings.rule_set:
-        return 3
-    return 2 if has_details else 1
 
 
 def _write(dump: DumpedFiles, output: BinaryIO, progress: Progress) -> None:
-    # Only a server of release 0.2.0 sends no dates, and that release has to be able to restore its backup.
-    pages = dump.checked_pages()
-    first = [*islice(pages, 1)]
-    has_details = any(file.modified_us for page in first for _, file in page.files)
-    archive = ArchiveWriter(output, _archive_format(dump, has_details=has_details))
+    archive = ArchiveWriter(output)
     writer = IndexWriter(archive, b"".join(encode_dump_head(dump.head)))
-    for page in chain(first, pages):
+    for page in dump.checked_pages():
         for name, file in page.files:
             alone = FilePage([(name, file)], page.clock_us)
-            encoded = encode_dumped_files(alone, with_details=has_details, dump_format=dump.head.dump_format)
+            encoded = encode_dumped_files(alone, with_details=True, dump_format=dump.head.dump_format)
             *pieces, last_piece = loaded_pieces(tuple(encoded))
             # The content of a large file belongs in front of the last line end.
             writer.write_record(chain(pieces, dump.pieces(), [last_piece]))
@@ -165,6 +141,5 @@ def _write(dump: DumpedFiles, output: BinaryIO, progress: Progress) -> None:
     for name in (*dump.lost, *dump.lost_versions):
         writer.write_record([encode_lost_file(name)])
     archive.write(END)
-    if dump.head.has_origins:  # The earlier formats stay exactly as their releases wrote them.
-        writer.write_index()
+    writer.write_index()
     archive.finish()

@@ -75,7 +75,7 @@ class TreeWriter:
         """Write and flush everything. Raises OSError and ClientError."""
         self._make_folder(FILES)
         with open(self._create(MANIFEST.encode()), "wb") as file:
-            write_manifest(file, self.dump.head.dump_format, self._manifest(number))
+            write_manifest(file, self._manifest(number))
             file.flush()
             portable.flush(file.fileno())
         if self.copied and self._previous:

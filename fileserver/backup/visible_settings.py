@@ -8,21 +8,19 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from fileserver.client.errors import ProtocolError, UnsupportedError
+from fileserver.client.errors import ProtocolError
 from fileserver.client.session import Session, expect, rule_set_in, status_in
 from fileserver.model.access.domain import Domain
 from fileserver.model.answers import DumpHead, Quotas, Status
 from fileserver.model.files import Name
 from fileserver.model.formats.dump_formats import NEWEST_REQUEST
-from fileserver.model.formats.released.settings_text import without_empty_settings
 from fileserver.model.formats.settings import parse_settings
 from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import Dump, GetStatus, ListQuotas, ListRules, ListSecrets
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.values import replace
 
-_SETTINGS: Final = Dump(with_settings=True, with_kept=True, dump_format=NEWEST_REQUEST, only_settings=True)
+_SETTINGS: Final = Dump(with_settings=True, dump_format=NEWEST_REQUEST, only_settings=True)
 
 
 class VisibleSettings(NamedTuple):
@@ -35,14 +33,10 @@ class VisibleSettings(NamedTuple):
 
 async def settings_for_admin(session: Session) -> VisibleSettings:
     """Return everything that a backup holds. Raises ClientError."""
-    try:
-        download = await session.download(_SETTINGS)
-    except UnsupportedError:  # Release 0.10.0 lacks the request, so begin a real backup, and read only its head.
-        download = await session.download(replace(_SETTINGS, only_settings=False, with_details=True, skips_lost=True))
-    with download:
+    with await session.download(_SETTINGS) as download:
         head = expect(DumpHead, download.item)
     try:
-        settings = parse_settings(without_empty_settings(head.settings))
+        settings = parse_settings(head.settings)
     except ValueError as error:
         raise ProtocolError(f"the cluster's settings can't be read: {error}") from error
     status = status_in(await session.call(GetStatus()))
@@ -70,4 +64,4 @@ def _working_domains(status: ServerStatus) -> list[Domain]:
     def is_in_future(date: str) -> bool:
         return not status.date or datetime.fromisoformat(date) > datetime.fromisoformat(status.date)
 
-    return [Domain(each.name) for each in status.all_domains if each.expires and is_in_future(each.expires)]
+    return [Domain(each.name) for each in status.domains if each.expires and is_in_future(each.expires)]

@@ -31,8 +31,7 @@ from fileserver.client.arguments import (
 from fileserver.client.core.call import Call
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
-from fileserver.client.core.session import Session, raise_if_unsupported
-from fileserver.client.errors import BadRequestError
+from fileserver.client.core.session import Session
 from fileserver.client.forks import OriginalProcess
 from fileserver.client.streaming.local_file import Readable, inline_content, is_file
 from fileserver.model.commands import (
@@ -157,11 +156,7 @@ class _Changes:
             return
         if self._session.held_locks or self._transfers_to_paths:
             await self._check_targets(commands)
-        try:
-            self.version = await self._commit(commands)
-        except BadRequestError as refusal:
-            await raise_if_unsupported(self._session, commands, refusal)
-            raise
+        self.version = await self._commit(commands)
         if Revert in map(type, commands):
             from fileserver.client.file_revert import log_changed_expiries  # noqa: PLC0415 - few programs need it
 

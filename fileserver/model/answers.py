@@ -241,11 +241,6 @@ class DumpHead:
     release: str = ""
     """The release that can read all named fields of the dump; empty in the formats without any."""
 
-    @property
-    def has_origins(self) -> bool:
-        """Whether the files come with their identities and the dates of their renames."""
-        return self.dump_format > 0
-
 
 FINGERPRINT_BYTES: Final = 16
 

@@ -116,7 +116,7 @@ class Reason(Enum):
     BAD_RETENTION = "a retention needs both a mode and a period, and a default can last up to 100 years"
     NOTHING_TO_PROTECT = "protect needs a transaction that also writes the file, which can't be a lock"
     OPERATOR_ONLY = "only the operator can lift protection: run bin/fs --user operator on a server's machine"
-    BACKUP_LACKS_LOCKS = "this program's backups would lose the cluster's locked retention: use release {} or later"
+    BACKUP_TOO_OLD = "this program's backups would lack some of the cluster's data: use release {} or later"
 
     # A link can't be made
     LINK_EXPIRY = "a link lasts from 1 second to 7 days, which is the limit of S3's signatures"

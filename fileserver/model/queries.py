@@ -325,15 +325,13 @@ class Dump:
 
     prefix: Name = b""
     with_settings: bool = False
-    """Whether to include the users and quotas, as a backup does."""
+    """Whether to include the users, quotas, rules and kept versions (:mod:`fileserver.store.formats.dumped_rows`)."""
     with_details: bool = False
     """Whether the files have their dates and attributes."""
     skips_lost: bool = False
     """Whether a `LostFile` takes the place of a file that can't be read. An empty page is then a sign of life."""
-    with_kept: bool = False
-    """Whether to include the rules, and the kept versions as files (:mod:`fileserver.store.formats.dumped_rows`)."""
     dump_format: int = 0
-    """Says which formats the client can read; see :func:`~fileserver.model.formats.dump_formats.readable_format`."""
+    """For a backup, the first of the :mod:`~fileserver.model.formats.dump_formats` that the client can't read."""
     with_keys: bool = False
     """Whether the users have their secret keys for S3."""
     known: bytes | None = None

@@ -24,7 +24,6 @@ _GENERATED: Final = (
 """What attrs adds to a class."""
 TRAILING: Final = "trailing"
 """A key in an inherited field's metadata. `frozen` puts such a field last, so that the others keep their places."""
-_CONSTANTS: Final = (int, str, bytes, tuple, type(None))
 _FIELDS: Final[dict[type, dict[str, object]]] = {}
 
 
@@ -43,23 +42,10 @@ if TYPE_CHECKING:  # Type checkers know what attrs' own decorator does.
 else:
 
     def frozen(cls: type[T]) -> type[T]:
-        """Do what ``attrs.frozen`` does. Fields that a pickle lacks get their defaults, if those are constants."""
+        """Do what ``attrs.frozen`` does."""
         weak = () if cls.__base__.__weakrefoffset__ else ("__weakref__",)
-        return _with_slots(cls, weak, (*_GENERATED, "__setattr__", "__delattr__"), _define_frozen)
-
-
-def _define_frozen(cls: type) -> type:
-    """Make a frozen class that stays compatible with programs and pickles from before it got more fields."""
-    defined: Any = attrs.frozen(cls, field_transformer=_trailing_last)
-    set_state = defined.__setstate__
-    fields = attrs.fields(defined)
-    defaults = {each.name: each.default for each in fields if isinstance(each.default, _CONSTANTS)}
-
-    def set_whole_state(self: object, state: object) -> None:
-        set_state(self, defaults | state if isinstance(state, dict) else state)
-
-    defined.__setstate__ = set_whole_state
-    return cast("type", defined)
+        define = partial(attrs.frozen, field_transformer=_trailing_last)
+        return _with_slots(cls, weak, (*_GENERATED, "__setattr__", "__delattr__"), define)
 
 
 def _trailing_last(_cls: type, fields: list[attrs.Attribute[Any]]) -> list[attrs.Attribute[Any]]:

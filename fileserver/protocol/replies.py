@@ -347,7 +347,7 @@ def encode_dump_head(head: answers.DumpHead) -> Sequence[bytes]:
     """Return what comes before the files of a dump."""
     settings = _sized(b"SETTINGS", [head.settings]) if head.settings else []
     line = b"DUMP %d %d" % (head.version, head.files)
-    if head.has_origins:
+    if head.dump_format:
         line += b" %d" % head.dump_format
     if head.release:
         line += b" " + head.release.encode()

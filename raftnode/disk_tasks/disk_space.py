@@ -49,17 +49,17 @@ class _Flags(enum.IntFlag):
     REFUSES_GROWTH = 8
     """The sender leads, and its memory or that of any other server is nearly full."""
     ROOM_FOR_DELETES = 16
-    """The sender's disk is full, but its log has room for deletes. Release 0.2.0 never says so."""
+    """The sender's disk is full, but its log has room for deletes."""
     TAKES_DELETES = 32
     """The sender leads and refuses changes, except for deletes."""
     INCOMPLETE = 64
     """The sender lacks attachments of entries that it has, for example because its disk was full."""
     NO_ALLOWANCE = 128
-    """The sender's disk is full, and its state must not grow any further. Release 0.10.0 never says so."""
+    """The sender's disk is full, and its state must not grow any further."""
     REFUSES_ENLARGING = 256
     """The sender leads, and its allowance or those of a majority are used up."""
     MEMORY_FOR_RECOVERY = 512
-    """The sender's memory is nearly full, but suffices for bringing data back. Release 0.11.0 never says so."""
+    """The sender's memory is nearly full, but suffices for bringing data back."""
     TAKES_RECOVERY = 1024
     """The sender leads and refuses growth, but all servers have memory for bringing data back."""
 

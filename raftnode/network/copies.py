@@ -98,7 +98,7 @@ class Copies:
 
     def acquit(self, theirs: Hello) -> None:
         """Forget a verdict that a process has rejected, now that it alone answers as the member."""
-        if theirs.nonce and not theirs.is_copy:  # Older releases never admit to being a copy.
+        if not theirs.is_copy:
             self._sightings.pop(theirs.process, None)
 
     def running(self) -> list[dict[str, object]]:
@@ -109,13 +109,7 @@ class Copies:
 
     def is_known(self, theirs: Hello) -> bool:
         """Return whether the sender of a hello has already been exposed as a copy."""
-        if theirs.is_copy:
-            return True
-        sighting = self._sightings.get(theirs.process)
-        if sighting is None:
-            return False
-        # An older release is known only by its address, to which the original may really move one day.
-        return bool(theirs.nonce) or trio.current_time() < sighting.at + _RESTART_SECONDS
+        return bool(theirs.is_copy) or theirs.process in self._sightings
 
     async def is_clone(self, theirs: Hello, ours: Hello, peer: Peer, home: Address | None, probe: Probe) -> bool:
         """Return whether another process is running as the peer, whose known address is ``home``.

@@ -30,15 +30,9 @@ from raftnode.network.frames import BadFrame, FrameDecoder, frame
 from raftnode.network.links import Link
 from raftnode.versions import FIRST_VERSION, ClusterVersion
 
-LOWEST_VERSION = 11
+LOWEST_VERSION = 14
 HIGHEST_VERSION = 14
 """The protocol versions that this release supports. A version covers frames, the codec and Raft's messages."""
-DIRECTIONS_VERSION = 12
-"""From this version on, a server refuses a hello that is meant for another one, and says where that one is."""
-LANES_VERSION = 13
-"""From this version on, a server accepts lanes."""
-PUSHES_VERSION = 14
-"""From this version on, a server accepts attachments that it hasn't requested."""
 NOBODY = (1 << 63) - 1
 """The recipient of a probe. Since no server has this id, each one answers and then closes the connection."""
 CLUSTER_NAME_BYTES_MAX = 250
@@ -91,7 +85,7 @@ class Hello:
     needed_release: str = ""
     """The first release that supports ``cluster_version``."""
     recipient: int = 0
-    """The id of the server that was dialled; 0 in answers, and from releases that don't say."""
+    """The id of the server that was dialled; 0 in answers."""
     ended_clusters: str = ""
     """The ids of the clusters that have been replaced, in decimal and separated by spaces; see :func:`ends`."""
     is_guess: int = 0
@@ -99,7 +93,7 @@ class Hello:
     directions: str = ""
     """In the answer to a hello for another server: that one's ``addresses``, if it is connected."""
     nonce: int = 0
-    """A random number for each start of a server; 0 up to release 0.7.0."""
+    """A random number for each start of a server."""
     is_copy: int = 0
     """1 if the sender knows that it is a copy of a member (:mod:`raftnode.network.copies`)."""
     found_original: int = 0

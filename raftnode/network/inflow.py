@@ -10,9 +10,7 @@ class Inflow:
     """Lets those who wait for a large message tell a slow connection from a lost message."""
 
     has_lane: bool = False
-    """Whether the peer's release has a background lane. It then loses messages only in an interruption."""
-    takes_pushes: bool = True
-    """False if the peer's handshake shows a release that only accepts the attachments that it has requested."""
+    """Whether messages are lost only in an interruption. The simulator also has links that lose them silently."""
     received_bytes: int = 0
     is_halfway: bool = False
     """Whether a message has begun to arrive."""

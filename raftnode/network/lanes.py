@@ -8,7 +8,7 @@ connection isn't enough. Beside the main connection, a server opens two *lanes* 
   connection, where one system call receives them together with their neighbours.
 
 Lanes lead to the same process as their main connection, and are closed with it, so they need no checks for moves or
-copies. If a lane can't be opened, or the peer runs an older release, its messages use the main connection.
+copies. If a lane can't be opened, its messages use the main connection.
 """
 
 from __future__ import annotations

@@ -133,7 +133,5 @@ class Incoming:
     """False while the worker has the link and the decoder."""
 
     def note_progress(self, inflow: Inflow, size_bytes: int) -> None:
-        """Count received bytes, but not the heartbeats of a peer that has only one connection."""
-        is_halfway = not self.decoder.is_between_messages
-        if self.hello.lane or is_halfway or inflow.is_halfway:
-            inflow.received(size_bytes, is_halfway=is_halfway)
+        """Count the bytes that a background lane has received."""
+        inflow.received(size_bytes, is_halfway=not self.decoder.is_between_messages)

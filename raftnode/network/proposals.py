@@ -40,7 +40,7 @@ class Proposals:
 
 @immutable
 class ProposalQuery:
-    """Ask the leader, in order after a batch, whether it has that batch. Releases up to 0.8.0 don't answer."""
+    """Ask the leader, in order after a batch, whether it has that batch."""
 
     session: int
     sequence: int

@@ -45,10 +45,7 @@ from raftnode.network.bulk_receiving import Batch, BulkReceiver
 from raftnode.network.copies import REPORT_SECONDS, Copies, Recovery, is_member
 from raftnode.network.frames import BadFrame, FrameDecoder
 from raftnode.network.handshake import (
-    DIRECTIONS_VERSION,
-    LANES_VERSION,
     NOBODY,
-    PUSHES_VERSION,
     BadHello,
     Hello,
     Lane,
@@ -510,8 +507,7 @@ class Transport:
 
     async def _ask_for_directions(self, peer: Peer) -> None:
         """Ask one of the connected servers where a peer is."""
-        able = (each for each in self._peers.values() if (each.protocol_version or 0) >= DIRECTIONS_VERSION)
-        if addresses := [each.dialled for each in able if each.main.link and each.dialled]:
+        if addresses := [each.dialled for each in self._peers.values() if each.main.link and each.dialled]:
             with suppress(_RefusedError, OSError):
                 address = addresses[self._book.attempts[peer.server_id] % len(addresses)]
                 link = await self._dial(peer, address)
@@ -580,7 +576,7 @@ class Transport:
         _log.info("peer connected", extra={"peer": peer.server_id, "protocol_version": peer.protocol_version})
         try:
             async with trio.open_nursery() as lanes:
-                if self.opens_lanes and (peer.protocol_version or 0) >= LANES_VERSION:
+                if self.opens_lanes:
                     LaneKeeper(peer, self.network, self._poller, self.limits, self._hello, self.on_connect).start(lanes)
                 self.on_connect(peer.server_id)
                 await peer.main.send_queued(link)
@@ -727,11 +723,9 @@ class Transport:
         if peer.incoming is not None:  # The peer noticed earlier than this server that the old connection broke.
             self._close_incoming(peer.incoming)
         self._greet(peer, hello)
-        inflow = self.inflows[peer.server_id]
-        inflow.has_lane = hello.highest_version >= LANES_VERSION
-        inflow.takes_pushes = hello.highest_version >= PUSHES_VERSION
+        self.inflows[peer.server_id].has_lane = True
         decoder = FrameDecoder(self.limits.message_bytes_max)
-        incoming = Incoming(peer, link, decoder, hello, None if inflow.has_lane else inflow)
+        incoming = Incoming(peer, link, decoder, hello, None)
         self._poller.add(link, partial(self._receive, incoming))  # This fails if the system can't watch one more.
         peer.incoming = incoming
         if peer.main.link is None:

@@ -91,8 +91,7 @@ def test_nobody_else_defines_what_a_lock_is():
     sources = {str(path.relative_to(PACKAGE)): path.read_text() for path in PACKAGE.rglob("*.py")}
     knowing = {path for path, text in sources.items() if "LOCK_MARK" in text or "quintet-lock" in text}
     # Locks set the mark, released behaviour stores it, and the simulator has its own model. All others call `is_lock`.
-    routes = ("gateway/rest/routes/locks.py", "gateway/rest/routes/lock_parameter.py")
-    expected = ("client/locks/", *routes, "store/commands/released/", "lab/")
+    expected = ("client/locks/", "gateway/rest/routes/locks.py", "store/commands/released/", "lab/")
     others = {path for path in knowing if not path.startswith(expected)}
     assert others == {
         "model/locks/lock_marks.py",

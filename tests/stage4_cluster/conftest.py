@@ -13,10 +13,9 @@ from typing import Any
 import pytest
 import trio
 
-from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION, RELEASED_VERSION
 from tests.support.aged_cluster import AgedCluster
 from tests.support.client_kinds import KINDS
-from tests.support.clusters import MAIN_AFTER_0_10, ROOT, Figure, MakeCluster, ProcessCluster
+from tests.support.clusters import PREVIOUS_RELEASE, ROOT, Figure, MakeCluster, ProcessCluster
 from tests.support.effort import effort
 from tests.support.forks import NOT_FORKED, OTHER_HASH_SEED
 
@@ -179,12 +178,6 @@ def release_0_10(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="session")
-def main_after_0_10(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a folder with `MAIN_AFTER_0_10`. Its open cluster version differs from ours, so don't opt in."""
-    return _checkout_of(MAIN_AFTER_0_10, tmp_path_factory)
-
-
-@pytest.fixture(scope="session")
 def release_0_11(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder with release 0.11.0, which has cluster version 10."""
     return _checkout_of(RELEASES["0.11.0"], tmp_path_factory)
@@ -197,15 +190,9 @@ def release_0_12(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="session")
-def latest_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a folder with the first release of the cluster version that this build uses by default."""
-    return _checkout_of(RELEASES[FIRST_RELEASES[RELEASED_VERSION]], tmp_path_factory)
-
-
-@pytest.fixture(scope="session")
 def previous_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a folder with the oldest release that can share a cluster with this one."""
-    return _checkout_of(RELEASES[FIRST_RELEASES[PREVIOUS_VERSION]], tmp_path_factory)
+    """Return a folder with the release from which a rolling upgrade is possible."""
+    return _checkout_of(PREVIOUS_RELEASE, tmp_path_factory)
 
 
 @pytest.fixture(scope="module")

@@ -20,11 +20,12 @@ def small_checkout(root: Path) -> Path:
 
 
 def add_environment(root: Path, name: str = ".venv") -> Path:
-    """Add a complete environment as 0.5.0 left it. It imports the same code and packages as the tests."""
+    """Add a complete environment. It imports the same code and packages as the tests."""
     environment = root / name
     venv.create(environment, symlinks=True)
     (packages,) = environment.glob("lib/python3*/site-packages")
     (packages / "quintet-checkout.pth").write_text("\n".join([str(ROOT), str(root), *site.getsitepackages()]))
+    (environment / "quintet-made").touch()
     (environment / "quintet-place").write_text(f"{root}\n{(environment / 'bin/python').resolve()}\n")
     for kind, lock in LOCKS.items():
         shutil.copy(root / lock, environment / f"quintet-{kind}.lock")

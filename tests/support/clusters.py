@@ -29,8 +29,8 @@ from tests.support import ports
 from tests.support.line_client import connected
 
 ROOT: Final = Path(__file__).resolve().parent.parent.parent
-MAIN_AFTER_0_10: Final = "a7f9ca36"
-"""The commit that opened cluster version 10, but is otherwise 0.10.0. Users run it, so upgrades must roll from it."""
+PREVIOUS_RELEASE: Final = "896f3bec"
+"""The commit of 0.12.0, from which upgrades must roll."""
 READY_SECONDS: Final = 60.0
 END_SECONDS: Final = 30.0
 POLL_SECONDS: Final = 0.02

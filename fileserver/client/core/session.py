@@ -34,30 +34,24 @@ from fileserver.client.core.retries import OnlyAttempt, Patience, Retries
 from fileserver.client.core.servers import Auth, Servers
 from fileserver.client.core.uploads import Upload
 from fileserver.client.errors import (
-    BadRequestError,
     ClientError,
     DeniedError,
     GoneError,
     NoSuchFileError,
     NotAppliedError,
-    UnsupportedError,
 )
 from fileserver.config import Address
 from fileserver.model.access.users import Author
 from fileserver.model.answers import DONE
 from fileserver.model.commands import (
-    CasKeepingExpiry,
     Command,
     ImportFile,
     ImportVersion,
     Proposal,
-    TouchVersion,
-    WriteKeepingExpiry,
     name_in,
 )
 from fileserver.model.errors import Error, Reason
 from fileserver.model.queries import GetStatus, Query, Stat
-from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
 from fileserver.protocol.requests import Request
 
 T = TypeVar("T")
@@ -397,30 +391,6 @@ class Session:
         while self._idle:
             with suppress(IndexError):  # Another thread may take the last one.
                 self._idle.pop().close()
-
-
-async def raise_if_unsupported(session: Session, commands: Sequence[Command], refusal: BadRequestError) -> None:
-    """Raise UnsupportedError if a refusal is due to the server's release.
-
-    Such a server knows the request but not its new field, so it reports a syntax error that the caller didn't make.
-    """
-    if type(refusal) is not BadRequestError or refusal.reason is not Reason.OTHER:
-        return
-    if any(isinstance(each, WriteKeepingExpiry | CasKeepingExpiry) for each in commands):
-        feature = "keeping the expiry"
-    elif any(isinstance(each, TouchVersion) for each in commands):
-        feature = "touch with a version"
-    else:
-        return
-    version = status_in(await session.call(GetStatus())).cluster_version
-    if version < PREVIOUS_VERSION:
-        unsupported = UnsupportedError(
-            f"{feature} needs cluster version {PREVIOUS_VERSION}, and the cluster uses {version}: "
-            f"upgrade all servers to release {FIRST_RELEASES[PREVIOUS_VERSION]} or later"
-        )
-        unsupported.error = refusal.error
-        unsupported.name = refusal.name
-        raise unsupported from refusal
 
 
 def _retryable_failure(error: Exception, call: Call) -> AttemptError:

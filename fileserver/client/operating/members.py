@@ -17,7 +17,7 @@ from fileserver.client.core.connection import Connection
 from fileserver.client.core.driver import run
 from fileserver.client.core.failures import AttemptError, NoConnectionError
 from fileserver.client.core.messages import Reply, encode, status_in
-from fileserver.client.errors import ClientError, NotAppliedError, OutcomeUnknownError, UnsupportedError
+from fileserver.client.errors import ClientError, NotAppliedError, OutcomeUnknownError
 from fileserver.model.admin import LEADER, NO_REPLY, NOT_RELAYED, RELAY_SECONDS, Relayable, Top
 from fileserver.model.health.status import ServerStatus
 from fileserver.model.queries import GetStatus
@@ -30,10 +30,7 @@ _DIRECT_SECONDS: Final = 3.0
 
 async def relay(call: Callable[[Relay], Awaitable[Reply]], server_id: int, request: Relayable) -> Reply | None:
     """Return a member's reply; None if the server that ``call`` reaches can't ask the member. Raises ClientError."""
-    try:
-        reply = await call(Relay(server_id, b"".join(encode(request))))
-    except UnsupportedError:  # Servers before 0.6.0 have to be found and stopped for their upgrade.
-        return None
+    reply = await call(Relay(server_id, b"".join(encode(request))))
     if reply == NO_REPLY:
         why = f"no answer within {RELAY_SECONDS:g} s"
         if isinstance(request, GetStatus | Top):

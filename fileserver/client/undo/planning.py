@@ -20,7 +20,6 @@ from fileserver.client.errors import (
     GoneError,
     NoSuchFileError,
     UnknownPastError,
-    UnsupportedError,
 )
 from fileserver.client.file_revert import Streamer, describe_files, log_expiring, log_permanent
 from fileserver.client.history.databases import find_databases, find_stale_journals, log_stale_journals
@@ -235,10 +234,7 @@ async def plan_undo(
 ) -> UndoPlan:
     """Find out how to take back a mistake. Raises ClientError, and ValueError for a mistaken pattern."""
     query = await _query_for(session, mistake)
-    try:
-        reversals, scope = await preview(session, query)
-    except UnsupportedError:
-        raise UnsupportedError("an undo needs servers of release 0.11.0 or later: upgrade all of them") from None
+    reversals, scope = await preview(session, query)
     if not query.is_prefix and not reversals:
         await _refuse_folder(session, query)
     interleaved = [each.name for each in reversals if each.is_interleaved]

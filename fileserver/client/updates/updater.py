@@ -8,8 +8,8 @@ from typing import Final
 
 from fileserver.client.arguments import Content, encode_content
 from fileserver.client.core.messages import expect
-from fileserver.client.core.session import Session, raise_if_unsupported
-from fileserver.client.errors import BadRequestError, NoSuchFileError, NotAppliedError, VersionError
+from fileserver.client.core.session import Session
+from fileserver.client.errors import NoSuchFileError, NotAppliedError, VersionError
 from fileserver.client.guesses.targets import lock_error
 from fileserver.client.updates.turns import UpdateQueues, call_function
 from fileserver.model.answers import Excerpt
@@ -83,11 +83,7 @@ class Updater:
             raise
 
     async def _send(self, command: Command) -> int:
-        try:
-            return expect(int, await self._session.call(Proposal((command,))))
-        except BadRequestError as refusal:
-            await raise_if_unsupported(self._session, (command,), refusal)
-            raise
+        return expect(int, await self._session.call(Proposal((command,))))
 
     async def _back_off(self, conflicts: int, attempt_seconds: float, left_seconds: float) -> None:
         """Pause for a random time. Attempts conflict when they overlap, so their duration sets the scale."""

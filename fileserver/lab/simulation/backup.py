@@ -88,12 +88,11 @@ def _check(server: SimulatedServer, back_up: Callable[[Client], tuple[DumpedFile
     if backup.lost or backup.lost_versions or backup.missing_files or backup.missing_versions:
         raise Violation(f"the restore is incomplete: {backup}")
     clocks_us = range(began_us, server.backend.clock_us() + 1)
-    check_restored(new.backend.store, server.store, model, clocks_us, has_origins=dump.head.has_origins)
-    if dump.head.has_origins:  # Otherwise the cluster isn't upgraded yet.
-        with _client(partial(_ToCluster, server)) as client:
-            note_backup(client, dump)
-        if not 0 < server.store.last_backup_us == model.last_backup_us:
-            raise Violation(f"the last backup has the date {server.store.last_backup_us}, not {model.last_backup_us}")
+    check_restored(new.backend.store, server.store, model, clocks_us)
+    with _client(partial(_ToCluster, server)) as client:
+        note_backup(client, dump)
+    if not 0 < server.store.last_backup_us == model.last_backup_us:
+        raise Violation(f"the last backup has the date {server.store.last_backup_us}, not {model.last_backup_us}")
 
 
 @contextmanager

@@ -9,8 +9,7 @@ from typing import Final
 
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.files import PackedOrigin
-from fileserver.model.formats.dump_formats import WITHOUT_ORIGINS, has_named_fields
-from fileserver.model.formats.released.origins import released_origin
+from fileserver.model.formats.dump_formats import has_named_fields
 from fileserver.model.schema import encode_json_word, from_json, schema_of
 from fileserver.model.versions import SUPPORTED_VERSION
 
@@ -19,14 +18,11 @@ _ORIGIN: Final = schema_of(Origin)
 
 def encode_origin(origin: PackedOrigin, clock_us: int, dump_format: int) -> bytes:
     """Return the word for a dump at ``clock_us``; nothing if the format has none of the fields that are set."""
-    if has_named_fields(dump_format):
-        relative = _ORIGIN.shift_clock(Origin(*origin), -clock_us)
-        values = _ORIGIN.to_map(relative, dump_format)
-        return encode_json_word(values) if values else b""
-    released = released_origin(origin)
-    if dump_format == WITHOUT_ORIGINS or not released:
+    if not has_named_fields(dump_format):
         return b""
-    return b"%d,%d" % released
+    relative = _ORIGIN.shift_clock(Origin(*origin), -clock_us)
+    values = _ORIGIN.to_map(relative, dump_format)
+    return encode_json_word(values) if values else b""
 
 
 def parse_named_origin(word: bytes, clock_us: int = 0, cluster_version: int = SUPPORTED_VERSION) -> PackedOrigin:

@@ -48,10 +48,7 @@ from fileserver.model.keeping.lifecycle import is_valid_rule
 from fileserver.model.quotas import Quota
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import (
-    DOMAINS_SINCE,
-    MEMBERS_RESTRICTED_SINCE,
     NAMED_FIELDS_SINCE,
-    REVOCATIONS_RECORDED_SINCE,
     SEVERAL_DOMAINS_SINCE,
     SUPPORTED_VERSION,
 )
@@ -68,21 +65,17 @@ def settings_lines(settings: ClusterSettings, dump_format: int) -> Iterator[byte
     if not has_named_fields(dump_format):
         return settings_text.settings_lines(settings)
     first_line = b"%b%d\n" % (_FIRST_WORD, settings.rows)
-    return chain([first_line], record_lines(settings_records(settings, dump_format), dump_format))
+    return chain([first_line], record_lines(settings_records(settings), dump_format))
 
 
-def settings_records(settings: ClusterSettings, dump_format: int = SUPPORTED_VERSION) -> Iterator[object]:
-    """Yield each record that a backup of this format holds."""
+def settings_records(settings: ClusterSettings) -> Iterator[object]:
+    """Yield each record that a backup holds."""
     yield from settings.users
-    if dump_format >= REVOCATIONS_RECORDED_SINCE:
-        yield from settings.revoked
+    yield from settings.revoked
     yield from settings.quotas
     yield from records_of(settings.rule_set)
-    if dump_format >= SEVERAL_DOMAINS_SINCE:
-        yield from settings.domains
-    elif dump_format >= DOMAINS_SINCE:
-        yield from settings.domains[-1:]
-    if settings.members_restricted and dump_format >= MEMBERS_RESTRICTED_SINCE:
+    yield from settings.domains
+    if settings.members_restricted:
         yield RESTRICTION
 
 

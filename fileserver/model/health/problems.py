@@ -440,7 +440,7 @@ def _certificates(status: ServerStatus, server: str) -> _Found:
 
 def domain_problems(status: ServerStatus, _server: str = "") -> _Found:
     """Yield the problems of the cluster's public names, in the same words on every server."""
-    for domain in status.all_domains:
+    for domain in status.domains:
         yield from _domain_certificate(domain, status.date)
         namesakes = members_named(status, domain.name)
         if 0 < len(namesakes) < len(status.servers):

@@ -246,8 +246,6 @@ class ServerStatus(_JsonObject):
     servers: Sequence[MemberStatus] = _nested(MemberStatus, "servers", [])
     refusals: Sequence[Mapping[str, Any]] = ()
     s3_url: str | None = None
-    domain: DomainStatus | None = _nested(DomainStatus, "domain", None)
-    """The name that was added last."""
     domains: Sequence[DomainStatus] = _nested(DomainStatus, "domains", [])
     checkpoint: CheckpointStatus | None = _nested(CheckpointStatus, "checkpoint", None)
     certificates: Sequence[Mapping[str, Any]] = ()
@@ -259,9 +257,9 @@ class ServerStatus(_JsonObject):
     directory: Mapping[str, Any] | None = None
 
     @property
-    def all_domains(self) -> Sequence[DomainStatus]:
-        """The public names, also if the server's release reports only `domain`."""
-        return self.domains or ([self.domain] if self.domain else [])
+    def domain(self) -> DomainStatus | None:
+        """The public name that was added last."""
+        return self.domains[-1] if self.domains else None
 
     @property
     def addresses(self) -> dict[int, Address]:

@@ -19,9 +19,8 @@ class _ChainDates(NamedTuple):
 
 
 def domain_fields(domains: Sequence[Domain]) -> dict[str, Any]:
-    """Return the status fields ``domain`` and ``domains``."""
-    described = [*map(_describe, domains)]
-    return {"domain": described[-1] if described else None, "domains": described}
+    """Return the status field ``domains``."""
+    return {"domains": [*map(_describe, domains)]}
 
 
 def usable_until_us(domain: Domain) -> int:

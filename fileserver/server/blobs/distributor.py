@@ -166,11 +166,6 @@ class BlobDistributor:
         else:
             self._node.send(to, BlobList(step, ids).encode())
 
-    def _report_progress(self, to: int, step: Step, ids: BlobIds) -> None:
-        # Releases without lanes don't know these steps either, and would log a warning for each.
-        if to == self._node.raft.server_id or self._node.inbox.inflows[to].has_lane:
-            self._send(to, step, ids)
-
     # A member
 
     def _store(self, leader: int, ids: BlobIds) -> None:
@@ -184,7 +179,7 @@ class BlobDistributor:
             self._receiver.obtain(ids, FirstPeer(leader), done)
         elif self._storing[leader, ids] < self._exchange.advances:
             self._storing[leader, ids] = self._exchange.advances
-            self._report_progress(leader, Step.RECEIVING, ids)
+            self._send(leader, Step.RECEIVING, ids)
 
     # The leader
 
@@ -206,7 +201,7 @@ class BlobDistributor:
                 self._offer(ids)
             elif spread.advances < self._exchange.advances:
                 spread.advances = self._exchange.advances
-                self._report_progress(origin, Step.ADVANCING, ids)
+                self._send(origin, Step.ADVANCING, ids)
 
     def _receiving(self, member: int, ids: BlobIds) -> None:
         spread = self._spreads.get(ids)
@@ -215,7 +210,7 @@ class BlobDistributor:
         spread.receivers.add(member)
         if self._node.raft.configuration.is_quorum(spread.holders | spread.receivers):
             spread.receivers.clear()
-            self._report_progress(spread.origin, Step.ADVANCING, ids)
+            self._send(spread.origin, Step.ADVANCING, ids)
 
     def _obtained(self, ids: BlobIds, has_succeeded: bool) -> None:
         if has_succeeded:

@@ -87,8 +87,7 @@ class BlobPusher:
         self.expect_pull(to, ids)
 
     def _may_push(self, to: int, size_bytes: int) -> bool:
-        has_room = self._windows[to].has_room(size_bytes, self._runtime.now_us())
-        return has_room and self._node.inbox.inflows[to].takes_pushes
+        return self._windows[to].has_room(size_bytes, self._runtime.now_us())
 
     def expect_pull(self, server: int, ids: BlobIds) -> None:
         """Measure how long a server takes to pull a single blob."""
@@ -112,7 +111,7 @@ class BlobPusher:
     def answer(self, sender: int, request: BlobMessage) -> None:
         """Answer a request for blocks, without repeating those that may still be on their way."""
         pushed = self._unconfirmed.get((sender, (request.blob_id,)), set())
-        if request.first in pushed and self._node.inbox.inflows[sender].takes_pushes:
+        if request.first in pushed:
             pushed.remove(request.first)
             self._node.send(sender, request._replace(kind=Kind.PUSHED).encode(), is_background=True)
         else:

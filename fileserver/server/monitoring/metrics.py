@@ -58,7 +58,6 @@ STATUS_HELP: Final = {
     "version": "The version of the last change.",
     "files": "The number of files.",
     "bytes": "The size of all files.",
-    "clock": "Deprecated: use quintet_clock_seconds.",
     "clock_skew_seconds": "How far this server's wall clock is ahead of the cluster's date; negative if behind.",
     "encrypted_disks": "1 if the operator has declared this server's disk encrypted.",
     "open_to_anyone": "1 if init has made the cluster, and clients can change files without signing in.",
@@ -69,7 +68,6 @@ STATUS_HELP: Final = {
     "backup_age_max_seconds": "An older last backup is a problem; 0 if none is too old.",
     "members_index": "The log entry with the last change of members; 0 if there was none.",
     "members_restricted": "1 if only the operator may create join tokens and change the members.",
-    "save_us": "Deprecated: use quintet_flush_seconds. The average in microseconds of recent flushes.",
 }
 """What the numbers in a server's status mean."""
 SERVER_HELP: Final = {
@@ -226,7 +224,7 @@ def status_metrics(status: ServerStatus) -> Iterator[Metric]:
     yield _gauge("quintet_has_leader", "1 if this server knows a leader.", status.leader is not None)
     yield _gauge("quintet_clock_seconds", "The cluster clock.", status.clock)
     for key, value in status.json.items():
-        if isinstance(value, (int, float)):
+        if isinstance(value, (int, float)) and key not in ("clock", "save_us"):  # Those have metrics in seconds.
             yield _gauge(f"quintet_{key}", STATUS_HELP.get(key, f"`{key}` in the status."), value)
 
 

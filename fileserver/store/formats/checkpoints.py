@@ -7,13 +7,11 @@ from functools import partial
 
 from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.files import File
-from fileserver.model.formats.dump_formats import WITHOUT_ORIGINS
 from fileserver.model.formats.record_kinds import record_lines, records_of
 from fileserver.model.formats.released.rule_lines import rule_lines
 from fileserver.model.schema import fingerprint_of, to_json
-from fileserver.model.versions import DECLARED_ORIGINS_SINCE, NAMED_FIELDS_SINCE, REAL_FILES_SINCE
+from fileserver.model.versions import NAMED_FIELDS_SINCE
 from fileserver.store.formats.dumped_rows import dumped_row
-from fileserver.store.formats.released import digests as released_digests
 from fileserver.store.state import State
 from fileserver.store.tables.checkpoint import CheckpointState
 from fileserver.store.tables.kept.dump_view import DumpView
@@ -29,34 +27,19 @@ def rule_lines_of(state: State) -> Iterator[bytes]:
 def checkpoint_of(name: bytes, state: State, rules: bytes) -> CheckpointState:
     """Return a checkpoint of the present state, given its `rule_lines_of`."""
     table = state.table
-    if state.cluster_version >= NAMED_FIELDS_SINCE:
-        settings = f"{table.quotas.digest:x} {fingerprint_of(state.admissions):x}"
-        settings += "".join(f" {fingerprint_of(standby):x}" for standby in state.standbys)
-        settings += "".join(f" {fingerprint_of(record):x}" for record in state.copies.overlapping())
-        settings += "".join(f" {fingerprint_of(domain):x}" for domain in state.domains)
-        row_format = state.cluster_version
-        has_declared_origins = state.cluster_version >= DECLARED_ORIGINS_SINCE
-        details_of = _details_of if has_declared_origins else released_digests.details_with_packed_origin
-    else:
-        settings = released_digests.limits_text(table.quotas.by_prefix.values())
-        row_format = WITHOUT_ORIGINS
-        details_of = released_digests.details_of
+    settings = f"{table.quotas.digest:x} {fingerprint_of(state.admissions):x}"
+    settings += "".join(f" {fingerprint_of(standby):x}" for standby in state.standbys)
+    settings += "".join(f" {fingerprint_of(record):x}" for record in state.copies.overlapping())
+    settings += "".join(f" {fingerprint_of(domain):x}" for domain in state.domains)
     users_digest = state.users.digest + state.users.revoked.digest
     summary = f"{state.version} {state.clock_us} {table.digest:x} {users_digest:x} {settings}"
-    if state.cluster_version >= REAL_FILES_SINCE:
-        summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}"
-    else:
-        details_of = _no_details
+    summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}"
     files = table.view((b"",), b"")
-    kept_versions = DumpView(state.kept.index, partial(dumped_row, clock_us=state.clock_us, dump_format=row_format))
-    return CheckpointState(name, summary.encode() + rules, files, kept_versions, details_of)
+    dumped = partial(dumped_row, clock_us=state.clock_us, dump_format=state.cluster_version)
+    return CheckpointState(name, summary.encode() + rules, files, DumpView(state.kept.index, dumped), _details_of)
 
 
 def _details_of(file: File, /) -> bytes:
     origin = to_json(Origin(*file.origin)) if file.origin else b""
     # Not `repr`, which depends on the Unicode version of this Python.
     return b"%d %d %a %b " % (file.deadline_us, file.modified_us, file.attributes, origin)
-
-
-def _no_details(_file: File, /) -> bytes:
-    return b""

@@ -16,7 +16,6 @@ from typing import Final
 from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.content.contents import pieces_of, size_of, unused_bytes
 from fileserver.model.files import VERSION_MAX, File, Name
-from fileserver.model.formats.dump_formats import WITHOUT_ORIGINS, has_named_fields
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant
 from fileserver.model.schema import Schema, decode_json, encode_json_word
 from fileserver.model.versions import NAMED_FIELDS_SINCE, SUPPORTED_VERSION
@@ -36,11 +35,9 @@ _has_separator: Final = re.compile(rb"[ \n]").search
 
 def dumped_row(row: Row, clock_us: int, dump_format: int) -> tuple[Name, File]:
     """Return a row as a file, for a dump at ``clock_us``."""
-    has_origins = dump_format != WITHOUT_ORIGINS
-    details = _encode_details(row, clock_us, dump_format, is_uncharged=has_origins and is_charged_elsewhere(row))
+    details = _encode_details(row, clock_us, dump_format, is_uncharged=is_charged_elsewhere(row))
     size = row.size if row.flags & HAS_CONTENT else size_of(row.content)
-    origin = row.origin if has_origins else ()
-    file = File(row.version, 0, size, row.content, row.attributes, row.modified_us, origin)
+    file = File(row.version, 0, size, row.content, row.attributes, row.modified_us, row.origin)
     return row.name + SEPARATOR + details, file
 
 
@@ -124,8 +121,6 @@ def _are_named(details: bytes) -> bool:
 
 
 def _encode_details(row: Row, clock_us: int, dump_format: int, *, is_uncharged: bool) -> bytes:
-    if not has_named_fields(dump_format):
-        return row_details.encode_details(row, clock_us, is_charged_elsewhere=is_uncharged)
     values = _DETAILS.to_map(_DETAILS.shift_clock(row, -clock_us), dump_format)
     if is_uncharged:
         values[_CHARGED_ELSEWHERE] = True

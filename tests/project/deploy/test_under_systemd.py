@@ -17,7 +17,7 @@ from typing import Final
 
 import pytest
 
-from tests.support.clusters import MAIN_AFTER_0_10
+from tests.support.clusters import PREVIOUS_RELEASE
 from tests.support.deployment.machines import (
     MakeMachines,
     copy_files,
@@ -578,7 +578,7 @@ def replicates(main: Machine, standby: Machine, event: str) -> None:
 
 def copy_previous_release(machine: Machine, scratch: Path) -> None:
     """Put the previous release into ``old``, and offer pip the packages that it has pinned."""
-    archive = subprocess.check_output(["git", "-C", ROOT, "archive", "--prefix=old/", MAIN_AFTER_0_10])
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", "--prefix=old/", PREVIOUS_RELEASE])
     subprocess.run(machine.command("tar -x"), env=ENVIRONMENT, input=archive, check=True)
     lock = scratch / "requirements.lock"
     lock.write_text(machine.run("cat old/requirements.lock"))

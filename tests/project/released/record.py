@@ -23,7 +23,7 @@ from typing import get_args
 import attrs
 import click
 
-PUBLIC_MODULES = ("fileserver.client", "fileserver.config", "fileserver.testing", "raftnode.messenger")
+PUBLIC_MODULES = ("fileserver.client", "fileserver.testing", "raftnode.messenger")
 HANDED_OUT = ("Lock", "Watch", "Transaction", "Mirror", "Election", "Announcement")
 """Programs get these from a client, so their constructors aren't public."""
 
@@ -53,8 +53,7 @@ def stored_fields():
     while kinds:
         kind = kinds.pop()
         for field in Schema(kind, without=("content", "origin")).fields.values():
-            name = getattr(field, "stored_name", field.name)  # Release 0.9.0 has only one name for a field.
-            yield f"stored field {kind.__name__}.{name} since {field.since}"
+            yield f"stored field {kind.__name__}.{field.stored_name} since {field.since}"
             kinds += filter(is_record, (field.kind, *get_args(field.kind)))
 
 
@@ -142,9 +141,7 @@ def served():
 
     with cluster() as running:
         for path, methods in json.loads(get("/openapi.json"))["paths"].items():
-            # The records know MOVE and COPY by the former name of their extension, which generators refuse.
-            keys = (key.replace("x-additional", "x-oai-additional") for key in methods)
-            yield from (f"route {path} {key}" for key in keys if key != "parameters")
+            yield from (f"route {path} {key}" for key in methods if key != "parameters")
         get("/", "s3")
         yield from (f"status {key}" for key in json.loads(get("/status")))
         yield from (f"metric {each}" for each in re.findall(r"^# TYPE (quintet_.*)", get("/metrics"), re.MULTILINE))

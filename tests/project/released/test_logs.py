@@ -23,7 +23,9 @@ from tests.support.store.commands import decoded, new_store, restored
 pytestmark = pytest.mark.in_every_sample
 
 FOLDER = Path(__file__).parent
-RELEASES = sorted((path.stem for path in FOLDER.glob("*.txt")), key=lambda it: [*map(int, it.split("."))])
+RELEASES = sorted(
+    (path.name.removesuffix(".logs.xz") for path in FOLDER.glob("*.logs.xz")), key=lambda it: [*map(int, it.split("."))]
+)
 ADVICE = "only the open cluster version may change; see docs/development/releases.md"
 
 

@@ -1,4 +1,4 @@
-"""Today's code contradicts nothing that a release has offered."""
+"""Today's code contradicts nothing that the previous release has offered, unless that was removed on purpose."""
 
 from __future__ import annotations
 
@@ -16,20 +16,15 @@ from tests.support.clusters import ROOT
 
 pytestmark = pytest.mark.in_every_sample
 
-RECORDS = {path.stem: {*path.read_text().splitlines()} for path in sorted(Path(__file__).parent.glob("*.txt"))}
-RELEASED = set().union(*RECORDS.values())
+(RECORD,) = Path(__file__).parent.glob("*.txt")
+RELEASED = {*RECORD.read_text().splitlines()}
+RECORDED = {path.name.removesuffix(".logs.xz") for path in RECORD.parent.glob("*.logs.xz")}
 
 
-@pytest.fixture(scope="module")
-def today():
-    return facts()
-
-
-@pytest.mark.parametrize("release", RECORDS)
 @pytest.mark.linux("fs lock, the mount and process metrics")
-def test_what_was_released_still_holds(today, release):
-    broken = "\n".join(sorted(RECORDS[release] - today))
-    assert not broken, f"programs or servers of {release} rely on these; see docs/development/releases.md:\n{broken}"
+def test_what_was_released_still_holds():
+    broken = "\n".join(sorted(RELEASED - facts()))
+    assert not broken, f"users of {RECORD.stem} rely on these; see docs/development/releases.md:\n{broken}"
 
 
 def test_no_command_is_added_to_a_released_cluster_version():
@@ -108,14 +103,14 @@ def test_the_recipes_use_the_open_cluster_version():
 
 def test_every_release_has_a_record():
     finished = finished_in((ROOT / "CHANGELOG.md").read_text())
-    assert {*finished, FIRST_RELEASES[RELEASED_VERSION]} <= RECORDS.keys()
+    assert {*finished, FIRST_RELEASES[RELEASED_VERSION]} <= RECORDED
 
 
 @pytest.mark.skipif(not shutil.which("git"), reason="git isn't installed")
 def test_the_changelog_gives_each_earlier_release_its_date_and_commit():
     changelog = (ROOT / "CHANGELOG.md").read_text()
     named = re.findall(r"(?m)^## ([\d.]+)\n\nReleased on ([\d-]+), as commit `(\w+)`", changelog)
-    assert {release for release, _, _ in named} == RECORDS.keys() - {__version__}
+    assert {release for release, _, _ in named} == RECORDED - {__version__}
     for release, date, commit in named:
         command = ["git", "-C", ROOT, "show", "--no-patch", "--format=%cs", commit, f"{commit}:fileserver/__init__.py"]
         shown = subprocess.run(command, capture_output=True, text=True, check=False).stdout

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import re
-import socket
-
 import attrs
 import pytest
 
@@ -251,14 +248,3 @@ def test_released_cluster_versions_have_no_later_fields(cluster_version):
     run(store, write(b"a"), rename(b"a", b"b"), date_us=17)
     assert fold_origin((), store.lookup(b"b").origin) == (("", "17 1"),)
     assert store.lookup(b"b").origin == (1, 17)
-
-
-def test_released_clients_get_no_later_fields():
-    """Release 0.5.0 ends its backup at an origin with more than two numbers."""
-    with standalone_server() as address, Client([address]) as client:
-        for proposal in import_of(FILE):
-            run_call(client.session.call_idempotent(proposal.commands))
-        with socket.create_connection((address.host, address.port), 30) as connection:
-            connection.sendall(b"salvage-all 1\r\nquit\r\n")
-            with connection.makefile("rb") as replies:
-                assert re.findall(rb" #(\S+)", replies.read()) == [b"3,4"]

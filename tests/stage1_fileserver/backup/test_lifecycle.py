@@ -51,11 +51,10 @@ def test_the_days_start_again(old):
         assert ((store.files, store.kept.rows) == before) == stays
 
 
-def test_clients_and_backups_get_only_the_lines_that_the_previous_release_knows():
+def test_clients_do_not_get_the_date_of_the_restore():
     client = fake_backend.Client(fake_backend.Server())
     client.asks(b"import backup 5\r\nimport-end backup %d\r\n%b\r\n" % (len(SETTINGS), SETTINGS))
-    for request in (b"rules\r\n", b"salvage-all\r\n"):
-        assert client.asks(request).split(b"\r\n")[1] == SETTINGS
+    assert client.asks(b"rules\r\n").split(b"\r\n")[1] == SETTINGS
 
 
 def test_s3_announces_the_expiry_that_follows_from_the_restore():

@@ -48,9 +48,3 @@ def test_an_impossible_identity_is_refused(details, request_line):
     client = fake_backend.Client()
     client.asks(b"import backup 5\r\nattributes 2 5 1,7\r\n{}\r\nimport-file a 2 0\r\n\r\n")
     assert client.asks(b"attributes 2 %b\r\n{}\r\n%b\r\n\r\n" % (details, request_line)).startswith(b"ERR_CMD_ERR")
-
-
-def test_a_client_that_does_not_ask_gets_no_origins():
-    client = fake_backend.Client()
-    client.asks(b"write a 0\r\n\r\nrename a b\r\n")
-    assert client.asks(b"salvage-all\r\n").startswith(b"DUMP 3 1\r\nFILE 2 0 0 b @")

@@ -84,18 +84,6 @@ def test_results_can_be_pickled_and_weakly_referenced() -> None:
     assert weakref.ref(version)() is version
 
 
-def test_results_keep_the_places_and_pickles_from_before_they_had_a_fate() -> None:
-    released: dict[str, Any] = {"name": b"a", "version": 2, "size_bytes": 3, "expires_in_seconds": 4, "modified": None}
-    released |= {"attributes": {}, "identity": 1}
-    more = {"client": "anna", "is_deletion": False, "is_latest": True, "is_kept": False, "replaced": None}
-    for kind, state in ((results.FileInfo, released), (FileVersion, released | more)):
-        unpickled: Any = object.__new__(kind)
-        unpickled.__setstate__(state)
-        assert attrs.astuple(unpickled)[: len(state)] == (*state.values(),)
-        assert (unpickled.protected_until, unpickled.legal_hold) == (None, False)
-        assert pickle.loads(pickle.dumps(attrs.evolve(unpickled, legal_hold=True))).legal_hold
-
-
 @pytest.mark.parametrize(
     "module", [admin, answers, blobs, commands, errors, queries, users, reply_parser, requests, results]
 )

@@ -47,7 +47,7 @@ CASES = [
     (domain("2030-01-02T12:00Z", lifetime_seconds=6 * 86_400), "certificate_expiring", "a.test expires on"),
     (domain("2030-01-02T12:01Z", "a.test:1", "b:1", lifetime_seconds=6 * 86_400), "domain_conflict", "server 1"),
     (domain("2030-03-01T00:00Z", issuer_expires="2030-01-15T00:00Z"), "certificate_expiring", "the issuer of the"),
-    ({"domain": {"name": "old.test"}}, "certificate_missing", "domain old.test --off"),
+    ({"domains": [{"name": "old.test"}]}, "certificate_missing", "domain old.test --off"),
     (domain("2029-12-31T00:00Z"), "certificate_expiring", "a.test expired on"),
     (domain("2030-01-15T00:01Z", "A.test:1", "b:1"), "domain_conflict", "also the host of server 1"),
     (domain("2031-01-01T00:00Z", "b:1", "a.test:1") | {"date": None}, "domain_conflict", "host of server 2"),

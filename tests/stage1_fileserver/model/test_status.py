@@ -33,7 +33,7 @@ def test_fields_of_a_newer_server_are_passed_on():
 
 
 def test_each_released_field_is_declared():
-    record = Path(__file__).parents[2] / "project/released/0.5.0.txt"
+    (record,) = Path(__file__).parents[2].glob("project/released/*.txt")
     released = re.findall(r"(?m)^status (\w+)$", record.read_text())
     assert released
     assert {*released} <= {*ServerStatus.__annotations__}

@@ -49,7 +49,6 @@ GOOD = [
     (b"client anna\r\n", Introduce(b"anna")),
     (b"read x 0\r\n", Read(b"x", 0)),
     (b"log 3 5 a/\r\n", Log(3, 5, b"a/")),
-    (b"backup\r\n", Dump(with_settings=True)),
     (b"auth anna secret\r\n", SignIn(b"anna", b"secret")),
     (b"change-user u 4\r\nread\r\n", change(SetUser(b"u", b"read", exists=True))),
     (b"remove-user *\r\n", change(RemoveUser(b""))),

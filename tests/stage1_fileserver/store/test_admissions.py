@@ -80,11 +80,6 @@ def test_a_restore_sets_the_restriction_but_never_lifts_it(before, in_backup):
     assert (store.admissions.members_restricted, store.admissions.revocations) == (True, 1)
 
 
-def test_an_older_backup_format_omits_the_restriction():
-    lines = settings_lines(ClusterSettings(members_restricted=True), MEMBERS_RESTRICTED_SINCE - 1)
-    assert b"".join(lines) == b"records 0\n"
-
-
 def test_a_backup_cannot_set_the_number_of_revocations():
     with pytest.raises(ValueError, match="a value that no backup has"):
         parse_settings(b'records 0\nadmissions {"revocations":1,"members_restricted":true}\n')

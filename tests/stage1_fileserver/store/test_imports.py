@@ -20,12 +20,12 @@ from fileserver.model.errors import (
     WrongVersion,
 )
 from fileserver.model.files import File, flags_of, with_flags
-from fileserver.model.formats.dump_formats import WITH_ORIGINS
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.store import Store
 from fileserver.store.tables.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS
 from tests.support.store.commands import (
     SECOND_US,
+    WITH_ORIGINS,
     append,
     begin_import,
     by,

@@ -38,7 +38,6 @@ from fileserver.model.commands import (
 from fileserver.model.content.contents import PIECE_BYTES
 from fileserver.model.errors import DENIED, NOT_FOUND, OVER_QUOTA, OVER_QUOTA_KEPT, Gone, Invalid, Reason, WrongVersion
 from fileserver.model.files import FOLDER, VERSION_MAX, File
-from fileserver.model.formats.dump_formats import WITH_ORIGINS
 from fileserver.model.formats.released import LAST_CLUSTER_VERSION
 from fileserver.model.keeping.kept import DAY_US, LATEST_ID, NULL_ID, PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import LifecycleRule
@@ -46,7 +45,7 @@ from fileserver.model.locks.lock_marks import LOCK_MARK
 from fileserver.model.names import path_of
 from fileserver.model.queries import ListAllVersions
 from fileserver.model.versions import SUPPORTED_VERSION
-from fileserver.store.formats.dumped_rows import details_for, dumped_row, gap_without, has_reverse_delta, row_from
+from fileserver.store.formats.dumped_rows import gap_without, has_reverse_delta, row_from
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
 from fileserver.store.formats.snapshot_chunks import ROWS, RULES, BadSnapshot, decode_chunk
 from fileserver.store.queries.due import REMOVED_AT_ONCE, REST_US_MAX, Due
@@ -60,6 +59,7 @@ from fileserver.store.tables.kept.row import EDITED, KEPT
 from tests.support.effort import examples, full
 from tests.support.store.commands import (
     SECOND_US,
+    WITH_ORIGINS,
     append,
     begin_import,
     by,
@@ -80,7 +80,7 @@ from tests.support.store.commands import (
     touch,
     write,
 )
-from tests.support.store.imports import from_backup, imports_of
+from tests.support.store.imports import from_backup, imports_of, saved_row
 from tests.support.store.retention import ENDED, KEEPING, SUSPENDED, TODAY_US, keep, kept, large, lifecycle, prune
 
 
@@ -713,8 +713,8 @@ def test_a_dumped_row_says_whether_it_is_charged_and_whether_it_is_a_reverse_del
     assert any(row.flags & EDITED for row in rows)
     assert any(is_charged_elsewhere(row) for row in rows)
     for row in rows:
-        dumped_name, file = dumped_row(row, 0, SUPPORTED_VERSION)
-        details = details_for(dumped_name.partition(SEPARATOR)[2], dump_format)
+        dumped_name, file = saved_row(row, 0, dump_format)
+        details = dumped_name.partition(SEPARATOR)[2]
         assert has_reverse_delta(details) == bool(row.flags & EDITED)
         assert is_charged_elsewhere(row_from(b"s/a", details, file, 0)) == is_charged_elsewhere(row)
 

@@ -10,13 +10,12 @@ import pytest
 from fileserver.model.access.users import BY_CERTIFICATE, NO_RIGHTS, OLD_SECRETS_MAX, Author
 from fileserver.model.commands import BeginImport, Command, EndImport, Proposal, ReplaceSecret, Result, SetKey, SetUser
 from fileserver.model.errors import DENIED, Invalid, Reason
-from fileserver.model.formats.dump_formats import WITH_ORIGINS
 from fileserver.model.formats.settings import parse_settings, why_not_storable
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.formats.snapshot_chunks import USERS, BadSnapshot
 from fileserver.store.store import Store
-from tests.support.store.commands import SECOND_US, restored, saved_settings
+from tests.support.store.commands import SECOND_US, WITH_ORIGINS, restored, saved_settings
 from tests.support.store.users import AS_OPERATOR, hashed
 
 

@@ -5,10 +5,8 @@ from __future__ import annotations
 import cbor2
 import pytest
 
-from fileserver.model.attributes.metadata_table import Origin
 from fileserver.model.commands import (
     ANY_VERSION,
-    Checkpoint,
     ImportVersion,
     ReserveServerId,
     RevokeInvitations,
@@ -16,11 +14,10 @@ from fileserver.model.commands import (
     SetBucket,
 )
 from fileserver.model.errors import Invalid, Reason
-from fileserver.model.formats.dump_formats import WITH_ORIGINS, WITHOUT_ORIGINS
-from fileserver.model.formats.dumped_origins import encode_origin, parse_origin
+from fileserver.model.formats.dumped_origins import parse_origin
 from fileserver.model.formats.released import LAST_CLUSTER_VERSION
 from fileserver.store.formats.snapshot_chunks import ATTRIBUTES, BadSnapshot
-from tests.support.store.commands import begin_import, new_store, propose, rename, restored, run, write
+from tests.support.store.commands import begin_import, new_store, propose, restored, run, write
 
 
 @pytest.fixture
@@ -39,12 +36,6 @@ def test_the_state_hash_covers_the_admissions(store):
     )
 
 
-def test_a_checkpoint_has_the_origin_among_the_attributes(store):
-    run(store, write(b"a"), rename(b"a", b"b"), propose(Checkpoint(b"now")), date_us=17)
-    ((_, file),) = store.checkpoint.next_slice(9, 999)
-    assert store.checkpoint.details_of(file) == b"0 17 (('', '17 1'),) "
-
-
 @pytest.mark.parametrize(
     ("encoded", "is_accepted"),
     [(b'{"public":{}}', True), (b'{"documents":[]}', False), (b'{"documents":{"a":1}}', False), (b'{"a":1}', False)],
@@ -55,11 +46,7 @@ def test_the_settings_of_a_bucket_get_the_same_result(store, encoded, is_accepte
 
 
 def test_an_origin_has_two_numbers_in_a_dump():
-    origin = Origin(identity=3, renamed_us=4, deadline_since=5).packed
-    assert encode_origin(origin, 0, WITH_ORIGINS) == b"3,4"
     assert parse_origin(b"3,4") == (3, 4)
-    assert encode_origin(origin, 0, WITHOUT_ORIGINS) == b""
-    assert encode_origin(Origin(deadline_since=5).packed, 0, WITH_ORIGINS) == b""
 
 
 @pytest.mark.parametrize("details", [b"4,5,5,0,0,0,-1,0,", b'{"flags":4,"id":5,"since":5,"since_us":0}'])

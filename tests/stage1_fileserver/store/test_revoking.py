@@ -17,12 +17,11 @@ from fileserver.model.commands import (
     SetUser,
 )
 from fileserver.model.errors import DENIED, Invalid, Reason
-from fileserver.model.formats.dump_formats import WITH_ORIGINS
 from fileserver.model.formats.settings import parse_settings
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 from fileserver.store.tables import revocation_table
-from tests.support.store.commands import SECOND_US, restored, saved_settings
+from tests.support.store.commands import SECOND_US, WITH_ORIGINS, restored, saved_settings
 from tests.support.store.users import AS_OPERATOR, hashed
 
 

@@ -10,7 +10,6 @@ from fileserver.model.access.users import ANYONE, SETTINGS_BYTES_MAX, WITHOUT_US
 from fileserver.model.commands import ALL_SETTINGS_BYTES_MAX
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import VERSION_MAX
-from fileserver.model.formats.dump_formats import WITH_ORIGINS
 from fileserver.model.formats.record_kinds import (
     BucketLifecycle,
     ConfiguredBucket,
@@ -29,7 +28,7 @@ from fileserver.model.schema import UnknownField
 from fileserver.model.settings import RULE_TEXT_BYTES_MAX, USERS_BYTES_MAX
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.tables.kept.rule_table import GAPS_MAX, NAMES_WITH_GAPS_MAX
-from tests.support.store.commands import begin_import, end_import, new_store, run
+from tests.support.store.commands import WITH_ORIGINS, begin_import, end_import, new_store, run
 
 
 def test_lines_that_are_no_settings() -> None:

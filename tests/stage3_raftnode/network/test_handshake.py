@@ -14,7 +14,6 @@ from hypothesis import strategies as st
 from raftnode.cluster_id import PREDECESSORS_MAX, new_nonce
 from raftnode.network.handshake import (
     HIGHEST_VERSION,
-    LOWEST_VERSION,
     BadHello,
     Hello,
     answer_to,
@@ -81,24 +80,6 @@ def test_without_a_common_version_the_older_server_has_to_be_upgraded() -> None:
     assert refusal_reason(old, new, {1}) == (
         "server 1 supports protocol versions 9 to 10, and server 2 versions 11 to 12: upgrade server 1"
     )
-
-
-@pytest.mark.parametrize("answer", [[], ["speaks protocol version 9, not 8"]])
-def test_the_first_release_is_refused(answer: list[str]) -> None:
-    """It sends one version; a refusal only in answers."""
-    theirs = decode_hello(cbor2.dumps(["raftnode", 8, "demo", 2, 77, 0, *answer]))
-    assert refusal_reason(theirs, OURS, {2}) == (
-        f"server 2 supports protocol version 8, and server 1 versions {LOWEST_VERSION} to {HIGHEST_VERSION}: "
-        "upgrade server 2"
-    )
-
-
-def test_the_first_release_finds_its_version_missing_in_a_hello() -> None:
-    """It expects a flat array that begins with these two, and says that the second isn't its own version."""
-    magic, version, *others = cbor2.loads(encode_hello(OURS))
-    assert (magic, version) == ("raftnode", HIGHEST_VERSION)
-    assert HIGHEST_VERSION > 8
-    assert all(isinstance(each, (int, str)) for each in others)
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ import attrs
 import pytest
 import trio
 
-from raftnode.network.handshake import LANES_VERSION, Hello, Lane, receive_hello, send_hello
+from raftnode.network.handshake import Lane, receive_hello, send_hello
 from tests.stage3_raftnode.network.transports import memory_members, start
 
 LARGE = bytes(100_000)
@@ -95,13 +95,9 @@ async def test_broken_lanes_are_reported_and_reopened_without_a_disconnection(nu
     assert await received_by(receiver) == [LARGE]
 
 
-@pytest.mark.parametrize("obstacle", ["firewall", "older release"])
-async def test_without_lanes_all_messages_take_the_main_connection(nursery, pair, obstacle):
+async def test_without_lanes_all_messages_take_the_main_connection(nursery, pair):
     _, sender, receiver = pair
-    if obstacle == "firewall":
-        sender.network.links_max = 1
-    else:
-        receiver.options["identity"] = Hello(cluster="demo", server_id=2, highest_version=LANES_VERSION - 1)
+    sender.network.links_max = 1
     await connect(nursery, sender, receiver)
     sender.transport.send_in_background(2, LARGE)
     sender.transport.send(2, b"heartbeat", urgent=True)

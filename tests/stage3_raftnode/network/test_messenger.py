@@ -12,9 +12,6 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-import raftnode.links as released_links
-import raftnode.os_network as released_os_network
-import raftnode.transport as released_transport
 from raftnode.messenger import INBOX_COUNT_MAX, Address, Messenger, MessengerConfig, OsNetwork, TransportLimits
 from tests.stage3_raftnode.network.memory_network import MemoryNetwork
 
@@ -126,19 +123,6 @@ async def test_the_released_example_works(tmp_path: Path, monkeypatch: pytest.Mo
             nursery.start_soon(program["main"])
             assert await other.inbox.receive() == (1, b"hello")
             nursery.cancel_scope.cancel()
-
-
-async def test_programs_can_import_from_the_released_modules() -> None:
-    """A program needs these names to build a configuration, or to set limits."""
-    own = released_links.Address("127.0.0.1", 0)
-    config = MessengerConfig(1, {1: own}, "demo")
-    limits = released_transport.TransportLimits(message_bytes_max=1000)
-    messenger = Messenger(config, released_os_network.OsNetwork(), limits)
-    async with trio.open_nursery() as nursery:
-        listening = await nursery.start(messenger.run)
-        assert isinstance(listening, released_links.Address)
-        assert listening.port > 0
-        nursery.cancel_scope.cancel()
 
 
 async def test_messages_of_a_megabyte() -> None:

@@ -12,7 +12,7 @@ import trio
 
 from raftnode.cluster_id import is_older
 from raftnode.network.address_book import AddressBook
-from raftnode.network.handshake import DIRECTIONS_VERSION, Hello
+from raftnode.network.handshake import Hello
 from raftnode.network.links import Address
 from tests.stage3_raftnode.network.memory_network import MemoryNetwork
 from tests.stage3_raftnode.network.transports import Member, without
@@ -89,12 +89,6 @@ async def test_a_server_that_has_missed_a_new_member_is_found_by_it(site, autoju
     members = [await site.start(each, new[each], old, new if each == 1 else {}, members_index=9) for each in (1, 4)]
     await trio.sleep(10)
     await assert_connected(*members, await site.start(2, new[2], members_index=5))
-
-
-async def test_a_server_of_the_previous_release_is_found(site, autojump_clock):
-    members = [await site.start(1, "x", listed=NEW), await site.start(2, "y")]
-    await trio.sleep(10)
-    await assert_connected(*members, await site.start(3, "z", highest_version=DIRECTIONS_VERSION - 1))
 
 
 async def test_a_server_moves_again_while_an_outdated_list_remains(site, autojump_clock):

@@ -1,7 +1,5 @@
 """Locks and elections of all kinds of client, with real servers."""
 
-import subprocess
-import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -20,7 +18,6 @@ from fileserver.client import (
 )
 from tests.support.clients.locks import LONG, lined_up, queue, taker, until
 from tests.support.clients.locks import name as name  # noqa: PLC0414 - a fixture
-from tests.support.processes import Process
 
 
 @pytest.fixture(scope="module")
@@ -171,21 +168,6 @@ with client.lock(sys.argv[2]) as held:
     print(held.version, flush=True)
     sys.stdin.readline()
 """
-
-
-def test_old_and_new_clients_exclude_each_other(cluster, client, plain, name, release_0_2):
-    command = [sys.executable, "-c", OLD_CLIENT, cluster.servers[0], name]
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with client.lock(name, lease_seconds=LONG) as held, Process(command, cwd=release_0_2, **pipes) as old:
-        assert old.stdout.readline() == "excluded\n"
-        held.release()
-        theirs = int(old.stdout.readline())
-        with pytest.raises(LockHeldError, match=f"process {old.pid} "):
-            taker(client, name, wait_seconds=0)()
-        with lined_up(plain, name, [taker(client, name)]) as (future,):
-            print(file=old.stdin, flush=True)
-        assert held.version < theirs < future.result(60)
-        assert old.wait() == 0
 
 
 async def test_locks_are_fair_on_servers_of_the_previous_release(make_cluster, previous_release):

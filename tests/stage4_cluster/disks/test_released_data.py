@@ -250,8 +250,7 @@ async def test_the_kept_versions_of_an_earlier_release_open(
     expected = past_of(cluster)
     command = program_command("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "backup", tmp_path / "backup")
     await trio.run_process(command, env=program_environment(checkout), capture_stdout=True)
-    assert run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "backup", tmp_path / "newer").returncode == 0
-    assert (tmp_path / "newer").read_bytes().startswith(b"quintet backup %d\n" % backup_format)
+    assert (tmp_path / "backup").read_bytes().startswith(b"quintet backup %d\n" % backup_format)
     cluster.checkout = ROOT
     cluster.variables = variables
     for _ in range(2):  # The second start finds the raised cluster version.
@@ -390,6 +389,7 @@ def append_once(cluster: ProcessCluster, name: str) -> tuple[int, str]:
 
 
 def lock_over_http(cluster: ProcessCluster, name: str) -> tuple[int, str]:
+    """Take a lock as releases up to 0.12.0 could."""
     return ask_http(cluster, "PUT", f"/files/{name}?lock", {"Expires-In": str(TTL_SECONDS)})
 
 
@@ -500,8 +500,10 @@ async def test_packed_files_protection_receipts_locks_and_deadlines_of_an_earlie
                     client.purge(f"{folder}file")
                 check_object_lock(client, f"bucket-{folder}")
                 check_deadlines(client, f"deadlines-{folder}", instants[folder])
-    for folder, tag in lock_tags.items():  # The reverts have left the locks alone.
-        assert lock_over_http(cluster, f"deadlines-{folder}lock") == (412, tag)
+    with Client(address) as client:
+        for folder, tag in lock_tags.items():  # The reverts have left the locks alone.
+            lock = client.info(f"deadlines-{folder}lock")
+            assert (f'"{lock.version}"', lock.attributes) == (tag, {"quintet-lock": "1"})
 
 
 @pytest.mark.slow
@@ -620,17 +622,3 @@ async def test_the_names_restriction_and_purges_of_an_earlier_release_open(
             assert sorted(domain["name"] for domain in status["domains"]) == names
             assert status["members_restricted"]
             assert client.read("overwritten").content == b"harmless"
-
-
-async def test_rules_are_not_restored_into_a_cluster_of_an_older_release(
-    make_cluster: MakeCluster, release_0_4: Path, tmp_path: Path
-) -> None:
-    cluster = make_cluster(1)
-    cluster.checkout = release_0_4
-    await cluster.start()
-    fs = "fs", "--servers", f"127.0.0.1:{cluster.port(1)}"
-    with Client(f"127.0.0.1:{cluster.port(1)}") as client:
-        client.keep("a/", days=1)
-    assert run_program(*fs, "backup", tmp_path / "backup").returncode == 0
-    done = run_program(*fs, "restore", tmp_path / "backup")
-    assert (done.returncode, "this cluster is too old to restore" in done.stderr) == (2, True), done.stderr

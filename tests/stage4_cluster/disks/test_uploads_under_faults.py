@@ -99,10 +99,10 @@ async def test_an_upload_outlasts_the_upgrade_of_other_servers(
 
 @pytest.mark.slow
 @pytest.mark.in_every_sample
-async def test_uploads_continue_through_a_rolling_upgrade(make_cluster: MakeCluster, main_after_0_10: Path) -> None:
+async def test_uploads_continue_through_a_rolling_upgrade(make_cluster: MakeCluster, previous_release: Path) -> None:
     sizes = (100_000, 200_000, 200_000, 600_000, 4 * MIB + 1)
     cluster = make_cluster(3)
-    cluster.checkout = main_after_0_10
+    cluster.checkout = previous_release
     cluster.variables = {"QUINTET_UNRELEASED": "0"}
     await cluster.start()
     cluster.checkout = ROOT

@@ -170,7 +170,7 @@ def test_an_update_starts_over_if_the_file_is_deleted(cluster, client):
 def test_a_lock_works_without_room_for_its_queue(cluster, client, name):
     client.users.set_quota("tight/", files_max=1)
     code = f"""
-        await client.change("PUT", "/files/{name}?lock&expires_in=1");
+        await client.change("POST", "/locks/{name}?expires_in=1");
         console.log(await client.withLock("{name}", (lock) => lock.isHeld));
     """
     assert run_node(cluster, PRELUDE + code) == "true\n"

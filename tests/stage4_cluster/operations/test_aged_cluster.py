@@ -238,15 +238,15 @@ async def test_managing_a_user_over_https(aged: AgedCluster, server: int) -> Non
 
 @each_server
 async def test_a_transaction_that_a_lock_fences(aged: AgedCluster, server: int) -> None:
-    lock = over_https(aged, server, "PUT /files/shop/lock?lock", Expires_In="200")
+    lock = over_https(aged, server, "POST /locks/shop/lock?expires_in=200")
     assert lock.status == 201
-    assert over_https(aged, others(server)[0], "PUT /files/shop/lock?lock", Expires_In="200").status == 412
-    token = lock.headers["etag"]
-    steps = [{"do": "check", "path": "shop/lock", "version": int(token.strip('"'))}]
+    assert over_https(aged, others(server)[0], "POST /locks/shop/lock?expires_in=200").status == 409
+    token = json.loads(lock.body)["token"]
+    steps = [{"do": "check", "path": "shop/lock", "version": token}]
     steps += [{"do": "copy", "path": name, "to": f"published-{server}/{name}"} for name in FILES]
     body = json.dumps({"steps": steps})
     assert over_https(aged, server, "POST /transaction", body).status == 200
-    assert over_https(aged, server, "DELETE /files/shop/lock", If_Match=token).status == 204
+    assert over_https(aged, server, f"DELETE /locks/shop/lock?token={token}").status == 204
     assert over_https(aged, server, "POST /transaction", body).status == 412
     with aged.client(server) as client:
         assert [file.content for file in client.read_all(f"published-{server}/")] == [*FILES.values()]

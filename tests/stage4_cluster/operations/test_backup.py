@@ -16,8 +16,6 @@ from tests.support.clusters import (
     ProcessCluster,
     eventually,
     noise,
-    program_command,
-    program_environment,
 )
 from tests.support.line_client import connected
 from tests.support.operations.commands import fs
@@ -122,11 +120,8 @@ def address(cluster: ProcessCluster) -> str:
     return f"127.0.0.1:{cluster.port(1)}"
 
 
-async def test_dates_and_attributes_are_kept_where_the_release_has_them(
-    make_cluster: MakeCluster, release_0_2: Path, tmp_path: Path
-) -> None:
-    source, target, old = clusters = [make_cluster(1) for _ in range(3)]
-    old.checkout = release_0_2
+async def test_dates_and_attributes_are_kept(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    source, target = clusters = [make_cluster(1) for _ in range(2)]
     async with trio.open_nursery() as nursery:
         for cluster in clusters:
             nursery.start_soon(cluster.start)
@@ -146,13 +141,3 @@ async def test_dates_and_attributes_are_kept_where_the_release_has_them(
         large, small = await client.dir("a/")
     assert large.attributes == {**attributes, "mtime": f"{files[1].modified.timestamp():.6f}"}
     assert small.attributes == {"mtime": "5"}
-
-    for name in "ab":
-        await fs(old, "write", name, "x")
-    await fs(old, "backup", tmp_path / "old")
-    for name, text in (("old", b"2 files in a good backup"), ("new", b"made by a newer version")):
-        command = program_command("fs", "restore", "--check", tmp_path / name)
-        done = await trio.run_process(
-            command, env=program_environment(release_0_2), capture_stdout=True, capture_stderr=True, check=False
-        )
-        assert text in done.stdout + done.stderr

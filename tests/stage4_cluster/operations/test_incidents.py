@@ -11,7 +11,6 @@ import pytest
 
 from fileserver import __version__
 from fileserver.lab.torture.preload import Controls, build_library
-from fileserver.model.versions import FIRST_RELEASES, PREVIOUS_VERSION
 from tests.support.aged_cluster import REFILLED, RESTARTED, SERVERS, UPGRADED, AgedCluster
 from tests.support.clusters import ROOT, Mount, eventually
 from tests.support.forks import NOT_FORKED
@@ -91,10 +90,10 @@ async def test_one_server_was_left_on_the_old_release(previous_release: Path, tm
         for server in (UPGRADED, RESTARTED):
             await restart(aged, server)
         for server in SERVERS.values():
-            assert aged.fs(server, "health --wait 50s").count(f"an older release runs on server {REFILLED}.") == 1
+            assert aged.fs(server, "health --wait 50s").count(f"but not on server {REFILLED}.") == 1
         header, *rows = (line.split() for line in aged.fs(REFILLED, "status").splitlines()[:4])
         assert header[-3:] == ["release", "free_disk", "free_memory"]
-        assert [row[-3] for row in rows] == [__version__, __version__, FIRST_RELEASES[PREVIOUS_VERSION]]
+        assert [row[-3] for row in rows] == [__version__, __version__, "0.12.0"]
         assert "-" not in rows[-1][-2:]
         await restart(aged, REFILLED)
         await until_all_is_well(aged)

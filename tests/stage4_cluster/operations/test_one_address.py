@@ -284,19 +284,6 @@ async def test_members_of_the_previous_release_are_reached_through_one_address(m
 
 
 @pytest.mark.slow
-async def test_members_that_cannot_relay_are_out_of_reach_but_not_down(make_cluster, release_0_5):
-    cluster = hide(make_cluster(3, **RARE_ELECTIONS))
-    cluster.checkout = release_0_5
-    await cluster.start()
-    await cluster.same_everywhere()
-    output = fs(published(cluster, 1), "health", status=4)
-    assert "can't be reached from here" in output
-    assert "Start it" not in output
-    everybody = ",".join(str(published(cluster, each)) for each in cluster.ids)
-    assert "servers 1, 2, 3 hold the same files" in fs(everybody, "verify")
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize("server", SERVERS.values(), ids=SERVERS)
 async def test_on_the_aged_cluster(aged, server, monkeypatch):
     """The servers listen on their own addresses, so the test refuses connections to those."""

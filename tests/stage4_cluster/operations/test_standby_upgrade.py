@@ -39,10 +39,10 @@ def copying(command, checkout):
 
 @pytest.mark.parametrize("running_copy", ["old", "new"])
 @pytest.mark.parametrize("first", ["main", "standby"])
-def test_a_standby_continues_and_stays_protected(make_cluster, main_after_0_10, first, running_copy):
+def test_a_standby_continues_and_stays_protected(make_cluster, previous_release, first, running_copy):
     main, standby = make_cluster(1), make_cluster(1)
     for cluster in (main, standby):
-        cluster.checkout, cluster.variables = main_after_0_10, {UNRELEASED_VARIABLE: "0"}
+        cluster.checkout, cluster.variables = previous_release, {UNRELEASED_VARIABLE: "0"}
         trio.run(cluster.start)
     command = "fs", "--servers", address_of(main), "copy", "--to", address_of(standby), "--follow", "--delete", "--json"
 
@@ -60,12 +60,12 @@ def test_a_standby_continues_and_stays_protected(make_cluster, main_after_0_10, 
         source.write("data/large", noise(1, 300_000))
         source.write("data/session", "1", expires_in_seconds=9000)
         source.write("obsolete", "1")
-        with copying(command, main_after_0_10) as process:
+        with copying(command, previous_release) as process:
             check_follows(process)
         versions = versions_in_standby()
 
         sites = [(main, source), (standby, target)]
-        with copying(command, main_after_0_10 if running_copy == "old" else ROOT) as process:
+        with copying(command, previous_release if running_copy == "old" else ROOT) as process:
             check_follows(process)
             for site in sites if first == "main" else reversed(sites):
                 upgrade(*site)
@@ -81,28 +81,6 @@ def test_a_standby_continues_and_stays_protected(make_cluster, main_after_0_10, 
         assert result.returncode == 2
         assert "data/session" in result.stderr
         assert versions_in_standby() == versions
-
-
-def test_the_settings_of_a_released_cluster_are_compared(make_cluster, main_after_0_10, tmp_path):
-    """Its servers lack the request for the settings, so the copy reads the head of a backup."""
-    main, standby = make_cluster(1), make_cluster(1)
-    main.checkout, main.variables = main_after_0_10, {UNRELEASED_VARIABLE: "0"}
-    for cluster in (main, standby):
-        trio.run(cluster.start)
-    with Client([address_of(main)]) as source:
-        source.write("shop/large", noise(1, 300_000))
-        source.keep("shop/", versions=3)
-        token = source.users.add("root", admin=[""])
-    with Client([address_of(main)], auth=("root", token)) as source:
-        source.users.add("shop", write=["shop/"])
-    token_file = tmp_path / "token"
-    token_file.write_text(token)
-    token_file.chmod(0o600)
-    login = "--servers", address_of(main), "--user", "root", "--token-file", token_file
-    result = run_program("fs", *login, "copy", "--to", address_of(standby), "--check")
-    assert result.returncode == 1
-    assert "would lack the retention rule or versioning of 'shop/'" in result.stderr
-    assert "would lack these users: root, shop;" in result.stderr
 
 
 WORK = {

@@ -35,8 +35,8 @@ STEPS = (
 )
 HTTP_REQUESTS = (
     "PUT /files/DIR/a?expires_in=1",
-    "PUT /files/DIR/a?lock&expires_in=1; DELETE /files/DIR/a; PUT /files/DIR/a?lock&expires_in=9; DELETE /files/DIR/a",
-    "PUT /files/DIR/lock?lock&expires_in=9; MOVE /files/DIR/lock /files/DIR/a; DELETE /files/DIR/a",
+    "POST /locks/DIR/a?expires_in=1; DELETE /files/DIR/a; POST /locks/DIR/a?expires_in=9; DELETE /files/DIR/a",
+    "POST /locks/DIR/lock?expires_in=9; MOVE /files/DIR/lock /files/DIR/a; DELETE /files/DIR/a",
     "POST /files/DIR/a?append; POST /files/DIR/b?incr=1",
     "PATCH /files/DIR/a?expires_in=1",
     "COPY /files/DIR/a /files/DIR/b; MOVE /files/DIR/a /files/outside",
@@ -123,8 +123,8 @@ class Site:
             connection.request(method, url, body, headers)
             response = connection.getresponse()
             answer = response.read()
-        may_be_refused = url.startswith(("/rules", "/versions")) or "?lock" in url
-        assert response.status < 300 or (may_be_refused and response.status in (404, 409, 412)), (request, answer)
+        may_be_refused = url.startswith(("/rules", "/versions", "/locks"))
+        assert response.status < 300 or (may_be_refused and response.status in (400, 404, 409, 412)), (request, answer)
 
     def purge_and_verify(self):
         """Remove whatever has lost its protection, and compare the rest."""

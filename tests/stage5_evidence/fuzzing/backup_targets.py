@@ -14,7 +14,6 @@ from fileserver.backup.manifest import MANIFEST, Record, Summary, write_manifest
 from fileserver.backup.restoring import check
 from fileserver.lab.simulation.backup import IN_MEMORY
 from fileserver.model.content.contents import bytes_of
-from fileserver.model.versions import SUPPORTED_VERSION
 from tests.stage5_evidence.fuzzing.target import Target
 
 _CONTENT = b"abc"
@@ -37,7 +36,7 @@ def run_manifest(data: bytes) -> Hashable:
         (path / "files").mkdir()
         (path / "files/a").write_bytes(_CONTENT)
         with (path / MANIFEST).open("wb") as file:
-            write_manifest(file, SUPPORTED_VERSION, (data, Summary(1, 1, 0)))
+            write_manifest(file, (data, Summary(1, 1, 0)))
         with closing(sources.DirectorySource(path)) as source:
             backup = check(path)
             assert {bytes_of(file.content) for _, file in source.dump()} <= {b"", _CONTENT}

@@ -109,7 +109,7 @@ def parser_examples() -> list[bytes]:
         b"subscribe 3 pre\r\nprogress\r\nunwatch\r\ntrack\r\n",
         "write Grüße 2\r\nhi\r\n".encode(),
         b"write " + b"n" * 1024 + b" 0\r\n\r\n",
-        b"info a%20b\r\ndir a/\r\ndir-page 5 a/b a/\r\ninfo-page 5\r\nfetch a 0 9 7\r\nexport a\r\nexport-all\r\n",
+        b"info a%20b\r\ndir a/\r\ndir-page 5 a/b a/\r\ninfo-page 5\r\nfetch a 0 9 7\r\nexport a\r\n",
         b"copy a b\r\nonce me 1 rename a b\r\nrename-all a/ b/\r\ndelete-all a/\r\n",
         b'attributes 10\r\n{"a": "b"}\r\nwrite a 1\r\nx\r\nattributes 2 7\r\n{}\r\nimport-file a 1 0\r\n\r\n',
         b"begin\r\nwrite a 1\r\nx\r\nmore 100\r\n" + b"0123456789" * 10 + b"\r\ntrailer 2\r\n{}\r\ncommit\r\n",

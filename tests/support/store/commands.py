@@ -38,7 +38,6 @@ from fileserver.model.commands import (
 )
 from fileserver.model.content.contents import Content, bytes_of, size_of
 from fileserver.model.files import PackedOrigin, with_flags
-from fileserver.model.formats.dump_formats import agreed_format
 from fileserver.model.formats.settings import settings_lines
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.values import replace
@@ -54,6 +53,8 @@ SECOND_US = 1_000_000
 MAX_FILE_BYTES = 1 << 26
 BLOBS = BlobTable()
 """Shared by all stores, so that a restored one has the bytes of the original's blobs."""
+WITH_ORIGINS = 1
+"""The dump format of releases 0.5.0 to 0.8.0."""
 
 
 def new_store(history: History | None = None, cluster_version: int = SUPPORTED_VERSION) -> Store:
@@ -142,7 +143,7 @@ def end_import(backup: bytes, settings: bytes | int = b"") -> Proposal:
 def saved_settings(store: Store, clock_us: int = 0, *, with_keys: bool = False, dump_format: int = 0) -> bytes:
     """Return a store's users and quotas as a backup has them; by default, in the newest format of its version."""
     users = [user.for_backup(clock_us, with_keys=with_keys) for _, user in sorted(store.users.by_name.items())]
-    dump_format = dump_format or agreed_format(SUPPORTED_VERSION, store.cluster_version)
+    dump_format = dump_format or store.cluster_version
     return b"".join(settings_lines(ClusterSettings(users, [*store.quotas]), dump_format))
 
 

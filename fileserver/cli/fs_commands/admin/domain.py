@@ -22,7 +22,6 @@ from fileserver.model.health.problems import RENAMING_ADVICE, domain_problems, m
 from fileserver.model.health.status import DomainStatus, ServerStatus
 from fileserver.model.queries import GetRights
 from fileserver.model.schema import to_json
-from fileserver.model.versions import FIRST_RELEASES, SEVERAL_DOMAINS_SINCE
 
 _SPREAD_SECONDS: Final = 3.0
 _POLL_SECONDS: Final = 0.05
@@ -97,40 +96,19 @@ def _show(cluster: ClusterAccess, *, as_json: bool) -> None:
 def _set(cluster: ClusterAccess, new: Domain, *, as_json: bool) -> None:
     cluster.act_as_admin()
     with cluster.connected() as client:
-        before = _current_status(client)
         is_changed = _propose(client, SetDomain(to_json(new)))
         status = _current_status(client)
-    _warn_if_displaced(before, new.name)
-    stored = next((each for each in status.all_domains if each.name == new.name), None)
+    stored = next((each for each in status.domains if each.name == new.name), None)
     summary = _describe_all(status) if stored is None else _describe(stored)  # Another admin may have removed it.
     _report(cluster, status, stored, summary, is_changed=is_changed, as_json=as_json)
-
-
-def _warn_if_displaced(before: ServerStatus, name: str) -> None:
-    """Warn if the cluster allows only one name, and has served another until now."""
-    previous = before.domain
-    if before.cluster_version < SEVERAL_DOMAINS_SINCE and previous and previous.name != name:
-        release = FIRST_RELEASES[SEVERAL_DOMAINS_SINCE]
-        warn(
-            f"warning: {name} has replaced {previous.name}, because cluster version {before.cluster_version} allows "
-            f"only one name. To serve both, upgrade all servers to release {release} or later, and set "
-            f"{previous.name} again"
-        )
 
 
 def _remove(cluster: ClusterAccess, name: str | None, *, as_json: bool) -> None:
     cluster.act_as_admin()
     with cluster.connected() as client:
-        before = _current_status(client)
-        if name is None:
-            is_changed = _propose(client, SetDomain(b""))
-        elif before.cluster_version >= SEVERAL_DOMAINS_SINCE:
-            is_changed = _propose(client, RemoveDomain(name.encode()))
-        else:
-            is_only_name = before.domain is not None and before.domain.name == name
-            is_changed = is_only_name and _propose(client, SetDomain(b""))
+        is_changed = _propose(client, SetDomain(b"") if name is None else RemoveDomain(name.encode()))
         status = _current_status(client)
-    remaining = ", ".join(each.name for each in status.all_domains)
+    remaining = ", ".join(each.name for each in status.domains)
     summary = f"the cluster has no domain {name}, only {remaining}" if remaining else _describe_all(status)
     _report(cluster, status, status.domain, summary, is_changed=is_changed, as_json=as_json)
 
@@ -175,11 +153,11 @@ def _await_members(cluster: ClusterAccess, status: ServerStatus) -> None:
 
 def _fields(subject: DomainStatus | None, status: ServerStatus) -> dict[str, object]:
     fields = {"name": None, "hosts": [], "expires": None, "fingerprint": None} if subject is None else subject.json
-    return fields | {"domains": [each.json for each in status.all_domains]}
+    return fields | {"domains": [each.json for each in status.domains]}
 
 
 def _describe_all(status: ServerStatus) -> str:
-    return "\n".join(map(_describe, status.all_domains)) or "the cluster has no domain"
+    return "\n".join(map(_describe, status.domains)) or "the cluster has no domain"
 
 
 def _describe(current: DomainStatus) -> str:
@@ -196,7 +174,7 @@ def _warn_of_problems(status: ServerStatus) -> None:
         return
     for _, message, advice in domain_problems(status):
         warn(f"warning: {message}. {advice}")
-    for each in status.all_domains:
+    for each in status.domains:
         if len(status.servers) == 1 and members_named(status, each.name):
             warn(f"warning: {each.name} is also this server's host, so no other can share it. {RENAMING_ADVICE}")
     plain = [each.id for each in status.servers if "http" in (each.plain_ports or ())]

@@ -76,7 +76,7 @@ def _tell_of_key(user: str) -> None:
 def _forwarded_endpoint(client: Client) -> str | None:
     """Return the S3 port beside a forwarded client port, if the cluster's own S3 address can't be reached from here."""
     status = ServerStatus.parse(client.status())
-    if any(each.expires for each in status.all_domains):  # Recipients use a public name, wherever this client is.
+    if any(each.expires for each in status.domains):  # Recipients use a public name, wherever this client is.
         return None
     given = client.session.servers.addresses[0]
     server = next((each for each in status.servers if each.id == status.id), None)

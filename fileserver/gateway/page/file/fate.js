@@ -12,7 +12,7 @@ import { day, exactTime } from "../parts/format.js";
 
 const FOR_EVER = "9999-";
 
-/** Return the `Fate` in the JSON of a file or a version. Servers before release 0.10.0 report none. */
+/** Return the `Fate` in the JSON of a file or a version. */
 export function fateOf(json) {
   return {
     protectedUntilMs: json.protected_until?.startsWith(FOR_EVER) ? Infinity : Date.parse(json.protected_until) || null,

@@ -231,8 +231,8 @@ export class Files {
 
   /** Return the `settings` that would stop applying to a folder's files if it moved, and whether that `is_complete`. */
   async leftBehind(from, to) {
-    // The move itself reports a missing permission, and servers before release 0.10.0 lack this route.
-    const options = { as: "json", accept: [401, 403, 404] };
+    // The move itself reports a missing permission.
+    const options = { as: "json", accept: [401, 403] };
     const { ok, body } = await this.#servers.request(`left-behind${queryOf({ from, to })}`, options);
     return ok ? body : { settings: [], is_complete: false };
   }

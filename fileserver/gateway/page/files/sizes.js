@@ -65,7 +65,7 @@ export class FolderSizes {
     if (answer === null) this.#isStale = true;
     if (!answer?.ok) return;
     this.#sizes = new Map(Object.entries(answer.body.sizes));
-    this.#counts = new Map(Object.entries(answer.body.files ?? {})); // Servers before release 0.12.0 don't count.
+    this.#counts = new Map(Object.entries(answer.body.files));
     this.#unfinished = answer.body.unfinished;
     this.#onchange();
   }

@@ -79,14 +79,14 @@ export function lastBackup({ last_backup: made, date }) {
   return `Last backup ${roughly(Math.max(0, Date.parse(date) - Date.parse(made)) / 1000)} ago`;
 }
 
-/** Say how far each standby is behind. Servers before release 0.9.0 don't know. */
+/** Say how far each standby is behind. */
 export function standbyLags({ standbys = [] }) {
   const describe = ({ address, behind_seconds: lag }) =>
     `Standby ${address}: ${lag === null ? "first copy incomplete" : `${roughly(lag)} behind`}`;
   return standbys.map(describe).join(" · ");
 }
 
-/** Describe what else takes space. Servers before release 0.4.0 don't say. */
+/** Describe what else takes space. */
 export function overhead({ space: used }) {
   if (!used) return "";
   const uploads = `unfinished uploads ${size(used.upload_bytes)}`;

@@ -363,12 +363,6 @@ _PARAMETERS: Final[Json] = {
     ),
     "expires_in": _query("expires_in", "Seconds, as in Expires-In. If both are given, they must agree.", _SECONDS),
     "new_expiry": _required("expires_in", "Seconds from now; 0: never. Expires-In can have it instead.", _SECONDS),
-    "take_lock": _query(
-        "lock",
-        "Take a lock for `Expires-In` seconds: 201 with the fencing token as ETag, or 412 if it is held.",
-        {**_TEXT, "enum": ["true", "false", ""]},
-        allowEmptyValue=True,
-    ),
     "append": _query("append", "Append the body. Send `true`, or no value.", _TEXT, allowEmptyValue=True),
     "incr": _query(
         "incr",
@@ -546,7 +540,6 @@ _OPERATIONS: Final[Json] = {
             "expires_in",
             "Expires-In",
             "Content-Encoding",
-            "take_lock",
             "Keep-Attributes",
             "File-Mode",
             "Client-Name",
@@ -763,9 +756,7 @@ _DETAILS: Final = {
     "writeFile": (
         "Send the file itself, not a multipart form. Its Content-Type is stored, unless that is a form's or "
         "`application/octet-stream`. Content-MD5, Digest, Content-Digest and Repr-Digest are verified, with `sha-256`, "
-        "`sha-512`, `sha` or `md5`. Without an expiry, the file becomes permanent, as does a new file with `keep`. A "
-        "lock that is taken with `lock` ignores the queue. Renew it with PATCH and release it with DELETE, each with "
-        "the token in If-Match."
+        "`sha-512`, `sha` or `md5`. Without an expiry, the file becomes permanent, as does a new file with `keep`."
     ),
     "appendOrIncrement": (
         "Send either `append` with a body, or `incr` without one. Without an expiry, both preserve the deadline. "

@@ -77,7 +77,7 @@ async def admin_view(request: Request, upstream: Upstream, *, tls: SSLContext | 
 
     The page lists the users less often than the rest, so it asks for ``?without_users``.
     """
-    without_users = request.raw_query == b"without_users"  # Release 0.10.0 accepts any query here.
+    without_users = request.raw_query == b"without_users"
     own = (await upstream.ask(Top(), Status)).values  # First, so that only admins make this server call others.
     status = status_in(await upstream.call(queries.GetStatus()))
     others = [server_id for server_id in status.addresses if server_id != status.id]

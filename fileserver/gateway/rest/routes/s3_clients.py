@@ -28,7 +28,7 @@ async def describe(request: Request, upstream: Upstream, *, config: ClusterConfi
     endpoint = authority = None
     if status.s3_url is not None:
         endpoint = Endpoint.parse(status.s3_url).seen_from(own_host(request))
-        public_names = {domain.name for domain in status.all_domains if domain.expires}
+        public_names = {domain.name for domain in status.domains if domain.expires}
         has_public_certificate = endpoint.address.host in public_names
         files = config.tls_files("s3", server_id)
         if files is not None and files.cert is not None and not has_public_certificate:

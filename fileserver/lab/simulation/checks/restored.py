@@ -28,18 +28,11 @@ class _InMemory(BlobBytes):
         return bytes_of(content)
 
 
-def check_restored(new: Store, old: Store, model: FilesModel, clocks_us: range, *, has_origins: bool) -> None:
+def check_restored(new: Store, old: Store, model: FilesModel, clocks_us: range) -> None:
     """Check a store whose clock is 0. The backup was made of ``old``, whose clock was within ``clocks_us`` then."""
 
     def saved(file: FileState) -> FileState:
-        file = attrs.evolve(file, modified_us=file.modified_us or model.first_date_us)
-        return (
-            file
-            if has_origins
-            else attrs.evolve(
-                file, made_by=0, renamed_us=0, touched=(0, 0), persisted=(0, 0), is_undated=False, former_identity=0
-            )
-        )
+        return attrs.evolve(file, modified_us=file.modified_us or model.first_date_us)
 
     _check_files(new, {name: saved(file) for name, file in model.present().items()})
     check_rules(_RESTORED, new, model.kept)

@@ -327,11 +327,6 @@ SETTINGS: Mapping[str, Setting] = {
 }
 
 
-RENAMED: Final = {"gathered-bytes": "round-bytes"}
-REMOVED: Final = frozenset({"spare-us", "round-patience-us"})
-"""Settings of version 0.1.0. Commands that name them still work."""
-
-
 def _rare_faults(seed: int) -> list[FaultKind]:
     faults = [kind for kind, share in MORE_FAULTS.items() if Random(f"{kind.value} {seed}").random() < share]
     if seed >= FIRST_SEED_WITH_MOVES and Random(f"moves {seed}").random() < MOVES:
@@ -463,9 +458,6 @@ def parse(text: str) -> dict[str, Value]:
     values: dict[str, Value] = {}
     for word in text.split():
         name, equals, value = word.partition("=")
-        name = RENAMED.get(name, name)
-        if name in REMOVED and equals:
-            continue
         setting = SETTINGS.get(name)
         if setting is None or not equals:
             near = difflib.get_close_matches(name, SETTINGS, 1)

@@ -26,13 +26,6 @@ from fileserver.model.content.contents import extents_of
 from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Invalid, NotApplied, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
-from fileserver.model.formats.dump_formats import (
-    WITH_PROTECTION,
-    WITH_RETENTION_CLOCKS,
-    agreed_format,
-    has_named_fields,
-    readable_format,
-)
 from fileserver.model.formats.settings import settings_lines
 from fileserver.model.queries import (
     Dump,
@@ -65,8 +58,6 @@ from fileserver.store.tables.history import search
 from fileserver.store.tables.history.history import History
 from fileserver.store.tables.history.name_index import name_range
 from fileserver.store.tables.kept.dump_view import DumpView, next_of_both
-from fileserver.store.tables.kept.protection import retained_until_us
-from fileserver.store.tables.kept.row import Row
 from fileserver.store.tables.kept.row_index import RowIndex
 
 PAGE_ITEMS: Final = 300
@@ -304,7 +295,14 @@ class Streams:
             yield EventPage([event for event in page if event and event.name.startswith(prefixes)], clock_us)
         return None
 
+    def _format_for(self, query: Dump) -> int:
+        """Return the most complete format that the client can read, and that the cluster's release could restore."""
+        return min(query.dump_format - 1, self._store.cluster_version) if query.with_settings else 0
+
     def _dump(self, caller: Caller, query: Dump, prefixes: tuple[Name, ...]) -> Stream:
+        if query.with_settings and query.dump_format <= PREVIOUS_VERSION:
+            yield Invalid(Reason.BACKUP_TOO_OLD, (FIRST_RELEASES[PREVIOUS_VERSION],))
+            return
         if [*self._dumps.values()].count(query.with_settings) >= DUMPS_MAX:
             if items := self._dump_at_once(caller, query, prefixes):
                 yield from items
@@ -313,28 +311,24 @@ class Streams:
             return
         store = self._store
         clock_us = self._backend.clock_us()
-        dump_format = agreed_format(readable_format(query.dump_format), store.cluster_version)
-        if query.with_kept and store.kept.rules.protected and dump_format < WITH_PROTECTION:
-            yield Invalid(Reason.BACKUP_LACKS_LOCKS, (FIRST_RELEASES[WITH_PROTECTION],))
-            return
+        dump_format = self._format_for(query)
         settings = self._settings_for(query, clock_us)
         if query.with_settings:  # The client gets everything, and may never say that its backup is complete.
             self._access.record(caller, "backup with keys begun" if query.with_keys else "backup begun")
-        index = store.kept.index if query.with_kept else RowIndex()
+        index = store.kept.index if query.with_settings else RowIndex()
         view = store.view(prefixes)
-        kept = DumpView(index, partial(_dumped_row, clock_us, self._backend.latest_date_us(), dump_format))
+        kept = DumpView(index, partial(dumped_row, clock_us=clock_us, dump_format=dump_format))
         self._dumps[view] = query.with_settings
         try:
             version = store.version
             remaining = sum(map(store.count, prefixes)) + settings.rows
             text = (yield from _joined(caller, settings_lines(settings, dump_format))) if query.with_settings else b""
-            release = FIRST_RELEASES[dump_format] if has_named_fields(dump_format) else ""
-            yield DumpHead(version, remaining, text, dump_format, release)
+            yield DumpHead(version, remaining, text, dump_format, FIRST_RELEASES.get(dump_format, ""))
             known = None if query.known is None else KnownContent(query.known)
             limits = _HALF_PAGE_ITEMS, PAGE_BYTES if known is None else _COMPARED_BYTES
             while view in self._dumps and (files := next_of_both(view, kept, *limits)) is not None:
                 if not (files or remaining):
-                    break  # Only newer files are left. Older clients refuse an empty page after the last file.
+                    break  # Only newer files are left.
                 remaining -= len(files)
                 # The client decides how long a dump takes, so it may have lost its permission since the last page.
                 allowed = _dumped_prefixes(self._access.rights(caller), query)
@@ -361,9 +355,8 @@ class Streams:
 
     def _dump_settings(self, caller: Caller, query: Dump) -> Stream:
         """Yield the head of a backup, without any secret or hash."""
-        store = self._store
-        dump_format = agreed_format(max(readable_format(query.dump_format), PREVIOUS_VERSION), store.cluster_version)
-        version = store.version
+        dump_format = max(self._format_for(query), PREVIOUS_VERSION)
+        version = self._store.version
         settings = self._settings_for(query, self._backend.clock_us())
         users = [attrs.evolve(user, token=b"", old_secrets=()) for user in settings.users]
         shown = attrs.evolve(settings, users=users, revoked=(), rows=0)
@@ -392,8 +385,6 @@ class Streams:
             return ClusterSettings()
         in_order = map(store.users.by_name.__getitem__, store.users.names)
         users = [user.for_backup(clock_us, with_keys=query.with_keys) for user in in_order]
-        if not query.with_kept:  # The programs that ask like this can't read the dates of secrets.
-            return ClusterSettings([user.dated(lambda _: 0) for user in users], [*store.quotas])
         rule_set = attrs.evolve(store.rule_set(), restored_us={})
         domains = [each.for_backup(with_keys=query.with_keys) for each in store.domains]
         revoked = [*store.users.revoked.by_name.values()]
@@ -487,12 +478,3 @@ def _joined(caller: Caller, lines: Iterator[bytes]) -> Generator[None, None, byt
         caller.resume()
         yield None
     return b"".join(pages + page)
-
-
-def _dumped_row(clock_us: int, date_us: int, dump_format: int, row: Row) -> tuple[Name, File]:
-    """Return a row as a file. An older format has only the date of a default retention, so that must be correct."""
-    protection = row.protection
-    if protection.until_clock_us and dump_format < WITH_RETENTION_CLOCKS:
-        until_us = retained_until_us(protection, clock_us, date_us)
-        row = row._replace(protection=protection._replace(until_us=until_us))
-    return dumped_row(row, clock_us, dump_format)

@@ -1,6 +1,6 @@
-"""What users, quotas, admissions and files add to the digests of a store in earlier cluster versions.
+"""What users, quotas and admissions add to the digests of a store in earlier cluster versions.
 
-The servers of a cluster compare these digests, also while some of them still run an earlier release.
+The recorded logs of earlier releases have these digests, which show that they replay to the same state.
 """
 
 from __future__ import annotations
@@ -10,8 +10,6 @@ from hashlib import blake2b
 
 from fileserver.model.access.admissions import Admissions
 from fileserver.model.access.users import User
-from fileserver.model.files import File
-from fileserver.model.formats.released.origins import fold_origin
 from fileserver.model.formats.released.users import old_secret_fields, user_settings
 from fileserver.model.quotas import Quota
 from fileserver.store.state import State
@@ -32,18 +30,8 @@ def admissions_text(admissions: Admissions) -> str:
 
 
 def limits_text(quotas: Iterable[Quota]) -> str:
-    """Return the quotas as they enter the digest of a checkpoint, and before cluster version 4 the state hash."""
+    """Return the quotas as they enter the state hash before cluster version 4."""
     return str(sorted((quota.prefix, quota.bytes_max, quota.files_max) for quota in quotas))
-
-
-def details_of(file: File, /) -> bytes:
-    """Return what a file's deadline, date, attributes and origin add to the digest of a checkpoint."""
-    return b"%d %d %a " % (file.deadline_us, file.modified_us, fold_origin(file.attributes, file.origin))
-
-
-def details_with_packed_origin(file: File, /) -> bytes:
-    """Return the `details_of` a file in cluster version 8."""
-    return b"%d %d %a %a " % (file.deadline_us, file.modified_us, file.attributes, file.origin)
 
 
 def _user_fingerprint(user: User) -> int:

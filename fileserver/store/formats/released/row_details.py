@@ -18,14 +18,6 @@ _UNCHARGED: Final = 128
 _NUMBERS: Final = 8
 
 
-def encode_details(row: Row, clock_us: int, *, is_charged_elsewhere: bool) -> bytes:
-    """Return the details of a row for a dump at ``clock_us``."""
-    age_us = max(clock_us - row.until_clock_us, 0) if row.until else 0
-    flags = row.flags | _UNCHARGED if is_charged_elsewhere else row.flags
-    numbers = flags, row.id, row.since, row.since_us, row.until, row.until_us, age_us, row.size
-    return b"%d," * _NUMBERS % numbers + row.client
-
-
 def parse_details(name: Name, version: int, details: bytes, clock_us: int) -> tuple[Row, bool]:
     """Return a row without content, and whether that is charged elsewhere. Raises ValueError."""
     *words, client = details.split(b",", _NUMBERS)

@@ -90,9 +90,3 @@ def test_what_is_no_setting_is_refused_with_the_reason(text: str, why: str) -> N
 def test_settings_that_do_not_go_together_are_refused(text: str) -> None:
     with pytest.raises(BadSetting):
         settings.changed(settings.draw(1), settings.parse(text))
-
-
-def test_settings_of_the_first_version_are_accepted():
-    assert settings.parse("gathered-bytes=100 spare-us=0 round-patience-us=10 servers=3") == settings.parse(
-        "round-bytes=100 servers=3"
-    )

@@ -1,4 +1,4 @@
-"""``POST /transaction``, ``?lock``, and the version of a listing."""
+"""``POST /transaction``, locks, and the version of a listing."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from base64 import b64encode
 
 import pytest
 
-from fileserver.client import Client, LockHeldError
 from fileserver.gateway.rest.routes.openapi import DESCRIPTION
 from fileserver.gateway.rest.transaction_steps import body_limit
 from tests.support.gateway import MAX_FILE_BYTES, Answer, Web
@@ -114,38 +113,17 @@ def test_limits(web: Web) -> None:
     assert web("POST", "/transaction", Content_Length=too_long, Idempotency_Key="too long").status == 413
 
 
-def test_http_and_python_share_a_lock(web: Web) -> None:
-    taken = web("PUT", "/files/shared-lock?lock", b"curl", Expires_In="900")
-    fence = {"do": "check", "path": "shared-lock", "version": version_of(taken)}
-    assert taken.status == 201
-    assert web("PATCH", "/files/shared-lock", If_Match=taken.etag, Expires_In="900").etag == taken.etag
-    assert run(web, fence).status == 200
-    with Client(f"127.0.0.1:{web.client_port}") as client:
-        with pytest.raises(LockHeldError, match="locked by curl"), client.lock("shared-lock", wait_seconds=0):
-            pass
-        assert web("DELETE", "/files/shared-lock", If_Match=taken.etag).status == 204
-        with client.lock("shared-lock"):
-            refused = web("PUT", "/files/shared-lock?lock", Expires_In="900")
-            assert refused.status == 412
-            assert "the lock is held" in refused.json["detail"]
-            assert run(web, fence, CANARY).json["version"] == version_of(refused)
-            assert web("DELETE", "/files/shared-lock", If_Match=taken.etag).status == 412
-
-
 def test_a_folder_revert_spares_a_lock(web: Web) -> None:
     web("PUT", "/rules?prefix=spared/")
     at = version_of(web("PUT", "/files/spared/data", b""))
-    web("PUT", "/files/spared/lock?lock&expires_in=900")
+    web("POST", "/locks/spared/lock?expires_in=900")
     assert web("POST", f"/revert?prefix=spared/&at={at}").status == 200
     assert web.paths("spared/") == ["data", "lock"]
 
 
-def test_misused_locks(web: Web, path: str) -> None:
-    for query in "?lock", "?lock&expires_in=0", "?lock&expires_in=keep", "?lock=9&expires_in=9", "/?lock&expires_in=9":
-        assert web("PUT", path + query).status == 400
-    assert web("PUT", path + "?lock", Expires_In="9", If_Match='"1"').status == 400
-    web("PUT", path, b"data")
-    assert "isn't a lock" in web("PUT", path + "?lock", Expires_In="9").json["detail"]
+def test_a_put_that_asks_for_a_lock_writes_nothing(web: Web, path: str) -> None:
+    assert web("PUT", path + "?lock", Expires_In="9").status == 400
+    assert web("GET", path).status == 404
 
 
 def test_a_listing_has_the_version_from_which_to_watch(web: Web) -> None:
@@ -164,7 +142,7 @@ def test_operations_have_distinct_ids() -> None:
 
 def test_a_rule_keeps_what_is_saved_over_a_lock(web: Web) -> None:
     web("PUT", "/rules?prefix=disguised/&days=1")
-    web("PUT", "/files/disguised/notes?lock&expires_in=900", b"old")
+    web("POST", "/locks/disguised/notes?expires_in=900", b"old")
     saved = web("PUT", "/files/disguised/notes?expires_in=keep", b"new", **{"Keep-Attributes": "true"})
     web("DELETE", "/files/disguised/notes")
     web("POST", f"/revert?prefix=disguised/&at={version_of(saved)}")

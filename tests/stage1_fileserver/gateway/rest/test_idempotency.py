@@ -51,7 +51,6 @@ CHANGES = {
     "conditional-incr": (200, "POST /files/{d}/a?incr=-2", None, {"If-Match": "{now}"}),
     "touch": (200, "PATCH /files/{d}/a", None, {"Expires-In": "900"}),
     "delete": (204, "DELETE /files/{d}/a", None, {}),
-    "lock": (201, "PUT /files/{d}/new?lock", b"me", {"Expires-In": "900"}),
     "move": (201, "MOVE /files/{d}/a", None, {"Destination": "/files/{d}/new"}),
     "copy": (201, "COPY /files/{d}/a", None, {"Destination": "/files/{d}/new", "Overwrite": "F"}),
     "move-folder": (201, "MOVE /files/{d}/", None, {"Destination": "/files/{d}-new/"}),

@@ -137,7 +137,6 @@ def test_every_operation_takes_a_body_or_refuses_it(web: Web) -> None:
         takes_body = "requestBody" in operation or operation["operationId"] == "acquireLock"
         if not takes_body and method not in ("GET", "HEAD"):
             assert "takes no content" in web(method, target, b'{"version": 7}').json["detail"], (method, target)
-    assert web("PUT", "/files/strict?lock&expires_in=9", b"x", Content_Encoding="gzip").status == 415
 
 
 @pytest.mark.parametrize("framing", [{"Transfer_Encoding": "chunked"}, {"Content_Length": "00"}])

@@ -41,7 +41,7 @@ def test_metrics_have_every_number_and_no_text() -> None:
     assert "quintet_healthy 1" in lines
     assert "quintet_has_leader 1" in lines
     assert "quintet_term 7" in lines
-    assert "quintet_clock 1.5" in lines
+    assert "quintet_clock_seconds 1.5" in lines
     assert "quintet_new_field 154" in lines
     assert 'quintet_server_match_index{server="1"} 9' in lines
     assert 'quintet_server_lag_entries{server="1"} 3' in lines

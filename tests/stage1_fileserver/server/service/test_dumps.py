@@ -14,6 +14,7 @@ from fileserver.model.answers import DumpHead, FilePage, Fingerprints
 from fileserver.model.commands import Command, Delete, Rename, SetRule, Write
 from fileserver.model.content.contents import PIECE_BYTES, as_content
 from fileserver.model.errors import Busy, NotApplied, Reason
+from fileserver.model.formats.dump_formats import NEWEST_REQUEST
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.queries import Dump
 from fileserver.protocol.encoder import encode_request
@@ -41,8 +42,8 @@ DUMPS = st.sampled_from(
         Dump(b"a", with_details=True),
         Dump(with_details=True, skips_lost=True),
         Dump(b"a", with_details=True, skips_lost=True, with_digests=True),
-        Dump(with_settings=True, with_details=True, skips_lost=True, with_kept=True),
-        Dump(with_settings=True, with_details=True, skips_lost=True, with_kept=True, known=b""),
+        Dump(with_settings=True, with_details=True, skips_lost=True, dump_format=NEWEST_REQUEST),
+        Dump(with_settings=True, with_details=True, skips_lost=True, dump_format=NEWEST_REQUEST, known=b""),
     ]
 )
 
@@ -230,7 +231,7 @@ def test_a_timeout_is_counted_and_fails_the_requests_behind_it(client: Client, r
 @pytest.mark.parametrize("others", [0, 20_000])
 def test_a_dump_leaves_out_the_content_that_the_client_has(client: Client, others: int) -> None:
     def dump(known: bytes) -> tuple[bytes, dict[bytes, object]]:
-        query = Dump(with_settings=True, with_details=True, skips_lost=True, with_kept=True, known=known)
+        query = Dump(with_settings=True, with_details=True, skips_lost=True, dump_format=NEWEST_REQUEST, known=known)
         parser = ReplyParser()
         parser.feed(client.asks(b"".join(encode_request(query))))
         items = [*iter(parser.next_item, None)]
@@ -262,7 +263,7 @@ def test_a_dump_passes_many_newer_files_in_several_turns(client: Client) -> None
 @pytest.mark.parametrize("newer_files", [1, 3 * PAGE_ITEMS])
 def test_a_backup_ends_after_its_last_file_although_newer_files_follow(client: Client, newer_files: int) -> None:
     large = write_large(client.backend, b"a", 16)  # The dump waits for its reader after this file.
-    client.sends(b"salvage\r\n")
+    client.sends(b"salvage-all 11\r\n")
     client.server.complete_all()
     client.backend.apply(*[Write(b"new%d" % number, b"") for number in range(newer_files)])
     reply = b"".join(iter(lambda: send_next(client), b""))

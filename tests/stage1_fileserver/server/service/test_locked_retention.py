@@ -8,7 +8,7 @@ from fileserver.model.formats.listed_rules import parse_listed_lines
 from fileserver.model.formats.released.rule_lines import parse_rule_lines
 from fileserver.model.keeping.kept import NO_RULE_PROTECTION, Protection, RetentionMode, RuleProtection
 from fileserver.protocol.details import parse_version
-from tests.support.fake_backend import OPERATOR_TOKEN, Client, ManualBackend
+from tests.support.fake_backend import OPERATOR_TOKEN, Client
 from tests.support.protocol.replies import content_of
 from tests.support.protocol.sessions import DENIED, FUTURE_US, OK, ask
 from tests.support.protocol.sessions import anna as anna  # noqa: PLC0414 - a fixture
@@ -49,8 +49,8 @@ def test_released_programs_get_rules_but_no_backup_without_locks(root: Client) -
     assert len(parse_rule_lines(content_of(ask(root, b"rules"))).rules) == 2
     rules = parse_listed_lines(content_of(ask(root, b"rules-and-locks"))).rules
     assert [rule.protection for rule in rules] == [NO_RULE_PROTECTION, RuleProtection(is_locked=True)]
-    assert b"would lose the cluster's locked retention" in ask(root, b"salvage-all 1")
-    assert b'"is_locked":true' in ask(root, b"salvage-all 8")
+    assert b"use release 0.11.0 or later" in ask(root, b"salvage-all 10")
+    assert b'"is_locked":true' in ask(root, b"salvage-all 11")
 
 
 def test_a_preview_counts_and_changes_nothing(anna: Client, root: Client) -> None:
@@ -64,17 +64,3 @@ def test_a_preview_counts_and_changes_nothing(anna: Client, root: Client) -> Non
     assert ask(root, b"rules") == rules
     ask(root, b"lock-rule 1000000000 conf/")
     assert b"the rule for 'conf/' is locked" in ask(root, b"preview-keep 1 0 1 conf/b/")
-
-
-@pytest.mark.parametrize("request_", [b"salvage-all 8", b"salvage-all 9"], ids=["0.9.0", "main-after-0.9.0"])
-def test_released_programs_get_a_default_retention_as_the_date_that_replies_show(
-    root: Client, monkeypatch: pytest.MonkeyPatch, request_: bytes
-) -> None:
-    ask(root, b"keep 1 0 0 conf/")
-    assert ask(root, b"object-lock conf/ 2 1") == OK
-    written = int(ask(root, b"write conf/new 2\r\nxx\r\n").split()[1])
-    monkeypatch.setattr(ManualBackend, "latest_date_us", lambda _self: FUTURE_US)  # The clock has been corrected.
-    shown = parse_version(content_of(ask(root, b"version conf/new %d" % written))).protection
-    assert shown.until_us > FUTURE_US
-    assert b'{"mode":2,"until_us":%d}' % shown.until_us in ask(root, request_)
-    assert b'"is_date_estimated":true' in ask(root, b"salvage-all 10")

@@ -164,7 +164,6 @@ _REQUESTS: Final = (
     _request("{method} {path}", "Authorization: AWS {text}"),
     _request("PATCH /files/a/1?expires_in=60", _CHUNKED, body="{chunk_size}\r\n\r\n"),
     _request("POST /transaction", body="{steps_content}"),
-    _request("PUT /files/{name}?lock&expires_in={seconds}", body="{content}"),
     _request("POST /files/{name}?append", "Idempotency-Key: {text}", body="{content}"),
     _request("{method} /files/{name}", "Idempotency-Key: {text}", "If-Match: {tags}"),
     _request("DELETE /files/a/1", 'If-Match: "{raw_version}"'),

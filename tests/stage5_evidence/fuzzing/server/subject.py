@@ -188,7 +188,7 @@ class Subject:
 
     async def _lasting_state(self) -> list[bytes] | None:
         """Return files, users, quotas and history without their times. If files expire soon, put that off instead."""
-        backup = io.BytesIO(await self.operate(b"backup\r\n"))
+        backup = io.BytesIO(b"".join([await self.operate(b"%b\r\n" % it) for it in (b"users 1", b"quotas", b"dump")]))
         state, expiring = [], []
         while line := backup.readline():
             words = line.split(b" ")

@@ -28,9 +28,9 @@ from tests.stage5_evidence.power_cuts.workloads import (
     TinyFiles,
     mixed_workloads,
 )
-from tests.support.clusters import MAIN_AFTER_0_10, ROOT
+from tests.support.clusters import PREVIOUS_RELEASE, ROOT
 
-OLD_RELEASE: Final = MAIN_AFTER_0_10
+OLD_RELEASE: Final = PREVIOUS_RELEASE
 """The newest released commit whose upgrade raises the cluster version."""
 _RARE_CHANGES: Final = (
     Trigger(2, Opcode.CREATE, b"snapshot-"),

@@ -130,17 +130,6 @@ def test_a_burst_of_pushes_on_links_that_turn_slow_reaches_each_server_once(clus
 
 
 @scenario(NEAR)
-def test_an_older_release_gets_no_pushes(cluster: SimulatedCluster) -> None:
-    for old in open_windows(cluster):
-        for other in cluster.others(old):
-            cluster.server(other).node.inbox.inflows[old].takes_pushes = False
-        traffic = cluster.count()
-        for origin in cluster.ids:
-            cluster.change(origin, upload(cluster), within_us=200 * MILLISECOND_US)
-        assert {message.kind for _, to, message in traffic.sent if to == old and is_content(message)} == {Kind.BLOCKS}
-
-
-@scenario(NEAR)
 def test_an_upload_survives_the_leader_that_it_was_sent_ahead_to(cluster: SimulatedCluster) -> None:
     leader, origin, other = open_windows(cluster)
     cluster.network.lets_pass = lambda sender, *_: sender != leader
