@@ -74,6 +74,8 @@ class PrivateStatemachine(BuildHookInterface):
         for package, place in (("fileserver", "."), ("raftnode", "."), ("statemachine", "raftnode")):
             for path in sorted(Path(self.root, package).rglob("*.py")):  # The order ends up in the wheel.
                 name = path.relative_to(self.root)
+                if name.is_relative_to("fileserver/lab"):
+                    continue
                 copy = Path(self.adapted.name, name)
                 copy.parent.mkdir(parents=True, exist_ok=True)
                 copy.write_text(IMPORT.sub(r"\1raftnode.statemachine", path.read_text("utf-8")), "utf-8")

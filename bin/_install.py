@@ -98,6 +98,10 @@ def install(prefix: Path, on_path: Path) -> None:
             link(prefix / "bin" / name, current / "bin" / name)
             if on_path != prefix / "bin":
                 link(on_path / name, prefix / "bin" / name)
+        for folder in (on_path, prefix / "bin"):  # Releases up to 0.12.0 installed the lab's programs too.
+            for name in ("quintet-bench", "quintet-simulate", "quintet-torture"):
+                if (folder / name).is_symlink():
+                    (folder / name).unlink()
         update_jobs(release)
         version = (release / COMPLETE).read_text().strip()
         if previous == release and not is_new:

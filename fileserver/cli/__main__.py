@@ -14,6 +14,7 @@ import signal
 import sys
 from functools import partial
 from importlib import import_module
+from importlib.util import find_spec
 from typing import Final
 
 from fileserver.host.process.exit_status import Exit
@@ -29,7 +30,7 @@ PROGRAMS: Final = {
     "torture": "Test a cluster of real processes with random faults.",
 }
 LAB: Final = frozenset({"bench", "simulate", "torture"})
-"""Programs that test and measure the file server."""
+"""Programs that test and measure the file server. Only a checkout has them."""
 _LINUX_ONLY: Final = frozenset({"bench", "torture"})
 """These depend on /proc, on other processes' CPU clocks and on namespaces."""
 _TASKS: Final = frozenset({"init", "join", "check", "recover"})
@@ -61,6 +62,8 @@ def run(name: str, typed_name: str) -> None:
     refusal = support.needs_unix(typed_name)
     if name in _LINUX_ONLY and {"-h", "--help", "--version"}.isdisjoint(sys.argv[1:]):
         refusal = support.needs_linux(typed_name)
+    if name in LAB and find_spec("fileserver.lab") is None:
+        refusal = f"{name} isn't installed with the package: run bin/{name} in a checkout of Quintet"
     if refusal and name != "fs":
         print(refusal, file=sys.stderr)
         sys.exit(Exit.UNUSABLE)
@@ -84,9 +87,6 @@ def run(name: str, typed_name: str) -> None:
 start_cluster = partial(run, "start_cluster", "quintet-start-cluster")
 fileserver = partial(run, "fileserver", "quintet-fileserver")
 fs = partial(run, "fs", "quintet-fs")
-bench = partial(run, "bench", "quintet-bench")
-simulate = partial(run, "simulate", "quintet-simulate")
-torture = partial(run, "torture", "quintet-torture")
 
 if __name__ == "__main__":
     main()

@@ -91,7 +91,8 @@ def test_the_usage_names_the_programs(module: str, arguments: list[str], error: 
     assert usage.startswith("Usage: python -m fileserver PROGRAM")
     assert usage.endswith(f"Error: {error}\n" if error else "--help.\n")
     scripts = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"]
-    assert re.findall(r"(?m)^  (\w+)", usage) == [target.rpartition(":")[2] for target in scripts.values()]
+    installed = [target.rpartition(":")[2] for target in scripts.values()]
+    assert re.findall(r"(?m)^  (\w+)", usage) == [*installed, "bench", "simulate", "torture"]
 
 
 def test_the_package_runs_a_program() -> None:
