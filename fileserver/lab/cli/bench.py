@@ -33,27 +33,14 @@ from fileserver.lab.bench.load.contents import EmptySample, read_sample
 from fileserver.lab.bench.load.load import READ_PERCENT_MIXED, Load
 from fileserver.lab.bench.load.outcome import Outcome
 from fileserver.lab.bench.local import local_servers, temporary_directory
-from fileserver.lab.bench.measurements.profiling import CannotSample
-from fileserver.lab.cli.bench_backup import backup
-from fileserver.lab.cli.bench_counters import counters
 from fileserver.lab.cli.bench_disk import disk
 from fileserver.lab.cli.bench_distance import distance
-from fileserver.lab.cli.bench_idempotency import idempotency
 from fileserver.lab.cli.bench_large_files import large_files
 from fileserver.lab.cli.bench_mount import mount
 from fileserver.lab.cli.bench_output import ProgressLine, describe, messages, show, tell, to_json
-from fileserver.lab.cli.bench_patches import patches
-from fileserver.lab.cli.bench_profile import profile
-from fileserver.lab.cli.bench_recipes import recipes
 from fileserver.lab.cli.bench_recommended import recommended
-from fileserver.lab.cli.bench_redis import redis
-from fileserver.lab.cli.bench_s3_puts import s3_puts
-from fileserver.lab.cli.bench_scale import scale
-from fileserver.lab.cli.bench_standby import standby
-from fileserver.lab.cli.bench_steps import steps
 from fileserver.lab.cli.bench_suite import suite
 from fileserver.lab.cli.bench_uploads import uploads
-from fileserver.lab.cli.bench_webhooks import webhooks
 from fileserver.local_cluster.launcher import NotReady
 
 PROGRAM = "bin/bench"
@@ -61,23 +48,11 @@ DEFAULT_NODES = 5
 _OTHERS = {
     "suite": suite,
     "recommended": recommended,
-    "steps": steps,
-    "profile": profile,
-    "redis": redis,
     "disk": disk,
     "distance": distance,
     "large-files": large_files,
-    "s3-puts": s3_puts,
     "uploads": uploads,
-    "scale": scale,
-    "patches": patches,
-    "counters": counters,
-    "idempotency": idempotency,
-    "recipes": recipes,
-    "backup": backup,
-    "standby": standby,
     "mount": mount,
-    "webhooks": webhooks,
 }
 _READ_PERCENTS = {"write": 0, "read": 100, "mixed": READ_PERCENT_MIXED}
 
@@ -98,7 +73,7 @@ def readable_errors() -> Iterator[None]:
     """Report failures outside of this program in one line, and exit."""
     try:
         yield
-    except (NotReady, ProcessGone, CannotSample) as error:
+    except (NotReady, ProcessGone) as error:
         fail(str(error), Exit.FAILED)
 
 
@@ -206,12 +181,9 @@ def measure_one(
     end, even after ^C, unless --keep is given. The exit status is 1 if there were errors.
 
     You can give a command instead of KIND: "suite" measures many loads, "recommended" a cluster with TLS, a user and
-    rules, "steps" the steps of a request, "profile" where the servers' time goes, "redis" a Redis server for
-    comparison, "disk" the disk alone, "large-files" more content than fits in memory, "s3-puts" large objects, "scale"
-    how costs grow with the files, "patches" random writes into one file, "backup" backups, "standby" the delay of copy
-    --follow, "counters" contended and expiring files, "recipes" a rate limiter and a work queue, "distance" latency
-    across zones and regions, "idempotency" the keys of HTTP, "uploads" S3 uploads and the lock renewals beside them,
-    "mount" programs that use a mount, and "webhooks" the events of notify. See bin/bench suite --help and so on.
+    rules, "disk" the disk alone, "large-files" more content than fits in memory, "distance" latency across zones and
+    regions, "uploads" S3 uploads and the lock renewals beside them, and "mount" programs that use a mount. See
+    bin/bench suite --help and so on.
     """
     kind = kind or ("write" if read_percent is None else "mixed")
     if read_percent is not None and kind != "mixed":

@@ -105,7 +105,7 @@ from contextlib import suppress
 from importlib import import_module
 from fileserver.cli.__main__ import LAB
 
-subcommands = {"bench": ("suite", "steps", "profile", "redis", "disk")}
+subcommands = {"bench": ("suite", "disk")}
 for name in ("bench", "fileserver", "fs", "simulate", "start_cluster", "torture"):
     program = import_module(f"fileserver.{'lab.' if name in LAB else ''}cli.{name}").main
     for subcommand in (None, *subcommands.get(name, getattr(program, "commands", ()))):

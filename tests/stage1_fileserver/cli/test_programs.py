@@ -159,7 +159,6 @@ def test_fileserver_refuses_the_directory_of_another_server(tmp_path: Path) -> N
         ("bench", "--dir", "/proc/x"),
         ("bench", "--json-file", "/proc/x"),
         ("bench", "--plot", "/proc/x"),
-        ("bench", "profile", "--write", "/proc/x"),
         ("bench", "suite", "--json", "/proc/x"),
         ("torture", "--artifacts", "/proc/x"),
     ],

@@ -1,7 +1,5 @@
 """The promises of docs/recipes.md that one process can check."""
 
-import ast
-import inspect
 import queue
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -12,9 +10,8 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import Address, Client, ClientError, NoSuchFileError, NotAppliedError
-from fileserver.lab.bench import recipes as benchmarked
 from tests.support.clusters import READY_SECONDS
-from tests.support.recipes import BLOCKS, SOURCE, load
+from tests.support.recipes import BLOCKS, load
 from tests.support.relay import Relay
 
 recipes = load()
@@ -33,29 +30,8 @@ def client(servers):
         yield client
 
 
-def functions_in(source):
-    """Return the code of each function, without annotations and docstrings."""
-    functions = {}
-    for node in ast.parse(source).body:
-        if isinstance(node, ast.FunctionDef):
-            node.returns = None
-            for argument in node.args.args:
-                argument.annotation = None
-            if ast.get_docstring(node):
-                del node.body[0]
-            functions[node.name] = ast.unparse(node)
-    return functions
-
-
 def test_each_recipe_fits_in_15_lines():
     assert [block for block in BLOCKS if len(block.splitlines()) > 15] == []
-
-
-def test_the_benchmark_runs_the_code_of_the_page():
-    on_page = functions_in(SOURCE)
-    expected = {name: on_page[name] for name in ("is_allowed", "pick_job", "work", "run_job", "submit")}
-    assert functions_in(inspect.getsource(benchmarked)) == expected
-    assert benchmarked.OUTAGE == recipes.OUTAGE
 
 
 @pytest.mark.parametrize("user", ["anna", "", "Zoë Smith/..\n", "x" * 2000], ids=len)

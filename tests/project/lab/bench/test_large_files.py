@@ -1,4 +1,4 @@
-"""``bin/bench large-files``, ``scale`` and ``patches``, with a few MiB."""
+"""``bin/bench large-files``, with a few MiB."""
 
 from __future__ import annotations
 
@@ -65,40 +65,3 @@ def test_content_survives_the_faults_and_no_file_remains(tmp_path: Path, options
     assert re.search(r"peak memory of each server \| [1-9]\d+, [1-9]\d+, [1-9]\d+ MiB", text)
     assert re.search(r"all \d+ files are intact, and the damage is repaired", text)
     assert not list(place.iterdir())
-
-
-@pytest.mark.slow
-def test_the_scale_is_measured_in_three_steps_for_each_kind_of_file(tmp_path: Path) -> None:
-    page, place = tmp_path / "page.md", tmp_path / "disk"
-    place.mkdir()
-    done = run_bench("scale", "--servers", "1", "--photos", "2", "--small", "30", "--dir", place, "--write", page)
-    assert done.returncode == 0, done.stderr
-    assert re.findall(r"\| (photos|small|both) \| (\d+) \|", page.read_text()) == [
-        (kind, str(base * factor))
-        for kind, base in (("photos", 2), ("small", 30), ("both", 32))
-        for factor in (1, 3, 10)
-    ]
-    assert not list(place.iterdir())
-
-
-@pytest.mark.slow
-def test_patches_leave_the_file_right_and_other_history_alone(tmp_path: Path) -> None:
-    done = run_bench("patches", "--mib", "1", "--count", "500", "--keep", "--dir", tmp_path)
-    assert done.returncode == 0, done.stderr
-    assert re.search(r"time for each patch +\d+\.\d\d ms", done.stdout)
-    assert not list(tmp_path.iterdir())
-
-
-@pytest.mark.slow
-def test_backups_are_measured(tmp_path: Path) -> None:
-    done = run_bench("backup", "--files", "20", "--no-compare", "--dir", tmp_path)
-    assert done.returncode == 0, done.stderr
-    assert re.search(r"peak memory +[1-9]\d* MB", done.stdout)
-
-
-@pytest.mark.slow
-def test_s3_puts_are_compared_with_the_disk(tmp_path: Path) -> None:
-    done = run_bench("s3-puts", "--servers", "1", "--mib", "2", "--rounds", "1", "--secs", "0.1", "--dir", tmp_path)
-    assert done.returncode == 0, done.stderr
-    assert re.search(r"MiB/s, \d+\.\d\d of the limit *\n.*processor time of a put.* [1-9][\d,]* ms", done.stdout)
-    assert not list(tmp_path.iterdir())
