@@ -250,6 +250,20 @@ def test_no_modules_import_each_other_in_a_circle() -> None:
     sorter.prepare()  # raises CycleError, which names the modules
 
 
+@pytest.mark.full
+def test_no_module_imports_from_a_test_module() -> None:
+    """Otherwise editing or deleting one test module could break another."""
+    grader = ROOT / "tests/course/checks/scenarios.py"  # It runs their tests against a student's Raft.
+    found = [
+        f"{path.relative_to(ROOT)}:{line}: imports {name}"
+        for path in modules("tests")
+        if path != grader
+        for line, name in imports(path, with_names=True)
+        if ".test_" in name
+    ]
+    assert found == [], "move the shared code to tests/support"
+
+
 def test_every_package_has_modules() -> None:
     # Otherwise the other tests here would look at nothing and pass.
     assert all(len(list(modules(package))) > 1 for package in LAYERS)

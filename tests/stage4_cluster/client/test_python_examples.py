@@ -161,7 +161,7 @@ EXAMPLES = [
     (page.name, textwrap.dedent(match[3]))
     for page in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
     if page.name != "recipes.md"  # Its blocks form one module, which the tests in ../recipes run.
-    if page.name != "extending.md"  # Its blocks patch the source, which tests/project/test_contributing.py does.
+    if page.name != "extending.md"  # Its blocks extend the source; tests/project/test_extending.py runs the whole ones.
     for match in BLOCK.finditer(page.read_text())
 ]
 
