@@ -16,6 +16,7 @@ import trio
 from fileserver import __version__
 from fileserver.build import build_id
 from fileserver.host.ports.binding import listen
+from fileserver.host.process import memory_shares
 from fileserver.host.process.programs import as_typed
 from fileserver.host.process.shutdown import ANSWER_SECONDS, stop_in_order
 from fileserver.host.process.unreleased import enabled_version
@@ -34,7 +35,7 @@ from fileserver.server.frontends.limits import Limits, raise_open_files_limit
 from fileserver.server.resources.cluster_date import ClusterDate
 from fileserver.server.resources.compactor import Compactor
 from fileserver.server.resources.indexer import index_history
-from fileserver.server.resources.memory_watch import MemoryWatch, keys_bytes_max
+from fileserver.server.resources.memory_watch import MemoryWatch
 from fileserver.server.resources.pruner import Pruner
 from fileserver.server.service.accounting.answer_times import AnswerTimes
 from fileserver.server.service.backend import ClockCallback
@@ -305,7 +306,7 @@ async def serve_alone(
         staging_memory_bytes=limits.staging_memory_bytes,
         work_us=processor_us,
         free_bytes=lambda: backend.memory.free_bytes,
-        keys_bytes_max=keys_bytes_max(),
+        keys_bytes_max=memory_shares.IDEMPOTENCY_KEYS.here(),
     )
     clients = ClientLoop(service, listeners, loop, limits)
     host, port = listeners[0].getsockname()[:2]

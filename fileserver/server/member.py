@@ -16,7 +16,7 @@ import trio
 
 from fileserver.config import Address, ClusterConfig
 from fileserver.host.ports.tls import Encryption
-from fileserver.host.process.free_memory import usable_bytes
+from fileserver.host.process import memory_shares
 from fileserver.host.process.unreleased import enabled_version
 from fileserver.model.health.protection import DeclaredProtection
 from fileserver.server.backend.cluster_backend import ClusterBackend
@@ -232,10 +232,9 @@ def _node_options(config: ClusterConfig, server_id: int, members: Configuration)
 
 def _blob_options(config: ClusterConfig) -> BlobOptions:
     wanted_bytes = config.content_memory_bytes
-    memory_bytes = usable_bytes()
-    options = BlobOptions.within(memory_bytes // 2 if wanted_bytes is None else wanted_bytes)
-    # Twice this much can wait for a slow disk, which must fit into half of the smallest machine's reserve.
-    return attrs.evolve(options, unsaved_bytes_max=min(options.unsaved_bytes_max, memory_bytes // 16))
+    options = BlobOptions.within(memory_shares.CONTENT.here() if wanted_bytes is None else wanted_bytes)
+    unsaved_bytes_max = min(options.unsaved_bytes_max, memory_shares.UNSAVED_CONTENT.here())
+    return attrs.evolve(options, unsaved_bytes_max=unsaved_bytes_max)
 
 
 def _transport(

@@ -12,6 +12,7 @@ import trio
 
 from fileserver.config import ClusterConfig
 from fileserver.host.logs.request_log import request_log
+from fileserver.host.process import memory_shares
 from fileserver.host.process.shutdown import ANSWER_SECONDS
 from fileserver.model.access.domain import Domain
 from fileserver.server.audit_log import open_audit_log
@@ -25,7 +26,6 @@ from fileserver.server.member import Member
 from fileserver.server.monitoring.metrics import Metrics
 from fileserver.server.resources.compactor import Compactor
 from fileserver.server.resources.indexer import index_history
-from fileserver.server.resources.memory_watch import keys_bytes_max
 from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.scheduler import processor_us
@@ -65,7 +65,7 @@ class Ports:
             staging_memory_bytes=limits.staging_memory_bytes,
             work_us=processor_us,
             free_bytes=lambda: backend.memory.free_bytes,
-            keys_bytes_max=keys_bytes_max(),
+            keys_bytes_max=memory_shares.IDEMPOTENCY_KEYS.here(),
             admit=member.admit,
             log=stack.enter_context(request_log(directory, config)),
         )

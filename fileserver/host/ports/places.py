@@ -18,20 +18,16 @@ from collections.abc import Callable
 from time import monotonic
 from typing import Final, Protocol
 
-from fileserver.host.process.free_memory import usable_bytes
+from fileserver.host.process import memory_shares
 
 GRACE_SECONDS: Final = 2.0
 """How long a connection keeps its place although others wait."""
-_MEMORY_PER_PLACE: Final = 512 * 1024
-"""About five times what a place takes if its client fills every buffer."""
-_PLACES_MIN: Final = 1024
 
 
 def default_places() -> int:
     """Return how many places this machine has. Unauthenticated connections get at most half of the open files."""
     files_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    by_memory = max(usable_bytes() // _MEMORY_PER_PLACE, _PLACES_MIN)
-    return min(by_memory, files_max // 4)
+    return min(memory_shares.PRE_AUTH_CONNECTIONS.here(), files_max // 4)
 
 
 class Guest(Protocol):

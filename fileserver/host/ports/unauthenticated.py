@@ -11,15 +11,8 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from fileserver.host.process.free_memory import usable_bytes
-
 Evict: TypeAlias = Callable[[], object]
 """Identifies a connection, and closes it."""
-
-
-def server_bytes_max() -> int:
-    """Return this machine's budget for the input of unauthenticated connections."""
-    return max(usable_bytes() // 16, 32 << 20)
 
 
 class UnauthenticatedBudget:

@@ -6,8 +6,10 @@ from typing import Final
 
 import attrs
 
+from fileserver.host.process import memory_shares
+
 _UNSAVED_BYTES_MIN: Final = 8 << 20
-_UNSAVED_BYTES_MAX: Final = 64 << 20
+_UNSAVED_BYTES_MAX: Final = memory_shares.UNSAVED_CONTENT.at_most
 
 
 @attrs.frozen(slots=True, kw_only=True)

@@ -12,8 +12,7 @@ from typing import TypeAlias
 import trio
 
 from fileserver.config import ClusterConfig
-from fileserver.host.process import collector
-from fileserver.host.process.free_memory import usable_bytes
+from fileserver.host.process import collector, memory_shares
 from fileserver.server.backend.machine import StoreMachine
 from fileserver.server.directory import data_loss, identity, last_state, lost_log, members_file
 from fileserver.server.directory.full_disk import retry_without_reserve
@@ -55,7 +54,7 @@ async def recover(
         open_directory = partial(_open, directory, config, server_id, tuple(damaged))
         storage, recovered = await run_in_thread(retry_without_reserve, directory, open_directory)
         _log_damage(directory, recovered)
-        store = Store(History(config.history_bytes), packing=PackingLimits.within(usable_bytes()))
+        store = Store(History(config.history_bytes), packing=PackingLimits.within(memory_shares.UNPACKED_FILES.here()))
         try:
             _verify_replay(config, storage, recovered)
             with collector.loading():

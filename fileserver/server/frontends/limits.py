@@ -8,19 +8,13 @@ from typing import Final
 import attrs
 
 from fileserver.host.ports.places import default_places
-from fileserver.host.ports.unauthenticated import server_bytes_max
-from fileserver.host.process.free_memory import usable_bytes
+from fileserver.host.process import memory_shares
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
 from fileserver.platforms.machine import hidden_open_files_max
-from fileserver.server.service.uploads.staging_memory import STAGING_MEMORY_BYTES
 
 FILES_RESERVED: Final = 320
 """Open files that clients can't use up, since a server that can't open its log stops: 64 for the server itself and for
 other servers, 64 each for HTTP and S3, and the rest for connections to the peer port from unknown hosts."""
-_MEMORY_PER_CONNECTION: Final = 2 << 20
-_MEMORY_PER_UPLOAD: Final = 8 << 20
-_UNAUTHENTICATED_BYTES_MIN: Final = 96 << 20
-"""Enough for 1,000 TLS connections that wait for their sign-in, each with the beginning of a large change."""
 
 
 def max_connections_default() -> int:
@@ -32,18 +26,6 @@ def max_connections_default() -> int:
 def _handshakes_default() -> int:
     # Twice as many clients can wait, and unauthenticated connections need open files too.
     return max(min(default_places(), max_connections_default() // 4), 1)
-
-
-def _unauthenticated_bytes_default() -> int:
-    return max(server_bytes_max(), _UNAUTHENTICATED_BYTES_MIN)
-
-
-def _uploads_default() -> int:
-    return max(usable_bytes() // _MEMORY_PER_UPLOAD, 16)
-
-
-def _staging_memory_default() -> int:
-    return min(usable_bytes() // 12, STAGING_MEMORY_BYTES)
 
 
 def raise_open_files_limit(wanted: int = 65536) -> int:
@@ -77,11 +59,11 @@ class Limits:
     """How long a client may stop in the middle of a request, or of reading a reply."""
     idle_timeout_seconds: float = 0.0
     """How long a connection may be idle between requests; 0 = forever."""
-    staging_memory_bytes: int = attrs.field(factory=_staging_memory_default)
+    staging_memory_bytes: int = attrs.field(factory=memory_shares.STAGING.here)
     """How much memory content may take before it is in a file (``service.uploads.staging_memory``)."""
-    uploads: int = attrs.field(factory=_uploads_default)
+    uploads: int = attrs.field(factory=memory_shares.UPLOADS.here)
     """How many connections may send large content at a time. Others wait (``frontends.upload_turns``)."""
-    crowd: int = attrs.field(factory=lambda: usable_bytes() // _MEMORY_PER_CONNECTION)
+    crowd: int = attrs.field(factory=memory_shares.UNCROWDED_CONNECTIONS.here)
     """With more connections than this, less is received from each at once, and medium uploads take turns too."""
     max_connections: int = attrs.field(factory=max_connections_default)
     reserved_connections: int = 8
@@ -93,7 +75,7 @@ class Limits:
 
     A client that may write nothing and hasn't signed in also has to send each request within this time.
     """
-    unauthenticated_bytes: int = attrs.field(factory=_unauthenticated_bytes_default)
+    unauthenticated_bytes: int = attrs.field(factory=memory_shares.PRE_AUTH_INPUT.here)
     """How much memory all such clients may take."""
     handshakes: int = attrs.field(factory=_handshakes_default)
     """How many TLS handshakes may be in progress. Further clients wait (``host.ports.places``)."""

@@ -25,9 +25,9 @@ from typing import Final
 import attrs
 import trio
 
-from fileserver.host.process import heap
+from fileserver.host.process import heap, memory_shares
 from fileserver.host.process.bursts import Bursts, Load
-from fileserver.host.process.free_memory import FreeMemory, Memory, usable_bytes
+from fileserver.host.process.free_memory import FreeMemory, Memory
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.model.health.memory import describe_use, is_low, memory_advice
 from fileserver.model.health.status import MemoryUse
@@ -38,11 +38,6 @@ from fileserver.store.store import Store
 from fileserver.store.tables.files.packed.pages import CorruptPage
 from raftnode.eventloop.ticks import sleep_roughly
 
-RESERVE_FRACTION: Final = 8
-RESERVE_BYTES_MIN: Final = 512 << 20
-RESERVE_BYTES_MAX: Final = 1 << 30
-"""The reserve is an eighth of the memory, within these limits, but never more than a quarter. It covers the requests
-that arrive before the next check, and the log that the next start has to read."""
 RECOVERY_FRACTION: Final = 1 / 4
 """The part of the reserve that a restore or a revert must leave free. Deleting and undeleting a small file takes about
 a KiB, and the command that does it often runs on the same machine."""
@@ -53,8 +48,6 @@ _TRIM_PAUSE_FACTOR: Final = 50
 """While memory is low, trimming the heap takes at most one part in this many of the time."""
 _LOG_SECONDS: Final = 600
 """How often to repeat that memory is getting low."""
-KEYS_FRACTION: Final = 4
-"""Idempotency keys may take a quarter of the memory. Nobody can delete them, so they must not crowd out the files."""
 REUSABLE_FRACTION: Final = 15 / 16
 """The part of the most memory that files have taken which can surely be used again."""
 TOLERATED_FRACTION: Final = 7 / 8
@@ -119,7 +112,8 @@ class MemoryWatch:
 
         def measure() -> tuple[Memory, float]:
             memory = free.read()
-            if self._trim_if_low(memory.free_bytes + leaving_bytes(), _reserve_bytes(memory)):
+            reserve_bytes = memory_shares.reserve_bytes(memory.total_bytes)
+            if self._trim_if_low(memory.free_bytes + leaving_bytes(), reserve_bytes):
                 memory = free.read()
             files_bytes = resident_bytes(store, has_disk=blobs is not None)
             return memory, self.update(memory, files_bytes, leaving_bytes())
@@ -185,7 +179,7 @@ class MemoryWatch:
             files_bytes: what files take that have to stay in memory.
             cached_bytes: what the cache takes, which it can give up.
         """
-        reserve_bytes = _reserve_bytes(memory)
+        reserve_bytes = memory_shares.reserve_bytes(memory.total_bytes)
         self.free_bytes = memory.free_bytes + cached_bytes
         self.reserve_bytes = reserve_bytes
         self._most_bytes = max(self._most_bytes, files_bytes)
@@ -240,20 +234,10 @@ def _leaving_bytes(blobs: BlobStore) -> int:
     return blobs.cache.size_bytes + unsaved_bytes
 
 
-def _reserve_bytes(memory: Memory) -> int:
-    reserve_bytes = max(memory.total_bytes // RESERVE_FRACTION, RESERVE_BYTES_MIN)
-    return min(reserve_bytes, RESERVE_BYTES_MAX, memory.total_bytes // 4)
-
-
 def cache_bytes_max(memory: Memory, cached_bytes: int) -> int:
     """Return how large a cache of this size may be until the next check."""
-    margin_bytes = min(memory.total_bytes // RESERVE_FRACTION, RESERVE_BYTES_MAX)
-    spare_bytes = memory.free_bytes - _reserve_bytes(memory) - margin_bytes
+    margin_bytes = memory_shares.CACHE_MARGIN.of(memory.total_bytes)
+    spare_bytes = memory.free_bytes - memory_shares.reserve_bytes(memory.total_bytes) - margin_bytes
     if spare_bytes >= 0:
         return cached_bytes + spare_bytes // CACHE_GROWTH_FRACTION
     return max(cached_bytes - min(-spare_bytes, CACHE_SHRINK_BYTES_MAX), 0)
-
-
-def keys_bytes_max() -> int:
-    """Return how much of this server's memory idempotency keys may take."""
-    return usable_bytes() // KEYS_FRACTION

@@ -16,8 +16,8 @@ import sys
 from collections.abc import Callable
 from typing import Final, Protocol
 
-BUDGET_BYTES_MAX: Final = 256 << 20
-"""The budget is an eighth of the free memory, up to this."""
+from fileserver.host.process import memory_shares
+
 OUTPUT_BYTES_MAX: Final = 1024 * 1024
 _OUTPUT_BYTES_MIN: Final = 4096
 _SPARED_BYTES: Final = 16 << 20
@@ -62,7 +62,7 @@ class ReplyBudget:
         free_bytes = self._free_bytes()
         if free_bytes is None:
             free_bytes = sys.maxsize
-        return min(free_bytes // 8, BUDGET_BYTES_MAX), free_bytes * 2 // 3
+        return memory_shares.UNREAD_REPLIES.of(free_bytes), free_bytes * 2 // 3
 
     def shed(self, *, is_tick: bool = False) -> None:
         """Disconnect clients until the others take little enough: the silent ones first, and among them the largest."""

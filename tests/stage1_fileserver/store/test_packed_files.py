@@ -176,7 +176,7 @@ def test_the_working_set_stays_unpacked_within_the_budget(budget, unpacked):
 
 def test_the_budget_grows_with_the_memory_but_never_packs_a_small_store():
     assert PackingLimits.within(1 << 20).unpacked_max == PackingLimits().unpacked_min
-    assert PackingLimits.within(8 << 30).unpacked_max > 1_000_000
+    assert PackingLimits.within(1 << 30).unpacked_max > 1_000_000
 
 
 def test_a_deleted_file_is_missing_although_its_page_still_has_it():

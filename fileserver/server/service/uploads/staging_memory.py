@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from fileserver.host.process import memory_shares
 from fileserver.model.errors import Busy, Reason
 
-STAGING_MEMORY_BYTES: Final = 256 << 20
+STAGING_MEMORY_BYTES: Final = memory_shares.STAGING.at_most
 """The limit for streamed content, and also that for held content."""
 MEMORY_FULL: Final = Busy(Reason.STAGING_MEMORY_FULL, retry_seconds=5)
 

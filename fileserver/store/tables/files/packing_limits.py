@@ -6,8 +6,8 @@ from typing import Final
 
 import attrs
 
-_MEMORY_BYTES_PER_FILE: Final = 8000
-"""An unpacked file takes about 1,000 bytes, so these files get about an eighth of the memory."""
+_UNPACKED_FILE_BYTES: Final = 1000
+"""Roughly what an unpacked file takes."""
 
 
 @attrs.frozen(kw_only=True)
@@ -22,5 +22,5 @@ class PackingLimits:
 
     @classmethod
     def within(cls, memory_bytes: int) -> PackingLimits:
-        """Return the limits for a server that may use this much memory."""
-        return cls(unpacked_max=max(memory_bytes // _MEMORY_BYTES_PER_FILE, cls().unpacked_min))
+        """Return the limits under which the files that are being changed take about this much memory."""
+        return cls(unpacked_max=max(memory_bytes // _UNPACKED_FILE_BYTES, cls().unpacked_min))

@@ -15,12 +15,12 @@ import pytest
 
 from fileserver.client import Client, LockHeldError, NotAppliedError
 from fileserver.client.locks.queue import Place
-from fileserver.gateway.http import budget
 from fileserver.gateway.rest import lock_lines
 from fileserver.gateway.rest.lock_attempt import LockAttempt
 from fileserver.gateway.rest.lock_lines import ENTRY_SECONDS
 from fileserver.gateway.rest.routes import locks
 from fileserver.gateway.upstreams import Upstream
+from fileserver.host.process import memory_shares
 from fileserver.model.commands import TouchVersion
 from tests.support.gateway import web_next_to
 
@@ -288,8 +288,7 @@ def test_a_key_survives_a_disconnect_and_recovers_a_lost_token(web, client, name
 
 
 def test_waiters_count_towards_the_memory_budget(web, name, queue_up, monkeypatch):
-    monkeypatch.setattr(budget, "usable_bytes", lambda: 0)
-    monkeypatch.setattr(budget, "_BUDGET_BYTES_MIN", 64 * 1024)
+    monkeypatch.setattr(memory_shares, "GATEWAY_STREAMS", memory_shares.Share(1, at_most=64 * 1024))
     token = take(web, name)
     with web_next_to(web.client_port) as small:
         admitted = queue_up(small)

@@ -41,7 +41,7 @@ class Port:
 
 
 def test_the_smallest_machine_has_a_thousand_places(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fileserver.host.ports.places.usable_bytes", lambda: 450 << 20)
+    monkeypatch.setattr("fileserver.host.process.memory_shares.usable_bytes", lambda: 450 << 20)
     monkeypatch.setattr("resource.getrlimit", lambda _: (4096, 4096))
     assert default_places() > 1000
 

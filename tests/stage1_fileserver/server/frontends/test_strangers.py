@@ -73,8 +73,7 @@ def small_machine(monkeypatch: pytest.MonkeyPatch) -> Limits:
     """Return the limits of a server with 512 MiB."""
     if raise_open_files_limit() < 8192:
         pytest.skip("the limit on open files is too low")
-    for module in ("host.ports.places", "host.ports.unauthenticated", "server.frontends.limits"):
-        monkeypatch.setattr(f"fileserver.{module}.usable_bytes", lambda: 512 << 20)
+    monkeypatch.setattr("fileserver.host.process.memory_shares.usable_bytes", lambda: 512 << 20)
     return Limits()
 
 
