@@ -65,7 +65,7 @@ from raftnode.network.links import Address, Link, Listener, Network, Poller, Thr
 from raftnode.network.outbox import Outbox
 from raftnode.network.peer import Incoming, Peer, TransportLimits
 from raftnode.network.sender import LinkSender
-from raftnode.network.sockets.connection_slots import ConnectionSlots
+from raftnode.network.sockets.connection_limiter import ConnectionLimiter
 from raftnode.network.sockets.os_network import OsNetwork
 from raftnode.versions import ClusterVersion
 
@@ -152,7 +152,7 @@ class Transport:
     _first_peers: Mapping[int, Address] = attrs.field(init=False)
     """The other members as of that change."""
     _book: AddressBook = attrs.field(init=False)
-    _strangers: ConnectionSlots = attrs.field(init=False)
+    _strangers: ConnectionLimiter = attrs.field(init=False)
     """Incoming connections before their handshake."""
     _warnings: dict[str, str] = attrs.field(factory=dict, init=False)
     """The last warning about each subject, so that it isn't repeated."""
@@ -162,7 +162,7 @@ class Transport:
     def __attrs_post_init__(self) -> None:
         if self.identity.server_id in self.peers:
             raise ValueError(f"server {self.identity.server_id} can't be a peer of itself")
-        self._strangers = ConnectionSlots(self.limits.strangers_count_max)
+        self._strangers = ConnectionLimiter(self.limits.strangers_count_max)
         self._book = AddressBook({**self.peers, **self.configured})
         self._members_index = self.identity.members_index
         self._first_peers = dict(self.peers)

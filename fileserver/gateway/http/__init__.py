@@ -2,7 +2,7 @@
 
 * ``port``, ``connection``, ``metrics``: accept connections, enforce limits and timeouts, and count requests
 * ``opening``, ``responder``, ``wire``, ``tls`` and others: the layers of one connection, which ``connection`` lists
-* ``slots``, ``budget``, ``turns``: share the memory, the open files and the time of the process between its clients
+* ``transfer_limiter``, ``budget``, ``turns``: share the process's memory, open files and time between its clients
 * ``overload``: reports evictions and waiting transfers
 * ``guard``: refuses what pages of other sites have caused
 * ``conditions``, ``content_types``: what both APIs need to serve a file

@@ -11,8 +11,8 @@ from typing import Final
 
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from fileserver.gateway.http.slots import SlotPools
-from fileserver.host.ports.places import Places
+from fileserver.gateway.http.transfer_limiter import TransferLimiters
+from fileserver.host.ports.pre_auth_limiter import PreAuthLimiter
 
 LOG_SECONDS: Final = 60
 """The shortest time between two lines about the same thing."""
@@ -54,7 +54,7 @@ class Overload:
         if self._is_due("delay"):
             _log.warning(event, extra={"kind": kind, "total": self._delayed_transfers})
 
-    def collect(self, places: Places, pools: SlotPools) -> Iterator[Metric]:
+    def collect(self, pre_auth_limiter: PreAuthLimiter, transfer_limiters: TransferLimiters) -> Iterator[Metric]:
         """Yield the metrics."""
         what = "HTTP and S3 connections that were closed to serve others."
         evictions = CounterMetricFamily("quintet_web_evictions", what, labels=["reason"])
@@ -63,12 +63,12 @@ class Overload:
         yield evictions
 
         what = "HTTP and S3 connections that wait until others have signed in or are closed."
-        yield GaugeMetricFamily("quintet_web_connections_waiting", what, places.waiting_count)
+        yield GaugeMetricFamily("quintet_web_connections_waiting", what, pre_auth_limiter.waiting_count)
 
         what = "HTTP and S3 transfers that wait for their turn."
         waiting = GaugeMetricFamily("quintet_web_transfers_waiting", what, labels=["kind"])
-        for pool in pools:
-            waiting.add_metric([pool.kind], pool.waiting_count)
+        for limiter in transfer_limiters:
+            waiting.add_metric([limiter.kind], limiter.waiting_count)
         yield waiting
 
         what = "HTTP and S3 transfers that have had to wait for their turn."

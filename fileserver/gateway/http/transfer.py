@@ -1,4 +1,4 @@
-"""One connection's slot in the `SlotPools`, which its current request holds while it uploads or downloads a file.
+"""One connection's slot in the `TransferLimiters`, which its current request holds during an upload or download.
 
 Slots are priced for fast clients, but slow ones would hold them longest. And a transfer may be stalled only because
 another of the same client is waiting: the client pipes downloads into uploads, or opens many downloads before it reads
@@ -14,7 +14,7 @@ from typing import Final
 from fileserver.gateway.http.budget import STREAM_BYTES, refusal
 from fileserver.gateway.http.overload import Eviction, Overload
 from fileserver.gateway.http.reservation import SMALL_BYTES_MAX, Reservation
-from fileserver.gateway.http.slots import SlotPool, SlotPools
+from fileserver.gateway.http.transfer_limiter import TransferLimiter, TransferLimiters
 from fileserver.gateway.http.wire import Wire
 
 QUEUE_SECONDS: Final = 300
@@ -29,15 +29,15 @@ _SLOW_DOWNLOAD_BYTES: Final = 2 * STREAM_BYTES
 class Transfer:
     """Takes a slot for the request that is being answered, or waits for one."""
 
-    def __init__(self, pools: SlotPools, wire: Wire, reservation: Reservation, overload: Overload) -> None:
+    def __init__(self, limiters: TransferLimiters, wire: Wire, reservation: Reservation, overload: Overload) -> None:
         self.is_queued = False
         self.has_slot = False
         self.is_upload = False
-        self._pools: Final = pools
+        self._limiters: Final = limiters
         self._wire: Final = wire
         self._reservation: Final = reservation
         self._overload: Final = overload
-        self._pool = pools.large_downloads
+        self._limiter = limiters.large_downloads
         self._user = ""
         self._has_waited = False
         self._slow_since: float | None = None
@@ -45,19 +45,19 @@ class Transfer:
 
     def try_download(self) -> bool:
         """See `Request.try_download`."""
-        return self._try_take(self._pools.large_downloads, is_upload=False)
+        return self._try_take(self._limiters.large_downloads, is_upload=False)
 
     def try_upload(self, size_bytes: int) -> bool:
         """Take the slot for a body of this size if one is free now, and return whether the request has one."""
-        pools = self._pools
-        pool = pools.large_uploads if size_bytes > SMALL_BYTES_MAX else pools.medium_uploads
-        return self._try_take(pool, is_upload=True)
+        limiters = self._limiters
+        limiter = limiters.large_uploads if size_bytes > SMALL_BYTES_MAX else limiters.medium_uploads
+        return self._try_take(limiter, is_upload=True)
 
     async def wait_to_download(self, size_bytes: int) -> None:
         """See `Request.wait_to_download`."""
-        pools = self._pools
-        pool = pools.large_downloads if size_bytes > SMALL_BYTES_MAX else pools.medium_downloads
-        if not self._try_take(pool, is_upload=False):
+        limiters = self._limiters
+        limiter = limiters.large_downloads if size_bytes > SMALL_BYTES_MAX else limiters.medium_downloads
+        if not self._try_take(limiter, is_upload=False):
             await self._wait()
 
     async def wait_to_upload(self, size_bytes: int) -> None:
@@ -102,22 +102,22 @@ class Transfer:
         elif now > self._slow_since + _SLOW_SECONDS and self._is_slot_needed():
             self._yield_slot(now)
 
-    def _try_take(self, pool: SlotPool, *, is_upload: bool) -> bool:
+    def _try_take(self, limiter: TransferLimiter, *, is_upload: bool) -> bool:
         if not self.has_slot:
             request = self._wire.request
             assert request is not None, "only a request transfers content"
             self._user = request.user()
-            self._pool = pool
+            self._limiter = limiter
             self.is_upload = is_upload
-            self.has_slot = pool.try_take(self._user)
+            self.has_slot = limiter.try_take(self._user)
         return self.has_slot
 
     async def _wait(self) -> None:
         """Queue for the slot that `_try_take` has just failed to get."""
         wire = self._wire
-        if not self._pool.try_queue(self._user, self._grant):
+        if not self._limiter.try_queue(self._user, self._grant):
             raise refusal()
-        self._overload.count_delay(self._pool.kind)
+        self._overload.count_delay(self._limiter.kind)
         self.is_queued = True
         self._has_waited = True
         try:
@@ -132,7 +132,7 @@ class Transfer:
         finally:
             if self.is_queued:
                 self.is_queued = False
-                self._pool.leave_queue(self._user, self._grant)
+                self._limiter.leave_queue(self._user, self._grant)
 
     def _grant(self) -> None:
         self.is_queued = False
@@ -157,14 +157,14 @@ class Transfer:
 
     def _may_feed_upload(self) -> bool:
         """Return whether a download's user has uploads waiting, and no other user needs its slot."""
-        uploads = (self._pools.large_uploads, self._pools.medium_uploads)
+        uploads = (self._limiters.large_uploads, self._limiters.medium_uploads)
         has_waiting_uploads = any(each.has_waiters_of(self._user) for each in uploads)
-        return has_waiting_uploads and not self._pool.has_waiters_besides(self._user)
+        return has_waiting_uploads and not self._limiter.has_waiters_besides(self._user)
 
     def _is_slot_needed(self) -> bool:
-        return self._pool.has_waiters_of(self._user) or self._pool.has_waiters_besides(self._user)
+        return self._limiter.has_waiters_of(self._user) or self._limiter.has_waiters_besides(self._user)
 
     def _give_back(self) -> None:
         self.has_slot = False
         self._slow_since = None
-        self._pool.give_back(self._user)
+        self._limiter.give_back(self._user)

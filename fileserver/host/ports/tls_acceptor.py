@@ -3,7 +3,7 @@
 The first byte shows whether a client uses TLS. If the port accepts both kinds, a client without TLS is served like any
 other. If not, it is told what is wrong, since people try such ports with telnet.
 
-A handshake takes memory, so it needs one of the `Places`.
+A handshake takes memory, so it needs a place from the `PreAuthLimiter`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ import attrs
 import trio
 
 from fileserver.host.ports.listeners import address_of
-from fileserver.host.ports.places import Places
+from fileserver.host.ports.pre_auth_limiter import PreAuthLimiter
 from fileserver.model.access.users import USER_BYTES_MAX
 from fileserver.model.errors import Error, invalid
 from fileserver.model.names import is_forbidden
@@ -122,7 +122,7 @@ class TlsAcceptor:
 
         async def work() -> None:
             async with trio.open_nursery() as nursery:
-                self._waiting_room = _WaitingRoom(self.ports, Places(self._handshakes_max), nursery, leave)
+                self._waiting_room = _WaitingRoom(self.ports, PreAuthLimiter(self._handshakes_max), nursery, leave)
                 ours.run_sync_soon(opened.set)
                 await trio.sleep_forever()
 
@@ -167,18 +167,18 @@ class TlsAcceptor:
 
 
 @attrs.frozen(eq=False)
-class _Guest:
-    """A client in the waiting room, as a guest of the `Places`."""
+class _WaitingClient:
+    """A client in the waiting room, as the `PreAuthLimiter` sees it."""
 
     admitted: trio.Event = attrs.field(factory=trio.Event)
     eviction: trio.CancelScope = attrs.field(factory=trio.CancelScope)
 
     def admit(self) -> None:
-        """See `Guest`."""
+        """See `PreAuthConnection`."""
         self.admitted.set()
 
     def evict(self) -> None:
-        """See `Guest`."""
+        """See `PreAuthConnection`."""
         self.eviction.cancel()
 
 
@@ -187,7 +187,7 @@ class _WaitingRoom:
     """Clients before or during their handshake. Only `call` and `start` may be used by other threads."""
 
     _ports: Mapping[int, TlsPort]
-    _places: Places
+    _limiter: PreAuthLimiter
     _nursery: trio.Nursery
     _leave: Callable[[socket.socket | TlsSocket, int, Error | None, str], None]
     call: Callable[..., None] = attrs.field(factory=lambda: trio.lowlevel.current_trio_token().run_sync_soon)
@@ -216,19 +216,19 @@ class _WaitingRoom:
         why_not = ""
         if not port.allow_plain:
             silent_seconds_max = min(silent_seconds_max, HANDSHAKE_SECONDS)
-        guest = _Guest()
+        waiter = _WaitingClient()
         try:
-            with guest.eviction:
+            with waiter.eviction:
                 if not port.allow_plain:
-                    self._places.arrive(guest)
+                    self._limiter.arrive(waiter)
                 if await self._uses_tls(client, silent_seconds_max):
                     if port.allow_plain:  # Until now, it could have been an idle client without TLS.
-                        self._places.arrive(guest)
-                    await self._wait_for_place(guest)
+                        self._limiter.arrive(waiter)
+                    await self._wait_for_place(waiter)
                     encrypted = await shake_hands(client, port.context, patience_seconds=HANDSHAKE_SECONDS)
                     self._leave(encrypted, listener_fd, None, "")
                     return
-            if guest.eviction.cancelled_caught:
+            if waiter.eviction.cancelled_caught:
                 why_not = "too many newer clients are in their TLS handshake"
         except trio.TooSlowError:
             why_not = "the TLS handshake took too long"
@@ -240,21 +240,21 @@ class _WaitingRoom:
             client.close()
             raise
         finally:
-            self._places.leave(guest)
+            self._limiter.leave(waiter)
         self._leave(client, listener_fd, None if port.allow_plain else NEEDS_TLS, why_not)
 
-    async def _wait_for_place(self, guest: _Guest) -> None:
-        self._places.note_input(guest)
-        if self._places.waiting_count and not self._is_advancing:
+    async def _wait_for_place(self, waiter: _WaitingClient) -> None:
+        self._limiter.note_input(waiter)
+        if self._limiter.waiting_count and not self._is_advancing:
             self._is_advancing = True
             self._nursery.start_soon(self._advance)
-        await guest.admitted.wait()
+        await waiter.admitted.wait()
 
     async def _advance(self) -> None:
         """Pass on the places whose grace period ends, until nobody waits. An idle server needs no timer."""
-        while self._places.waiting_count:
+        while self._limiter.waiting_count:
             await trio.sleep(_ADVANCE_SECONDS)
-            self._places.advance()
+            self._limiter.advance()
         self._is_advancing = False
 
     async def refuse(self, client: socket.socket, listener_fd: int, reply: bytes, done: Callable[[], None]) -> None:

@@ -7,7 +7,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.host.ports.places import default_places
+from fileserver.host.ports.pre_auth_limiter import default_places
 from fileserver.host.process import memory_shares
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
 from fileserver.platforms.machine import hidden_open_files_max
@@ -62,7 +62,7 @@ class Limits:
     staging_memory_bytes: int = attrs.field(factory=memory_shares.STAGING.here)
     """How much memory content may take before it is in a file (``service.uploads.staging_memory``)."""
     uploads: int = attrs.field(factory=memory_shares.UPLOADS.here)
-    """How many connections may send large content at a time. Others wait (``frontends.upload_turns``)."""
+    """How many connections may send large content at a time. Others wait (``frontends.upload_limiter``)."""
     crowd: int = attrs.field(factory=memory_shares.UNCROWDED_CONNECTIONS.here)
     """With more connections than this, less is received from each at once, and medium uploads take turns too."""
     max_connections: int = attrs.field(factory=max_connections_default)
@@ -78,7 +78,7 @@ class Limits:
     unauthenticated_bytes: int = attrs.field(factory=memory_shares.PRE_AUTH_INPUT.here)
     """How much memory all such clients may take."""
     handshakes: int = attrs.field(factory=_handshakes_default)
-    """How many TLS handshakes may be in progress. Further clients wait (``host.ports.places``)."""
+    """How many TLS handshakes may be in progress. Further clients wait (``host.ports.pre_auth_limiter``)."""
 
     @property
     def check_seconds(self) -> float:

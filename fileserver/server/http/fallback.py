@@ -26,7 +26,7 @@ from fileserver.host.http.responses import Response, head_of
 from fileserver.host.ports.listeners import other_machine
 from fileserver.host.ports.tls_acceptor import TlsPort
 from raftnode.containment import contained
-from raftnode.network.sockets.connection_slots import ConnectionSlots
+from raftnode.network.sockets.connection_limiter import ConnectionLimiter
 from raftnode.network.tls.tls_socket import FIRST_RECORD
 
 Answer = Callable[[Head], Response]
@@ -38,9 +38,9 @@ _RECEIVE_BYTES = 16 * 1024
 _log: Final = logging.getLogger(__name__)
 
 
-def new_slots() -> ConnectionSlots:
-    """Return the slots for the connections of one port."""
-    return ConnectionSlots(CONNECTIONS_MAX, STAY_SECONDS)
+def new_limiter() -> ConnectionLimiter:
+    """Return the limiter for the connections of one port."""
+    return ConnectionLimiter(CONNECTIONS_MAX, STAY_SECONDS)
 
 
 async def serve_http(
@@ -49,13 +49,13 @@ async def serve_http(
     connections: trio.Nursery,
     tls: TlsPort | None = None,
     limits: ConnectionLimits | None = None,
-    slots: ConnectionSlots | None = None,
+    limiter: ConnectionLimiter | None = None,
 ) -> None:
     """Accept connections until cancelled, and serve them in the given nursery. The listening sockets stay open.
 
-    Connections outlast the call, so all calls for one port have to share their ``slots``.
+    Connections outlast the call, so all calls for one port have to share their ``limiter``.
     """
-    slots = slots or new_slots()
+    limiter = limiter or new_limiter()
     limits = limits or ConnectionLimits()
     too_many = response_for(limits.too_many())
 
@@ -64,7 +64,7 @@ async def serve_http(
         respond = (lambda _: too_many) if limits.is_full(address) else answer
         limits.add(address)
         try:
-            with contained("an HTTP connection"), slots.occupy():
+            with contained("an HTTP connection"), limiter.occupy():
                 await serve_connection(stream if tls is None else await _encrypted(stream, tls), respond)
         finally:
             limits.remove(address)
@@ -72,7 +72,7 @@ async def serve_http(
 
     async def accept(listener: trio.SocketListener) -> None:
         while True:
-            await slots.wait_for_slot()
+            await limiter.wait_for_slot()
             try:
                 connections.start_soon(serve, await listener.accept())
             except OSError as error:  # Too many open files, usually.

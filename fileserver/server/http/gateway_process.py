@@ -57,7 +57,7 @@ from fileserver.model.health.status import ServerStatus
 from fileserver.server.blobs.directory import DIRECTORY_NAME
 from fileserver.server.frontends.client_loop import ClientLoop
 from fileserver.server.http.domain_watch import DomainWatch
-from fileserver.server.http.fallback import new_slots, serve_http
+from fileserver.server.http.fallback import new_limiter, serve_http
 from raftnode.containment import contained
 from raftnode.eventloop.threads import run_in_thread
 
@@ -108,7 +108,7 @@ class GatewayProcess:
         self._store: Final = clients.service.store
         self._origins: Final = Origins(config)
         self._limits: Final = ConnectionLimits.of(config)
-        self._slots: Final = {port: new_slots() for port in listeners}
+        self._limiters: Final = {port: new_limiter() for port in listeners}
         self._running = trio.CancelScope()
         self._process: subprocess.Popen[bytes] | None = None
         self._is_stopping = False
@@ -299,9 +299,9 @@ class GatewayProcess:
             for port, answer in (("http", self._answer_alone), ("s3", _s3_unavailable)):
                 if listeners := [each for each, its_port in self._listeners.items() if its_port == port]:
                     tls = self._encryption.ports.get(port)
-                    slots = self._slots[port]
+                    limiter = self._limiters[port]
                     nursery.start_soon(
-                        serve_http, listeners, partial(answer, why), connections, tls, self._limits, slots
+                        serve_http, listeners, partial(answer, why), connections, tls, self._limits, limiter
                     )
             yield
             nursery.cancel_scope.cancel()

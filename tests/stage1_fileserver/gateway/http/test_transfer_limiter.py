@@ -9,12 +9,12 @@ from functools import partial
 import pytest
 
 from fileserver.gateway.http.overload import LOG_SECONDS, Eviction, Overload
-from fileserver.gateway.http.slots import SlotPool, SlotPools
-from fileserver.host.ports.places import Places
+from fileserver.gateway.http.transfer_limiter import TransferLimiter, TransferLimiters
+from fileserver.host.ports.pre_auth_limiter import PreAuthLimiter
 
 
-def slots_of_one_user(pool: SlotPool) -> int:
-    return sum(1 for _ in iter(partial(pool.try_take, "anna"), False))
+def slots_of_one_user(limiter: TransferLimiter) -> int:
+    return sum(1 for _ in iter(partial(limiter.try_take, "anna"), False))
 
 
 @pytest.mark.parametrize("gibibytes", [3.7, 8, 24])
@@ -23,27 +23,27 @@ def test_a_user_of_a_large_machine_gets_a_large_transfer_for_each_8_mib(
 ) -> None:
     monkeypatch.setattr("resource.getrlimit", lambda _: (65536, 65536))
     memory_bytes = int(gibibytes * 2**30)
-    for pool in SlotPools.for_memory(memory_bytes):
-        assert slots_of_one_user(pool) >= memory_bytes // (8 << 20)
+    for limiter in TransferLimiters.for_memory(memory_bytes):
+        assert slots_of_one_user(limiter) >= memory_bytes // (8 << 20)
 
 
 def test_users_take_turns_and_keep_their_order() -> None:
-    pool = SlotPool("uploads", 2, waiting_max=100)
+    limiter = TransferLimiter("uploads", 2, waiting_max=100)
     granted = []
-    assert pool.try_take("anna")
-    assert not pool.try_take("anna")
-    assert pool.try_take("ben")
+    assert limiter.try_take("anna")
+    assert not limiter.try_take("anna")
+    assert limiter.try_take("ben")
     for name in ("carl 1", "carl 2", "dora 1"):
-        assert pool.try_queue(name.split()[0], partial(granted.append, name))
+        assert limiter.try_queue(name.split()[0], partial(granted.append, name))
     for user in ("anna", "carl", "dora"):
-        pool.give_back(user)
+        limiter.give_back(user)
     assert granted == ["carl 1", "dora 1", "carl 2"]
 
 
 @pytest.mark.parametrize("seed", range(10))
 def test_no_slot_is_lost_or_left_unused_while_somebody_could_take_it(seed: int) -> None:
     chance = random.Random(seed)
-    pool = SlotPool("uploads", 6, waiting_max=20)
+    limiter = TransferLimiter("uploads", 6, waiting_max=20)
     holders = []
     waiters = {}
 
@@ -55,19 +55,19 @@ def test_no_slot_is_lost_or_left_unused_while_somebody_could_take_it(seed: int) 
         step = chance.random()
         if step < 0.55:
             callback = partial(grant, number)
-            if pool.try_take(user):
+            if limiter.try_take(user):
                 assert all(other != user for other, _ in waiters.values())
                 holders.append(user)
-            elif pool.try_queue(user, callback):
+            elif limiter.try_queue(user, callback):
                 waiters[number] = user, callback
         elif step < 0.9 and holders:
-            pool.give_back(holders.pop(chance.randrange(len(holders))))
+            limiter.give_back(holders.pop(chance.randrange(len(holders))))
         elif waiters:
-            pool.leave_queue(*waiters.pop(chance.choice([*waiters])))
+            limiter.leave_queue(*waiters.pop(chance.choice([*waiters])))
         held = Counter(holders)
         assert len(holders) <= 6
         assert max(held.values(), default=0) <= 3
-        assert pool.waiting_count == len(waiters) <= 20
+        assert limiter.waiting_count == len(waiters) <= 20
         assert len(holders) == 6 or all(held[user] == 3 for user, _ in waiters.values())
 
 
@@ -79,9 +79,9 @@ def test_overload_is_counted_and_logged_once_a_minute(caplog: pytest.LogCaptureF
         overload.count_delay("large_upload")
     assert [each.total for each in caplog.records] == [1, 1, 4, 4]
 
-    pools = SlotPools.for_memory(512 << 20)
-    pools.large_uploads.try_queue("anna", print)
-    samples = [each for family in overload.collect(Places(1), pools) for each in family.samples]
+    limiters = TransferLimiters.for_memory(512 << 20)
+    limiters.large_uploads.try_queue("anna", print)
+    samples = [each for family in overload.collect(PreAuthLimiter(1), limiters) for each in family.samples]
     assert {(each.name, *each.labels.values()): each.value for each in samples if each.value} == {
         ("quintet_web_evictions_total", "stalled"): 4,
         ("quintet_web_transfers_waiting", "large_upload"): 1,

@@ -20,7 +20,7 @@ Grant: TypeAlias = Callable[[], object]
 _SLOTS_MIN: Final = 16
 
 
-class SlotPool:
+class TransferLimiter:
     """A number of slots, of which a user may hold half. Users take turns, and each one's transfers keep their order."""
 
     def __init__(self, kind: str, slots: int, waiting_max: int) -> None:
@@ -87,32 +87,32 @@ class SlotPool:
         grant()
 
 
-class SlotPools(NamedTuple):
+class TransferLimiters(NamedTuple):
     """The slots of a process."""
 
-    large_uploads: SlotPool
-    medium_uploads: SlotPool
-    large_downloads: SlotPool
-    medium_downloads: SlotPool
+    large_uploads: TransferLimiter
+    medium_uploads: TransferLimiter
+    large_downloads: TransferLimiter
+    medium_downloads: TransferLimiter
 
     @classmethod
     def for_memory(cls, memory_bytes: int = 0) -> Self:
-        """Return the pools for a machine of this size; by default, for this one."""
+        """Return the limiters for a machine of this size; by default, for this one."""
         memory_bytes = memory_bytes or usable_bytes()
         files_max, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         waiting_max = memory_shares.GATEWAY_QUEUED_TRANSFERS.of(memory_bytes)
 
-        def pool(kind: str, share: memory_shares.Share) -> SlotPool:
+        def limiter(kind: str, share: memory_shares.Share) -> TransferLimiter:
             slots = min(share.of(memory_bytes), files_max // 2)
-            return SlotPool(kind, max(slots, _SLOTS_MIN), waiting_max)
+            return TransferLimiter(kind, max(slots, _SLOTS_MIN), waiting_max)
 
         medium = memory_shares.GATEWAY_MEDIUM_TRANSFERS
         large = memory_shares.GATEWAY_LARGE_TRANSFERS
         is_large_machine = memory_bytes >= memory_shares.LARGE_MACHINE_BYTES
         large_upload = large if is_large_machine else memory_shares.GATEWAY_LARGE_UPLOADS_IF_SMALL
         return cls(
-            large_uploads=pool("large_upload", large_upload),
-            medium_uploads=pool("medium_upload", medium),
-            large_downloads=pool("large_download", large),
-            medium_downloads=pool("medium_download", medium),
+            large_uploads=limiter("large_upload", large_upload),
+            medium_uploads=limiter("medium_upload", medium),
+            large_downloads=limiter("large_download", large),
+            medium_downloads=limiter("medium_download", medium),
         )

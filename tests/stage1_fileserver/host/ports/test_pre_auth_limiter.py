@@ -7,11 +7,11 @@ import random
 import attrs
 import pytest
 
-from fileserver.host.ports.places import GRACE_SECONDS, Places, default_places
+from fileserver.host.ports.pre_auth_limiter import GRACE_SECONDS, PreAuthLimiter, default_places
 
 
 @attrs.define(eq=False)
-class Guest:
+class FakeConnection:
     state: str = "outside"
 
     def admit(self) -> None:
@@ -26,18 +26,18 @@ class Guest:
 class Port:
     def __init__(self, count: int) -> None:
         self.now = 0.0
-        self.places = Places(count, clock=lambda: self.now)
+        self.limiter = PreAuthLimiter(count, clock=lambda: self.now)
 
-    def connect(self, *, sends: bool = True) -> Guest:
-        guest = Guest()
-        self.places.arrive(guest)
+    def connect(self, *, sends: bool = True) -> FakeConnection:
+        connection = FakeConnection()
+        self.limiter.arrive(connection)
         if sends:
-            self.places.note_input(guest)
-        return guest
+            self.limiter.note_input(connection)
+        return connection
 
     def wait(self, seconds: float) -> None:
         self.now += seconds
-        self.places.advance()
+        self.limiter.advance()
 
 
 def test_the_smallest_machine_has_a_thousand_places(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -65,9 +65,9 @@ def test_the_oldest_is_closed_only_for_another_and_after_its_grace_period() -> N
 def test_an_idle_connection_is_closed_at_once_unless_it_has_sent_more() -> None:
     port = Port(3)
     busy, resumed, idle = (port.connect() for _ in range(3))
-    port.places.note_idle(resumed)
-    port.places.note_idle(idle)
-    port.places.note_input(resumed)
+    port.limiter.note_idle(resumed)
+    port.limiter.note_idle(idle)
+    port.limiter.note_input(resumed)
     assert port.connect().state == "admitted"
     assert (busy.state, resumed.state, idle.state) == ("admitted", "admitted", "evicted")
 
@@ -79,7 +79,7 @@ def test_a_user_gets_a_place_amid_a_flood_that_never_ends() -> None:
     user = port.connect(sends=False)
     for _ in range(3):  # These arrive before the user's first byte.
         port.connect()
-    port.places.note_input(user)
+    port.limiter.note_input(user)
     states = []
     for _ in range(30):
         port.connect()
@@ -91,21 +91,21 @@ def test_a_user_gets_a_place_amid_a_flood_that_never_ends() -> None:
 def test_the_limits_hold_and_nobody_waits_for_a_free_place(seed: int) -> None:
     chance = random.Random(seed)
     port = Port(6)
-    places = port.places
-    guests = []
+    limiter = port.limiter
+    connections = []
     for _ in range(3000):
         step = chance.random()
-        if step < 0.4 or not guests:
-            guests.append(port.connect(sends=chance.random() < 0.6))
+        if step < 0.4 or not connections:
+            connections.append(port.connect(sends=chance.random() < 0.6))
         elif step < 0.8:
-            chance.choice((places.note_input, places.note_idle, places.renew))(chance.choice(guests))
+            chance.choice((limiter.note_input, limiter.note_idle, limiter.renew))(chance.choice(connections))
         elif step < 0.95:
-            leaving = chance.choice(guests)
+            leaving = chance.choice(connections)
             leaving.state = "gone"
-            places.leave(leaving)
+            limiter.leave(leaving)
         else:
             port.wait(chance.random())
-        guests = [each for each in guests if each.state in {"outside", "admitted"}]
-        admitted = sum(each.state == "admitted" for each in guests)
-        assert len(guests) <= 12
-        assert admitted == 6 if places.waiting_count else admitted <= 6
+        connections = [each for each in connections if each.state in {"outside", "admitted"}]
+        admitted = sum(each.state == "admitted" for each in connections)
+        assert len(connections) <= 12
+        assert admitted == 6 if limiter.waiting_count else admitted <= 6

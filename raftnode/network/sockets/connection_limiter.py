@@ -14,7 +14,7 @@ import trio
 
 
 @attrs.define(slots=True, eq=False)
-class ConnectionSlots:
+class ConnectionLimiter:
     """See the module's docstring."""
 
     count_max: int

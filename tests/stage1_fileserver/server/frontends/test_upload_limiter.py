@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from fileserver.server.frontends.limits import Limits
-from fileserver.server.frontends.upload_turns import TURN_SECONDS
+from fileserver.server.frontends.upload_limiter import TURN_SECONDS
 from tests.stage1_fileserver.server.frontends.loop_server import Server
 from tests.support.protocol_client import ProtocolClient, close_clients
 

@@ -27,7 +27,7 @@ def is_in_long_request(connection: SocketConnection) -> bool:
     return parser.held_bytes > _SHORT_BYTES and parser.in_request and not connection.is_unauthenticated
 
 
-class UploadTurns:
+class UploadLimiter:
     """The connections of one client loop that have a turn, and those that wait for one."""
 
     def __init__(self, count: int, wake: Callable[[int], None]) -> None:

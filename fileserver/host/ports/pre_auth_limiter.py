@@ -30,8 +30,8 @@ def default_places() -> int:
     return min(memory_shares.PRE_AUTH_CONNECTIONS.here(), files_max // 4)
 
 
-class Guest(Protocol):
-    """An unauthenticated connection. These methods must not call back into `Places`."""
+class PreAuthConnection(Protocol):
+    """An unauthenticated connection. These methods must not call back into `PreAuthLimiter`."""
 
     def admit(self) -> None:
         """Start serving the connection, which has a place now."""
@@ -40,7 +40,7 @@ class Guest(Protocol):
         """Close the connection, which is no longer counted."""
 
 
-class Places:
+class PreAuthLimiter:
     """The connections that have a place, and those that may come to need one. Call `advance` regularly."""
 
     def __init__(
@@ -50,17 +50,17 @@ class Places:
         self._grace_seconds: Final = grace_seconds
         self._clock: Final = clock
         # Each of these has its oldest entry first.
-        self._silent: Final = OrderedDict[Guest, None]()
-        self._waiting: Final = OrderedDict[Guest, None]()
-        self._admitted_at: Final = OrderedDict[Guest, float]()
-        self._idle: Final = OrderedDict[Guest, None]()  # A subset of the admitted ones.
+        self._silent: Final = OrderedDict[PreAuthConnection, None]()
+        self._waiting: Final = OrderedDict[PreAuthConnection, None]()
+        self._admitted_at: Final = OrderedDict[PreAuthConnection, float]()
+        self._idle: Final = OrderedDict[PreAuthConnection, None]()  # A subset of the admitted ones.
 
     @property
     def waiting_count(self) -> int:
         """How many connections have sent something, and have no place yet."""
         return len(self._waiting)
 
-    def arrive(self, guest: Guest) -> None:
+    def arrive(self, connection: PreAuthConnection) -> None:
         """Count a new connection, which has sent nothing yet."""
         total = len(self._silent) + len(self._waiting) + len(self._admitted_at)
         if total >= 2 * self._count:
@@ -69,30 +69,30 @@ class Places:
             oldest = next(iter(self._silent if are_many_silent else self._admitted_at))
             self._evict(oldest)
             self.advance()
-        self._silent[guest] = None
+        self._silent[connection] = None
 
-    def note_input(self, guest: Guest) -> None:
+    def note_input(self, connection: PreAuthConnection) -> None:
         """Note that a connection has sent something. With its first byte, it queues for a place."""
-        self._idle.pop(guest, None)
-        if guest in self._silent:
-            del self._silent[guest]
-            self._waiting[guest] = None
+        self._idle.pop(connection, None)
+        if connection in self._silent:
+            del self._silent[connection]
+            self._waiting[connection] = None
             self.advance()
 
-    def note_idle(self, guest: Guest) -> None:
+    def note_idle(self, connection: PreAuthConnection) -> None:
         """Note that closing a connection would lose nothing, until it sends more."""
-        if guest in self._admitted_at:
-            self._idle[guest] = None
+        if connection in self._admitted_at:
+            self._idle[connection] = None
 
-    def renew(self, guest: Guest) -> None:
+    def renew(self, connection: PreAuthConnection) -> None:
         """Restart the grace period of a connection that has a place."""
-        if guest in self._admitted_at:
-            del self._admitted_at[guest]
-            self._admitted_at[guest] = self._clock()
+        if connection in self._admitted_at:
+            del self._admitted_at[connection]
+            self._admitted_at[connection] = self._clock()
 
-    def leave(self, guest: Guest) -> None:
+    def leave(self, connection: PreAuthConnection) -> None:
         """Stop counting a connection that has signed in or is closed, if it is counted."""
-        self._forget(guest)
+        self._forget(connection)
         self.advance()
 
     def advance(self) -> None:
@@ -103,21 +103,21 @@ class Places:
                 if victim is None:
                     return
                 self._evict(victim)
-            guest, _ = self._waiting.popitem(last=False)
-            self._admitted_at[guest] = self._clock()
-            guest.admit()
+            connection, _ = self._waiting.popitem(last=False)
+            self._admitted_at[connection] = self._clock()
+            connection.admit()
 
-    def _choose_victim(self) -> Guest | None:
+    def _choose_victim(self) -> PreAuthConnection | None:
         if self._idle:
             return next(iter(self._idle))
         oldest, admitted_at = next(iter(self._admitted_at.items()))
         has_had_grace = self._clock() >= admitted_at + self._grace_seconds
         return oldest if has_had_grace else None
 
-    def _evict(self, guest: Guest) -> None:
-        self._forget(guest)
-        guest.evict()
+    def _evict(self, connection: PreAuthConnection) -> None:
+        self._forget(connection)
+        connection.evict()
 
-    def _forget(self, guest: Guest) -> None:
-        for guests in (self._silent, self._waiting, self._admitted_at, self._idle):
-            guests.pop(guest, None)
+    def _forget(self, connection: PreAuthConnection) -> None:
+        for connections in (self._silent, self._waiting, self._admitted_at, self._idle):
+            connections.pop(connection, None)
