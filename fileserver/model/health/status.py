@@ -246,6 +246,8 @@ class ServerStatus(_JsonObject):
     servers: Sequence[MemberStatus] = _nested(MemberStatus, "servers", [])
     refusals: Sequence[Mapping[str, Any]] = ()
     s3_url: str | None = None
+    domain: DomainStatus | None = _nested(DomainStatus, "domain", None)
+    """The name that was added last."""
     domains: Sequence[DomainStatus] = _nested(DomainStatus, "domains", [])
     checkpoint: CheckpointStatus | None = _nested(CheckpointStatus, "checkpoint", None)
     certificates: Sequence[Mapping[str, Any]] = ()
@@ -255,11 +257,6 @@ class ServerStatus(_JsonObject):
     clock_skew_seconds: float = 0
     problems: Sequence[Mapping[str, str]] | None = None
     directory: Mapping[str, Any] | None = None
-
-    @property
-    def domain(self) -> DomainStatus | None:
-        """The public name that was added last."""
-        return self.domains[-1] if self.domains else None
 
     @property
     def addresses(self) -> dict[int, Address]:

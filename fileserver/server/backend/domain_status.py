@@ -19,8 +19,9 @@ class _ChainDates(NamedTuple):
 
 
 def domain_fields(domains: Sequence[Domain]) -> dict[str, Any]:
-    """Return the status field ``domains``."""
-    return {"domains": [*map(_describe, domains)]}
+    """Return the status fields ``domain`` and ``domains``."""
+    described = [*map(_describe, domains)]
+    return {"domain": described[-1] if described else None, "domains": described}
 
 
 def usable_until_us(domain: Domain) -> int:

@@ -220,7 +220,8 @@ def test_the_only_server_is_needed() -> None:
 
 
 def test_a_domain_needs_port_443_on_all_servers_or_on_none() -> None:
-    domain = {"domains": [{"name": "a.test", "expires": "2030-01-01T00:00Z"}]}
+    public_name = {"name": "a.test", "expires": "2030-01-01T00:00Z"}
+    domain = {"domain": public_name, "domains": [public_name]}
     moved = {"s3": "host:443"}
     (warning,) = verdict(domain, domain, members={1: moved}).warnings
     assert "https://a.test doesn't lead to the S3 port of server 2" in warning
