@@ -49,6 +49,11 @@ def parameters(request: Request, *known: str) -> Mapping[str, bytes]:
     return _parse_query(request.raw_query, known) if request.raw_query else {}
 
 
+def has_parameter(request: Request, name: str) -> bool:
+    """Return whether the query names a parameter, with or without a value."""
+    return any(field.partition(b"=")[0] == name.encode() for field in request.raw_query.split(b"&"))
+
+
 def _parse_query(query: bytes, known: tuple[str, ...]) -> Mapping[str, bytes]:
     fields = parse_qsl(query.decode("latin-1"), keep_blank_values=True, encoding="latin-1")  # so that no byte is lost
     found: dict[str, bytes] = {}

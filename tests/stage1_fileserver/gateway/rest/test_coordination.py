@@ -121,8 +121,10 @@ def test_a_folder_revert_spares_a_lock(web: Web) -> None:
     assert web.paths("spared/") == ["data", "lock"]
 
 
-def test_a_put_that_asks_for_a_lock_writes_nothing(web: Web, path: str) -> None:
-    assert web("PUT", path + "?lock", Expires_In="9").status == 400
+@pytest.mark.parametrize("query", ["lock", "lock=true", "expires_in=9&lock"])
+def test_a_put_that_asks_for_a_lock_is_sent_to_the_locks_route(web: Web, path: str, query: str) -> None:
+    refusal = web("PUT", f"{path}?{query}", Expires_In="9")
+    assert (refusal.status, b"POST /locks/" in refusal.body) == (400, True)
     assert web("GET", path).status == 404
 
 
