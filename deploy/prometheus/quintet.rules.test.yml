@@ -31,7 +31,7 @@ tests:
       - {series: 'quintet_disk_free_bytes{job="quintet", instance="a"}', values: 5e10x80}
       - {series: 'quintet_disk_size_bytes{job="quintet", instance="a"}', values: 1e11x80}
       - {series: 'quintet_memory_free_bytes{job="quintet", instance="a"}', values: 4e9x80}
-      - {series: 'quintet_memory_reserve_bytes{job="quintet", instance="a"}', values: 1e9x80}
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="memory_nearly_full"}', values: 0x80}
       - {series: 'quintet_failed_requests_total{job="quintet", instance="a", outcome="busy"}', values: 0x40 5x40}
       - {series: 'quintet_failed_requests_total{job="quintet", instance="a", outcome="redirect"}', values: 0+1000x80}
       - {series: 'quintet_request_seconds_count{job="quintet", instance="a", kind="reads"}', values: 0+15000x80}
@@ -149,7 +149,7 @@ tests:
       - {series: 'quintet_problem{job="quintet", instance="a", kind="read_only"}', values: 0x60}
       - {series: 'quintet_problem{job="quintet", instance="a", kind="memory_full"}', values: 0x20 1x39}
       - {series: 'quintet_memory_free_bytes{job="quintet", instance="a"}', values: 1073741824x60}
-      - {series: 'quintet_memory_reserve_bytes{job="quintet", instance="a"}', values: 1073741824x60}
+      - {series: 'quintet_problem{job="quintet", instance="a", kind="memory_nearly_full"}', values: 1x60}
       - {series: 'quintet_disk_free_bytes{job="quintet", instance="b"}', values: 5368709120x60}
       - {series: 'quintet_disk_size_bytes{job="quintet", instance="b"}', values: 107374182400x60}
       - {series: 'quintet_disk_free_inodes{job="quintet", instance="b"}', values: 80x60}

@@ -196,10 +196,7 @@ groups:
           description: Upgrade the servers that `quintet-fs health` names.
 
       - alert: QuintetMemoryNearlyFull
-        # Releases before 0.12.0 don't report this problem, so the rule checks the free memory too.
-        expr: >-
-          quintet_memory_free_bytes and on (job, instance) quintet_problem{kind="memory_nearly_full"} > 0
-          or quintet_memory_free_bytes < 1.5 * quintet_memory_reserve_bytes
+        expr: quintet_memory_free_bytes and on (job, instance) quintet_problem{kind="memory_nearly_full"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

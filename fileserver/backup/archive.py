@@ -1,16 +1,16 @@
 """The format of backup files.
 
-A backup is the reply to ``backup`` (format 1), to ``export-all`` (format 2, which adds dates and attributes), to
-``salvage-all`` (format 3, which adds rules and kept versions), to ``salvage-all 1`` (format 4, which adds identities
-and the dates of renames) or to ``salvage-all 8`` (format 5, whose fields have names), cut into blocks that are
-protected by checksums::
+A backup is the reply to ``salvage-all``, cut into blocks that are protected by checksums::
 
     quintet backup FORMAT (LF)
     size of the data (4 bytes, big-endian) | data | SHA-256 of the whole file up to here
     ...
     0 | SHA-256 of the whole file up to here
 
-A file whose content was lost has only a line ``LOST <name>``, as in the reply to ``salvage``.
+A file whose content was lost has only a line ``LOST <name>``.
+
+Backups are written in format 5, whose fields have names. The earlier formats are still read: 1 has files, users and
+quotas, 2 adds dates and attributes, 3 rules and kept versions, and 4 identities and the dates of renames.
 
 A changed, missing or misplaced byte is noticed in its block, and no later block can be verified then. The last 32 bytes
 are what ``head -c -32 FILE | sha256sum`` shows. Since format 4, an index follows the dump, so that the rest of a

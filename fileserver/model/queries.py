@@ -143,7 +143,7 @@ class ListUsers:
     """Ask for the `Users` whose permissions the client could change, and for its own user."""
 
     is_complete: bool = False
-    """Whether to include what the clients of release 0.4.0 can't parse: the permissions for backups, and salts."""
+    """Whether to include the permissions for backups, and salts."""
 
 
 @value
@@ -285,7 +285,7 @@ class ListRules:
 
     prefix: Name = b""
     with_protection: bool = False
-    """Whether the rules have their protection, which the clients of release 0.8.0 can't parse."""
+    """Whether the rules have their protection."""
 
 
 @value

@@ -43,8 +43,10 @@ PeerMessage: TypeAlias = messages.Message | ProposalMessage | ApplicationMessage
 PROPOSALS_COUNT_MAX = 4096
 """Limit for the items of one Proposals message."""
 WATCHING_FLAG: Final = 1 << 32
-"""In the flags of Raft's messages: the sender waits for every entry. Release 0.3.0 ignores it, like all that it doesn't
-know. The lower bits belong to :mod:`raftnode.disk_tasks.disk_space`."""
+"""In the flags of Raft's messages: the sender waits for every entry. Unknown flags are ignored.
+
+The lower bits belong to :mod:`raftnode.disk_tasks.disk_space`.
+"""
 
 
 class BadMessage(ValueError):

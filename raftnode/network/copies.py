@@ -26,7 +26,7 @@ from raftnode.network.peer import Peer
 REPORT_SECONDS: Final = 10
 """A server that still runs dials again well within this time."""
 _RESTART_SECONDS: Final = 60
-"""How long a restart is assumed to take, where an older release provides no better evidence."""
+"""How long a restart is assumed to take, if a successor doesn't say when it was recovered from this cluster."""
 _SIGHTINGS_MAX: Final = 64
 
 Probe: TypeAlias = Callable[[Address], Awaitable[Hello | None]]

@@ -11,8 +11,7 @@ for the cluster version (:mod:`raftnode.versions`). Servers that don't support t
 
 **Format.** A hello is one frame with a flat CBOR array. Later versions may append fields, which have to be numbers,
 strings or byte strings; they can't change or remove any. Receivers ignore fields they don't know, and use defaults for
-those that an older server doesn't send. Version 8, the first release, sent no ``lowest_version`` and compared the first
-number with its own version, so it refuses later servers with a clear message too.
+those that an older server doesn't send.
 """
 
 from __future__ import annotations
@@ -208,7 +207,7 @@ def refusal_reason(theirs: Hello, ours: Hello, expected: Collection[int]) -> str
 def answer_to(theirs: Hello, ours: Hello, refusal: str | None) -> Hello:
     """Return the answer to a hello."""
     if refusal is not None and refusal_reason(theirs, ours, {theirs.server_id}) is not None:
-        # It isn't about the members. Release 0.2.0 would conclude from later ones that it has been removed.
+        # It isn't about the members. A refused server mustn't conclude from later ones that it has been removed.
         return turn_away(theirs, ours, refusal)
     return attrs.evolve(ours, refusal=refusal or "")
 

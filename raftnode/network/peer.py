@@ -132,6 +132,7 @@ class Incoming:
     is_polled: bool = True
     """False while the worker has the link and the decoder."""
 
-    def note_progress(self, inflow: Inflow, size_bytes: int) -> None:
-        """Count the bytes that a background lane has received."""
-        inflow.received(size_bytes, is_halfway=not self.decoder.is_between_messages)
+    def note_progress(self, size_bytes: int) -> None:
+        """Count the received bytes, if this is the background lane."""
+        if self.inflow is not None:
+            self.inflow.received(size_bytes, is_halfway=not self.decoder.is_between_messages)

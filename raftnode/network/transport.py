@@ -446,7 +446,7 @@ class Transport:
             return False
         elif theirs.is_guess:
             return True
-        else:  # Older releases don't say which server was recovered.
+        else:  # It doesn't say which of this cluster's servers was recovered.
             origin = theirs.server_id
         if origin == ours.server_id:
             return True
@@ -530,7 +530,7 @@ class Transport:
                 f"server {peer.server_id} hangs, or this isn't its peer port"
             )
             try:
-                # A copy dials only to be reported. Older releases would accept it if it named them.
+                # A copy dials only to be reported.
                 recipient = NOBODY if self.copies.is_copy else peer.server_id
                 send_hello(link, attrs.evolve(self._hello(), recipient=recipient, is_guess=is_guess))
                 theirs = await receive_hello(link)
@@ -812,8 +812,7 @@ class Transport:
         except BadFrame as why:
             self._warn(f"closed the connection from server {peer.server_id}", str(why))
             size_bytes = 0
-        if incoming.inflow is not None:
-            incoming.note_progress(incoming.inflow, size_bytes)
+        incoming.note_progress(size_bytes)
         if messages:
             incoming.is_active = True
             self.deliver(peer.server_id, messages)
@@ -834,7 +833,7 @@ class Transport:
         if not batch.size_bytes:
             self._close_incoming(lane)
             return
-        lane.note_progress(self.inflows[sender], batch.size_bytes)
+        lane.note_progress(batch.size_bytes)
         if batch.messages:
             self.deliver(sender, batch.messages)
         if bulk.takes_next(batch.messages):

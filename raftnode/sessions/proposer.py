@@ -156,7 +156,7 @@ class Proposer:
     def _retry(self, leader_id: int) -> None:
         """Ask after the oldest batch, or send all again if that is as cheap, or if the leader never answers.
 
-        Such a leader is of an earlier release. Or the batches have been in flight for so long that it will drop them.
+        The batches have then been in flight for so long that the leader will drop them.
         """
         submissions = self.submissions
         is_cheap = self._raft.is_leader or submissions.in_flight_bytes <= REPEATED_BYTES_MAX

@@ -152,7 +152,7 @@ class JobAccess:
         user = next((each for each in self._users if each.name == _user_for(job)), None)
         if user is None or stored.user != user.name or not stored.token or not self._need.is_all_of(user):
             return False
-        with suppress(BadRequestError):  # Older servers lack the request.
+        with suppress(BadRequestError):  # A malformed token is replaced like an outdated one.
             return run(state_of_secret(self.session, user.name, stored.token, is_key=False)).is_current
         return False
 

@@ -9,10 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.model import versions
-from fileserver.model.versions import (
-    NAMED_FIELDS_SINCE,
-    RESTORES_RECORDED_SINCE,
-)
+from fileserver.model.versions import NAMED_FIELDS_SINCE, RESTORES_RECORDED_SINCE
 
 WITH_OMITTED_KEYS: Final = RESTORES_RECORDED_SINCE
 """The first format that says whose S3 keys it omits."""

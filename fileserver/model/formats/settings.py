@@ -47,11 +47,7 @@ from fileserver.model.keeping.kept import KeepRule
 from fileserver.model.keeping.lifecycle import is_valid_rule
 from fileserver.model.quotas import Quota
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.versions import (
-    NAMED_FIELDS_SINCE,
-    SEVERAL_DOMAINS_SINCE,
-    SUPPORTED_VERSION,
-)
+from fileserver.model.versions import NAMED_FIELDS_SINCE, SEVERAL_DOMAINS_SINCE, SUPPORTED_VERSION
 
 _FIRST_WORD: Final = b"records "
 _CREDENTIAL_MAX: Final = 1 << 48

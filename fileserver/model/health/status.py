@@ -205,7 +205,7 @@ class ServerStatus(_JsonObject):
     bytes: int = 0
     max_file_bytes: int | None = None
     history_limit_bytes: int = 64 << 20
-    """The key ``history_bytes``. Release 0.11.0 doesn't send it."""
+    """The key ``history_bytes``."""
     clock: float = 0
     state_hash: str = ""
     disk_full: bool = False

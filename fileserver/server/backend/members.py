@@ -23,7 +23,7 @@ _REPLACES: Final = "replaces"
 
 
 def as_member(server: ServerConfig) -> ServerConfig:
-    """Return a server as the other servers know it: without its S3 port, whose key release 0.2.0 would refuse."""
+    """Return a server as the other servers know it: without its S3 port, which the log doesn't record."""
     return attrs.evolve(server, s3=None)
 
 

@@ -1,7 +1,7 @@
 """The blobs of one server's uploads, until this server and a majority have flushed them.
 
-An upload times out only if it makes no progress, or has no leader. Older releases and disks report no progress within a
-blob, so the timeout grows with the size.
+An upload times out only if it makes no progress, or has no leader. Disks report no progress within a blob,
+so the timeout grows with the size.
 """
 
 from __future__ import annotations

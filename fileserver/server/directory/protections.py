@@ -128,7 +128,7 @@ class Protections:
         self.on_change()
 
     def _report_to(self, server_id: int) -> None:
-        if self.of(server_id).promises_anything:  # This also spares older releases a message that they don't know.
+        if self.of(server_id).promises_anything:
             self._node.send(server_id, ApplicationMessage(_REPORTS, (_encode(self._reports).encode(),)))
 
 

@@ -70,6 +70,8 @@ STATUS_HELP: Final = {
     "members_restricted": "1 if only the operator may create join tokens and change the members.",
 }
 """What the numbers in a server's status mean."""
+_EXPORTED_IN_SECONDS: Final = ("clock", "save_us")
+"""The numbers in the status that ``quintet_clock_seconds`` and ``quintet_flush_seconds`` stand for."""
 SERVER_HELP: Final = {
     "voter": "1 if the server has a vote.",
     "wanted": "1 if the server has a vote when the present change of members is complete.",
@@ -224,7 +226,7 @@ def status_metrics(status: ServerStatus) -> Iterator[Metric]:
     yield _gauge("quintet_has_leader", "1 if this server knows a leader.", status.leader is not None)
     yield _gauge("quintet_clock_seconds", "The cluster clock.", status.clock)
     for key, value in status.json.items():
-        if isinstance(value, (int, float)) and key not in ("clock", "save_us"):  # Those have metrics in seconds.
+        if isinstance(value, (int, float)) and key not in _EXPORTED_IN_SECONDS:
             yield _gauge(f"quintet_{key}", STATUS_HELP.get(key, f"`{key}` in the status."), value)
 
 

@@ -154,22 +154,6 @@ def test_a_full_quota_is_an_error(cluster, client, plain, name):
         taker(client, name)()
 
 
-OLD_CLIENT = """
-import sys
-from fileserver.client import Client, LockHeldError
-assert not hasattr(Client, "election")
-client = Client(sys.argv[1])
-try:
-    with client.lock(sys.argv[2], wait_seconds=0):
-        print("not excluded", flush=True)
-except LockHeldError:
-    print("excluded", flush=True)
-with client.lock(sys.argv[2]) as held:
-    print(held.version, flush=True)
-    sys.stdin.readline()
-"""
-
-
 async def test_locks_are_fair_on_servers_of_the_previous_release(make_cluster, previous_release):
     def work():
         with Client(f"127.0.0.1:{cluster.port(1)}") as client, client.watch_leader("x") as leaders:

@@ -221,7 +221,7 @@ def _check_first_user(client: Client, name: str, permissions: dict[str, Any]) ->
 def _warn_if_revoked(client: Client, name: str, secret: str | None, *, is_key: bool) -> None:
     if secret is None:
         return
-    with suppress(BadRequestError):  # Older servers lack the request, and the change itself reports other mistakes.
+    with suppress(BadRequestError):  # The change itself reports what is wrong.
         if run(state_of_secret(client.session, name, secret, is_key=is_key)).is_revoked:
             kind = "key" if is_key else "token"
             warn(

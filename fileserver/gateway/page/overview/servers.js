@@ -80,7 +80,7 @@ export function lastBackup({ last_backup: made, date }) {
 }
 
 /** Say how far each standby is behind. */
-export function standbyLags({ standbys = [] }) {
+export function standbyLags({ standbys }) {
   const describe = ({ address, behind_seconds: lag }) =>
     `Standby ${address}: ${lag === null ? "first copy incomplete" : `${roughly(lag)} behind`}`;
   return standbys.map(describe).join(" · ");
@@ -88,7 +88,6 @@ export function standbyLags({ standbys = [] }) {
 
 /** Describe what else takes space. */
 export function overhead({ space: used }) {
-  if (!used) return "";
   const uploads = `unfinished uploads ${size(used.upload_bytes)}`;
   const kept = used.kept_versions ? ` · ${plural(used.kept_versions, "kept version")} ${size(used.kept_bytes)}` : "";
   return `History ${size(used.history_bytes)}${kept} · ${uploads} · log ${size(used.log_bytes)}`;

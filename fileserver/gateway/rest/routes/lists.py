@@ -102,7 +102,7 @@ class _Page:
 
 
 async def list_files(request: Request, upstream: Upstream) -> Response:
-    """List files by path. ``after`` and ``next`` are names, since programs for release 0.2.0 pass those."""
+    """List files by path. ``after`` and ``next`` are names."""
     given = parameters(request, "prefix", "after", "limit", "delimiter", "format", "at", "skip_unknown")
     form = given.get("format")
     delimiter = given.get("delimiter")
