@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import json
+import re
+import subprocess
+import sys
 from collections import Counter
+from contextlib import ExitStack
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -14,25 +18,12 @@ from trio.testing import MockClock
 
 from raftnode.messenger import INBOX_COUNT_MAX, Address, Messenger, MessengerConfig, OsNetwork, TransportLimits
 from tests.stage3_raftnode.network.memory_network import MemoryNetwork
+from tests.support.clusters import ROOT
+from tests.support.processes import Process
 
 pytestmark = pytest.mark.no_cover
 
 PATIENCE_SECONDS = 240
-
-EXAMPLE = """
-import trio
-from pathlib import Path
-from raftnode.messenger import Messenger, MessengerConfig
-
-async def main():
-    messenger = Messenger(MessengerConfig.parse(Path("server-1.json").read_text()))
-    async with trio.open_nursery() as nursery:
-        await nursery.start(messenger.run)
-        await messenger.send(2, b"hello")
-        async for sender, message in messenger.inbox:
-            ...
-"""
-"""The body of main is the example in the documentation of the first release."""
 
 
 def config_text(server_id: int, addresses: dict[int, str]) -> str:
@@ -109,20 +100,22 @@ async def test_five_servers_exchange_26_000_messages_without_loss() -> None:
     assert inboxes.total() == 26_000
 
 
-async def test_the_released_example_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    first, second = (await free_addresses(2)).values()
-    servers = f'"servers": [{{"id": 1, "address": "{first}"}}, {{"id": 2, "address": "{second}"}}]'
-    (tmp_path / "server-1.json").write_text(f'{{"id": 1, "cluster": "demo", {servers}}}')
-    monkeypatch.chdir(tmp_path)
-    program: dict[str, Any] = {}
-    exec(EXAMPLE, program)
-    other = Messenger(MessengerConfig.parse(f'{{"id": 2, "cluster": "demo", {servers}}}'))
-    with trio.fail_after(PATIENCE_SECONDS):
-        async with trio.open_nursery() as nursery:
-            await nursery.start(other.run)
-            nursery.start_soon(program["main"])
-            assert await other.inbox.receive() == (1, b"hello")
-            nursery.cancel_scope.cancel()
+async def test_the_example_of_the_manual_works(tmp_path: Path) -> None:
+    section = (ROOT / "docs/raft.md").read_text().partition("## Messages without Raft")[2]
+    program, config, output = re.findall(r"(?s)```\w+\n(.*?)```", section)
+    (tmp_path / "greet.py").write_text(program)
+    for server_id, address in (await free_addresses(2)).items():
+        config = config.replace(f"127.0.0.1:900{server_id}", address)
+    with ExitStack() as stack:
+        servers = []
+        for server_id in (1, 2):
+            config_file = tmp_path / f"server-{server_id}.json"
+            config_file.write_text(json.dumps(json.loads(config) | {"id": server_id}))
+            command = [sys.executable, "greet.py", config_file.name]
+            server = stack.enter_context(Process(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True))
+            stack.callback(server.terminate)
+            servers.append(server)
+        assert servers[0].stdout.readline() + servers[0].stdout.readline() == output
 
 
 async def test_messages_of_a_megabyte() -> None:
