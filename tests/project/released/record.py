@@ -1,8 +1,8 @@
 """Print what a checkout offers to programs and to other servers, one fact per line.
 
-Facts are phrased so that a compatible change only adds lines. docs/development/releases.md says how to record a
-release. Arguments limit the record to some subjects. The imports follow today's layout, so for an older release, use
-the script as of the commit that added its record.
+Facts are phrased so that a compatible change only adds lines. Python names and fields of the status are recorded only
+if the manual has them. docs/development/releases.md says how to record a release. Arguments limit the record to some
+subjects.
 """
 
 # ruff: noqa: PLC0415 - each subject imports only what it needs
@@ -17,12 +17,13 @@ from contextlib import closing
 from enum import Enum
 from http.client import HTTPConnection
 from importlib import import_module
-from importlib.util import find_spec
+from pathlib import Path
 from typing import get_args
 
 import attrs
 import click
 
+ROOT = Path(__file__).parents[3]
 PUBLIC_MODULES = ("fileserver.client", "fileserver.testing", "raftnode.messenger")
 HANDED_OUT = ("Lock", "Watch", "Transaction", "Mirror", "Election", "Announcement")
 """Programs get these from a client, so their constructors aren't public."""
@@ -125,7 +126,7 @@ def python():
                 if inner != "__init__" or not name.endswith(HANDED_OUT):
                     yield from of(f"{name}.{inner}", getattr(member, inner))
 
-    for module in map(import_module, filter(find_spec, PUBLIC_MODULES)):
+    for module in map(import_module, PUBLIC_MODULES):
         own = [name for name, each in vars(module).items() if getattr(each, "__module__", "") == module.__name__]
         for name in getattr(module, "__all__", [name for name in own if name[0] != "_"]):
             yield from of(f"{module.__name__}.{name}", getattr(module, name))
@@ -157,5 +158,29 @@ def facts(subjects=SUBJECTS):
     return {fact for subject in subjects for fact in SUBJECTS[subject]()}
 
 
+def words_of_manual():
+    pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "docs/examples").glob("*.py")]
+    for_users = (page for page in pages if page.parent.name != "development")
+    return {word for page in for_users for word in re.findall(r"\w+", page.read_text())}
+
+
+def names_in(fact):
+    """Return the names that the manual must have for a fact to be promised."""
+    match fact.split():
+        case ["status", key]:
+            return {key}
+        case ["python", path, "takes", parameter, "at", _] | ["python", path, "needs", "no", parameter]:
+            return {*names_in(f"python {path}"), parameter}
+        case ["python", path]:
+            return {path.removesuffix(".__init__").rpartition(".")[2]}
+    return set()
+
+
+def promised(offered):
+    """Return the facts that the record keeps."""
+    words = words_of_manual()
+    return {fact for fact in offered if names_in(fact) <= words}
+
+
 if __name__ == "__main__":
-    sys.stdout.writelines(f"{fact}\n" for fact in sorted(facts(sys.argv[1:] or SUBJECTS)))
+    sys.stdout.writelines(f"{fact}\n" for fact in sorted(promised(facts(sys.argv[1:] or SUBJECTS))))
