@@ -54,9 +54,7 @@ BUNDLES: Final = {
         ["opentofu=1.11.5", "terraform-provider-aws=6.46.0", "terragrunt=1.0.6"],
         defaults={"TOFU_PLUGIN_DIR": "plugins"},
     ),
-    "other-servers": Bundle(
-        _from_conda_forge, ["minio-server=2025.01.20", "minio-client=2025.08.13", "redis-server=8.8"]
-    ),
+    "minio": Bundle(_from_conda_forge, ["minio-server=2025.01.20", "minio-client=2025.08.13"]),
     "bun": Bundle(_from_conda_forge, ["bun=1.3.11"]),
     "helm": Bundle(_from_conda_forge, ["kubernetes-helm=4.2.0"]),
     "s5cmd": Bundle(_from_conda_forge, ["s5cmd=2.3.0"]),

@@ -28,14 +28,6 @@ def run_only_when_idle() -> None:
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
 
 
-def limit_memory(process_id: int, size_bytes: int) -> None:
-    """Limit the data of another process. Raises OSError, also on systems other than Linux."""
-    if sys.platform == "linux":
-        resource.prlimit(process_id, resource.RLIMIT_DATA, (size_bytes, size_bytes))
-    else:
-        raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
-
-
 def hidden_open_files_max() -> int | None:
     """Return the cap on open files that macOS enforces whatever ``getrlimit`` says; None on other systems."""
     if sys.platform == "darwin":

@@ -4,23 +4,19 @@ from __future__ import annotations
 
 import os
 import re
-import socket
-import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from fileserver.config import DEFAULT_CLUSTER_NAME, Address, ClusterConfig, ConfigError
+from fileserver.config import DEFAULT_CLUSTER_NAME, ClusterConfig, ConfigError
 from fileserver.host.process.unreleased import opt_in_by_default
 from fileserver.local_cluster.directory import RequestedCluster, Unusable, prepare
-from fileserver.local_cluster.launcher import READY_SECONDS, LocalCluster, NotReady, reserve_address, reserve_server
+from fileserver.local_cluster.launcher import LocalCluster, NotReady, reserve_server
 from fileserver.local_cluster.processes import POLL_SECONDS
-from fileserver.platforms.machine import limit_memory
 
-_CATCH_UP_SECONDS = 900.0
 _ON_A_DISK = Path("/var/tmp")
 
 
@@ -45,22 +41,6 @@ def await_settled(cluster: LocalCluster, timeout_seconds: float) -> None:
         )
 
     wait_until("all servers have caught up", is_settled, timeout_seconds)
-
-
-def restart_capped(cluster: LocalCluster, server_ids: Sequence[int], cap_bytes: int) -> float:
-    """Kill servers, start them with limited memory, and return after how many seconds they have caught up."""
-    cluster.kill(*(each for each in server_ids if each in cluster.running))
-    started_at = time.monotonic()
-    for server_id in server_ids:
-        cluster.launch(server_id)
-        limit_memory(cluster.pid(server_id), cap_bytes)
-    await_settled(cluster, _CATCH_UP_SECONDS)
-    return time.monotonic() - started_at
-
-
-def peak_bytes_of(cluster: LocalCluster) -> int:
-    """Return the most memory that any running server has used."""
-    return max(process_figure(pid, "status", "VmHWM") for pid in cluster.pids) << 10
 
 
 def process_figure(pid: int, file: str, key: str) -> int:
@@ -90,31 +70,6 @@ def temporary_directory(place: Path | None = None) -> Iterator[Path]:
         place = _ON_A_DISK
     with tempfile.TemporaryDirectory(prefix="quintet-bench-", dir=place) as name:
         yield Path(name)
-
-
-@contextmanager
-def other_server(command: Sequence[str], host_option: str) -> Iterator[tuple[Address, int]]:
-    """Run a server that isn't part of a cluster in a ``with`` block; return its address and process id.
-
-    Raises:
-        NotReady: it has ended, or doesn't accept connections.
-    """
-
-    def accepts() -> bool:
-        if process.poll() is not None:
-            raise NotReady(f"the server at {address} has ended with exit status {process.returncode}")
-        with suppress(OSError), socket.create_connection((address.host, address.port)):
-            return True
-        return False
-
-    with ExitStack() as stack:
-        address = reserve_address(stack)
-        nowhere = subprocess.DEVNULL
-        command = [*command, host_option, address.host, "--port", str(address.port)]
-        process = stack.enter_context(subprocess.Popen(command, stdin=nowhere, stdout=nowhere, stderr=nowhere))
-        stack.callback(process.terminate)
-        wait_until(f"{address} accepts connections", accepts, READY_SECONDS)
-        yield address, process.pid
 
 
 @contextmanager

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from statistics import median
 from typing import Final, NamedTuple
 
@@ -19,7 +20,6 @@ from fileserver.lab.bench.measurements.large_files import MIB, measure_transfers
 from fileserver.lab.bench.measurements.mount import measure_rate
 from fileserver.lab.bench.measurements.recommended import measure_retained_writes
 from fileserver.lab.bench.measurements.rounds import MeasureOptions, fill, measure_cases
-from fileserver.lab.bench.scale_cases import Run
 from fileserver.local_cluster.launcher import NotReady
 from fileserver.server.resources import quiet_snapshots
 from fileserver.store.tables.history.history import HISTORY_BYTES_DEFAULT
@@ -34,6 +34,23 @@ _LARGE_FILE_MIB: Final = 768
 _CACHE_BYTES: Final = 256 * MIB
 _COMMITS: Final = 300
 _COMMIT_ROUNDS: Final = 7
+
+
+@attrs.frozen
+class Run:
+    """Where and at what size a benchmark runs."""
+
+    directory: Path
+    """An empty directory, which is removed afterwards."""
+    servers: int
+    fraction: float
+    """The fraction of its full size at which the benchmark runs."""
+    tell: Callable[[str], None]
+    """Shows progress."""
+
+    def scaled(self, full_size: int) -> int:
+        """Return the size to use in place of the full one."""
+        return max(1, round(full_size * self.fraction))
 
 
 class Figure(NamedTuple):

@@ -41,15 +41,10 @@ class TextTable:
         return "\n".join("| " + " | ".join(cell.replace("|", "\\|") for cell in line) + " |" for line in lines)
 
 
-def cases_table(
-    title: str,
-    results: Sequence[CaseResult],
-    ceilings: Sequence[CaseResult] = (),
-    ceiling_name: str = "one server alone",
-) -> TextTable:
+def cases_table(title: str, results: Sequence[CaseResult], ceilings: Sequence[CaseResult] = ()) -> TextTable:
     """Return a row for each case, with the medians of its rounds.
 
-    If there are ceilings, which are the results of something simpler in the same cases, two more columns compare each
+    If there are ceilings, which are the results of one server alone in the same cases, two more columns compare each
     case with them.
     """
     rows = []
@@ -81,8 +76,8 @@ def cases_table(
         "errors",
     )
     if ceilings:
-        header += (f"op/s, share of {ceiling_name}", f"server CPU, multiple of {ceiling_name}")
-    header += ("busiest thread us/op",)  # New columns go last, so that the released ones keep their positions.
+        header += ("op/s, share of one server alone", "server CPU, multiple of one server alone")
+    header += ("busiest thread us/op",)
     return TextTable(title, header, tuple(rows))
 
 

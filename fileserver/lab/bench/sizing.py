@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import hashlib
+import socket
+from base64 import b64encode
 from collections.abc import Iterator
 from typing import Final, NamedTuple
+from zlib import crc32
 
 from fileserver.client import Client
+from fileserver.config import Address
 from fileserver.lab.bench.local import local_servers
-from fileserver.lab.bench.published import Figure
-from fileserver.lab.bench.scale_cases import Run
-from fileserver.lab.bench.scale_cases.objects import memory_per_object
+from fileserver.lab.bench.published import Figure, Run
+from fileserver.local_cluster.launcher import NotReady
 
+_PIPELINED: Final = 200
+_PATIENCE_SECONDS: Final = 900.0
 _HISTORY_BYTES: Final = 1 << 20
 """The default history would still be filling up, although its memory doesn't depend on the number of objects."""
 
@@ -37,8 +43,42 @@ def measure_sizing(run: Run) -> Iterator[Figure]:
         total = run.scaled(kind.objects)
         first = total // 3
         with local_servers(1, run.directory / f"data-{number}", history_bytes=_HISTORY_BYTES) as cluster:
-            if kind.is_versioned:
-                with Client([cluster.leader_address()]) as client:
+            leader, address = cluster.leader(), cluster.leader_address()
+            with Client([address]) as client:
+                if kind.is_versioned:
                     client.keep("")
-            each_bytes = memory_per_object(cluster, first, total, run.tell, size_bytes=kind.size_bytes)
+                client.write("photos/", b"")
+            run.tell(f"storing {total:,} objects of {kind.what}")
+            _upload(address, range(first), kind.size_bytes)
+            before_bytes = cluster.memory_bytes(leader)
+            _upload(address, range(first, total), kind.size_bytes)
+            each_bytes = (cluster.memory_bytes(leader) - before_bytes) / (total - first)
         yield Figure(kind.what, f"{round(each_bytes, -1):,.0f} bytes", f"{first:,} to {total:,} objects")
+
+
+def _upload(address: Address, numbers: range, size_bytes: int) -> None:
+    """Store the objects with these numbers. Raises NotReady if the server refuses one."""
+    with (
+        socket.create_connection((address.host, address.port), _PATIENCE_SECONDS) as link,
+        link.makefile("rwb") as stream,
+    ):
+        for start in range(0, len(numbers), _PIPELINED):
+            batch = numbers[start : start + _PIPELINED]
+            stream.writelines(_put_request(number, size_bytes) for number in batch)
+            stream.flush()
+            for number in batch:
+                reply = stream.readline()
+                if not reply.startswith(b"OK"):
+                    raise NotReady(f"object {number:,} wasn't stored: {reply!r}")
+
+
+def _put_request(number: int, size_bytes: int) -> bytes:
+    """Return what the gateway sends for an upload from boto3. The names arrive in no order, in 1,000 folders."""
+    noise = hashlib.shake_128(b"%d" % number).digest(16 + size_bytes)
+    name = f"photos/library/user-{number % 1000:04}/2026/thumbnails/{noise[:16].hex()}.jpg"
+    content = noise[16:]
+    etag = hashlib.md5(content, usedforsecurity=False).hexdigest()
+    crc = b64encode(crc32(content).to_bytes(4)).decode()
+    attributes = f'{{"checksum-crc32":"{crc}","checksum-etag":"{etag}","content-type":"image/jpeg"}}'
+    head = f"attributes {len(attributes)}\r\n{attributes}\r\nput-object {name} {len(content)}\r\n"
+    return head.encode() + content + b"\r\n"

@@ -28,9 +28,8 @@ from fileserver.lab.bench.cases import WRITE_64
 from fileserver.lab.bench.cpu import CpuMeter, ProcessGone
 from fileserver.lab.bench.load.noise import WrongContent
 from fileserver.lab.bench.local import temporary_directory
-from fileserver.lab.bench.published import BENCHMARKS, SERVERS, Figure
+from fileserver.lab.bench.published import BENCHMARKS, SERVERS, Figure, Run
 from fileserver.lab.bench.results import TextTable
-from fileserver.lab.bench.scale_cases import Run
 from fileserver.lab.bench.sizing import measure_sizing
 from fileserver.lab.cli.bench_output import tell
 from fileserver.lab.pages import write_part

@@ -53,7 +53,7 @@ def measure_disk(directory: Path, servers: int, seconds: float, tell: Callable[[
     results = []
     for count in sorted({1, servers}):
         with ExitStack() as stack:
-            logs = [stack.enter_context(open_log(directory / f"server-{number}")) for number in range(1, count + 1)]
+            logs = [stack.enter_context(_open_log(directory / f"server-{number}")) for number in range(1, count + 1)]
             for save_bytes in SAVE_SIZES_BYTES:
                 tell(f"servers: {count}, bytes per save: {save_bytes:,}")
                 results.append(measure_saves(logs, save_bytes, seconds))
@@ -63,7 +63,7 @@ def measure_disk(directory: Path, servers: int, seconds: float, tell: Callable[[
 def measure_copies(directory: Path, servers: int, seconds: float) -> float:
     """Return how many bytes per second the disk takes if each server writes and flushes them once. Raises OSError."""
     with ExitStack() as stack:
-        logs = [stack.enter_context(open_log(directory / f"disk-{number}")) for number in range(servers)]
+        logs = [stack.enter_context(_open_log(directory / f"disk-{number}")) for number in range(servers)]
         return measure_saves(logs, BLOB_BYTES_MAX, seconds).bytes_per_second / servers
 
 
@@ -78,7 +78,7 @@ def measure_saves(logs: list[tuple[OsFileSystem, int]], save_bytes: int, seconds
 
 
 @contextmanager
-def open_log(directory: Path) -> Iterator[tuple[OsFileSystem, int]]:
+def _open_log(directory: Path) -> Iterator[tuple[OsFileSystem, int]]:
     """Open a file like a segment of a log in a ``with`` block; return its file system and handle. Raises OSError."""
     filesystem = OsFileSystem()
     filesystem.make_directory(directory)

@@ -50,7 +50,7 @@ def fill(cluster: LocalCluster, load: Load) -> None:
         raise NotReady(f"the files couldn't be written: {dict(filled.errors)}")
 
 
-def fill_for(cluster: LocalCluster, cases: tuple[Case, ...], options: MeasureOptions) -> None:
+def _fill_for(cluster: LocalCluster, cases: tuple[Case, ...], options: MeasureOptions) -> None:
     """Write the files that the cases read. Raises NotReady if that fails."""
     for load in {case.load.folder: case.load for case in cases if case.load.read_percent}.values():
         options.tell(f"writing {load.files:,} files")
@@ -65,7 +65,7 @@ def measure(cluster: LocalCluster, case: Case, seconds: float) -> Measured:
 
 def measure_cases(cluster: LocalCluster, cases: tuple[Case, ...], options: MeasureOptions) -> list[CaseResult]:
     """Measure all cases, round by round. Raises NotReady."""
-    fill_for(cluster, cases, options)
+    _fill_for(cluster, cases, options)
     rounds: dict[str, list[Measured]] = {case.name: [] for case in cases}
     for number in range(1, options.rounds + 1):
         for case in cases:
