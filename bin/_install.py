@@ -37,6 +37,8 @@ from fileserver.build import build_id, full_version
 
 COMPLETE = "complete"
 """The file with a release's version. It is written last, so that the next run replaces an interrupted release."""
+LAB_PROGRAMS = ("quintet-bench", "quintet-simulate", "quintet-torture")
+"""Releases up to 0.12.0 installed these too."""
 is_release_name = re.compile(r"\d+\.\d+\.\d+[\w.]*-[0-9a-f]{12}").fullmatch
 """Recognises what `name_of_release` returns. Other programs use directories called ``releases`` too."""
 
@@ -98,10 +100,7 @@ def install(prefix: Path, on_path: Path) -> None:
             link(prefix / "bin" / name, current / "bin" / name)
             if on_path != prefix / "bin":
                 link(on_path / name, prefix / "bin" / name)
-        for folder in (on_path, prefix / "bin"):  # Releases up to 0.12.0 installed the lab's programs too.
-            for name in ("quintet-bench", "quintet-simulate", "quintet-torture"):
-                if (folder / name).is_symlink():
-                    (folder / name).unlink()
+        remove_lab_links(prefix, on_path)
         update_jobs(release)
         version = (release / COMPLETE).read_text().strip()
         if previous == release and not is_new:
@@ -181,13 +180,27 @@ def run(*command: str) -> str:
     return str(output)
 
 
+def leads_to(path: Path, target: Path) -> bool:
+    """Whether a path is a symbolic link to exactly this target, which needn't exist."""
+    return path.is_symlink() and path.readlink() == target
+
+
 def link(path: Path, target: Path) -> None:
     """Make or replace a symbolic link, so that the path exists at every instant."""
-    if not path.is_symlink() or path.readlink() != target:
+    if not leads_to(path, target):
         temporary = path.with_name(f".{path.name}.new")
         temporary.unlink(missing_ok=True)
         temporary.symlink_to(target)
         temporary.replace(path)
+
+
+def remove_lab_links(prefix: Path, on_path: Path) -> None:
+    """Remove the links that earlier releases created for the lab's programs, but nobody else's files of those names."""
+    for name in LAB_PROGRAMS:
+        in_prefix = prefix / "bin" / name
+        for path, target in (on_path / name, in_prefix), (in_prefix, prefix / "current/bin" / name):
+            if leads_to(path, target):
+                path.unlink()
 
 
 def update_jobs(release: Path) -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bin._install import name_of_release, remove_unused
+from bin._install import LAB_PROGRAMS, name_of_release, remove_lab_links, remove_unused
 from bin._make_environment import this_python
 from tests.support.clusters import ROOT
 from tests.support.processes import Process
@@ -39,6 +39,27 @@ def test_only_releases_are_removed(tmp_path: Path) -> None:
     link.symlink_to("tools")
     remove_unused(tmp_path, set())
     assert {*tmp_path.iterdir()} == {*theirs, notes, link}
+
+
+@pytest.mark.parametrize("folder", ["bin", "opt/bin"])
+def test_the_links_to_the_labs_programs_are_removed(tmp_path: Path, folder: str) -> None:
+    prefix, on_path = tmp_path / "opt", tmp_path / folder
+    (prefix / "bin").mkdir(parents=True)
+    on_path.mkdir(exist_ok=True)
+    for name in ("quintet-fs", *LAB_PROGRAMS):
+        (prefix / "bin" / name).symlink_to(prefix / "current/bin" / name)
+        if on_path != prefix / "bin":
+            (on_path / name).symlink_to(prefix / "bin" / name)
+    remove_lab_links(prefix, on_path)
+    assert {*on_path.iterdir(), *(prefix / "bin").iterdir()} == {on_path / "quintet-fs", prefix / "bin/quintet-fs"}
+
+
+def test_other_programs_with_the_labs_names_stay(tmp_path: Path) -> None:
+    (tmp_path / "quintet-bench").symlink_to(ROOT / "bin/bench")
+    (tmp_path / "quintet-simulate").symlink_to(tmp_path / "another-prefix/bin/quintet-simulate")
+    (tmp_path / "quintet-torture").touch()
+    remove_lab_links(tmp_path / "opt", tmp_path)
+    assert sorted(path.name for path in tmp_path.iterdir()) == [*LAB_PROGRAMS]
 
 
 @pytest.mark.parametrize("make", [Path.touch, Path.mkdir, lambda path: path.symlink_to("releases/2026-05-01")])
