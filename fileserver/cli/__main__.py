@@ -14,7 +14,7 @@ import signal
 import sys
 from functools import partial
 from importlib import import_module
-from importlib.util import find_spec
+from pathlib import Path
 from typing import Final
 
 from fileserver.host.process.exit_status import Exit
@@ -40,8 +40,11 @@ _TASKS: Final = frozenset({"init", "join", "check", "recover"})
 def main() -> None:
     """Run the program that the first argument names."""
     name = sys.argv.pop(1) if len(sys.argv) > 1 else ""
-    if name in PROGRAMS:
+    if name in _available_programs():
         run(name, as_typed(f"bin/{name}"))
+    elif name in LAB:
+        print(f"{name} isn't installed with the package; run bin/{name} in a checkout of Quintet", file=sys.stderr)
+        sys.exit(Exit.UNUSABLE)
     elif name in {"-h", "--help"}:
         print(_usage())
     else:
@@ -50,8 +53,13 @@ def main() -> None:
         sys.exit(Exit.UNUSABLE)
 
 
+def _available_programs() -> list[str]:
+    has_lab = (Path(__file__).parents[1] / "lab/__init__.py").exists()
+    return [name for name in PROGRAMS if has_lab or name not in LAB]
+
+
 def _usage() -> str:
-    programs = "".join(f"  {name:15}{purpose}\n" for name, purpose in PROGRAMS.items())
+    programs = "".join(f"  {name:15}{PROGRAMS[name]}\n" for name in _available_programs())
     return (
         f"Usage: python -m fileserver PROGRAM [ARGUMENT]...\n\nPrograms:\n{programs}\nEach program has its own --help."
     )
@@ -62,8 +70,6 @@ def run(name: str, typed_name: str) -> None:
     refusal = support.needs_unix(typed_name)
     if name in _LINUX_ONLY and {"-h", "--help", "--version"}.isdisjoint(sys.argv[1:]):
         refusal = support.needs_linux(typed_name)
-    if name in LAB and find_spec("fileserver.lab") is None:
-        refusal = f"{name} isn't installed with the package: run bin/{name} in a checkout of Quintet"
     if refusal and name != "fs":
         print(refusal, file=sys.stderr)
         sys.exit(Exit.UNUSABLE)

@@ -8,11 +8,15 @@ import os
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tarfile
+import time
 import tomllib
 import zipfile
+from contextlib import ExitStack
+from http.client import HTTPConnection
 from importlib.metadata import PathDistribution
 from importlib.util import find_spec
 from pathlib import Path
@@ -34,6 +38,7 @@ PROGRAM = Path(__file__).with_name("installed_program.py")
 TYPED_PROGRAM = Path(__file__).with_name("typed_program.py")
 _, *BETWEEN, NEWEST = re.findall(r"Python :: (3\.\d+)", " ".join(SETTINGS["project"]["classifiers"]))
 """The supported Pythons. Most tests run with the one of ``.venv``: the oldest, in CI."""
+PROGRAMS = {"quintet-fileserver", "quintet-fs", "quintet-start-cluster"}
 THE_OTHER = "python-statemachine"
 OURS = {"PYTHONPATH", "PYTHONHOME", "PYTEST_ADDOPTS"}
 ENVIRONMENT = {name: value for name, value in os.environ.items() if name not in OURS}
@@ -75,6 +80,65 @@ def python(version: str, directory: Path) -> str | Path:
 def distribution_in(wheel: Path) -> PathDistribution:
     (metadata,) = (each for each in zipfile.Path(wheel).iterdir() if each.name.endswith(".dist-info"))
     return PathDistribution(metadata)
+
+
+def programs_in(directory: Path) -> set[str]:
+    return {path.name for path in directory.glob("quintet-*")}
+
+
+def check_only_the_product(environment: Path) -> None:
+    """Check that the lab isn't installed, and that the launcher says where to find it."""
+    assert programs_in(environment / "bin") == PROGRAMS
+    (package,) = environment.glob("lib/*/site-packages/fileserver")
+    assert not (package / "lab").exists()
+    launcher = environment / "bin" / "python", "-m", "fileserver"
+    assert re.findall(r"(?m)^  (\w+)", run(*launcher, "--help")) == ["start_cluster", "fileserver", "fs"]
+    done = subprocess.run([*launcher, "bench"], env=ENVIRONMENT, cwd="/", capture_output=True, text=True, check=False)
+    assert (done.returncode, "run bin/bench in a checkout" in done.stderr) == (2, True)
+
+
+def check_first_screen(environment: Path, directory: Path) -> None:
+    """Follow the README on five servers: converse, kill the leader, and restart it."""
+    programs, ports = environment / "bin", reserve()
+    fs = programs / "quintet-fs", "--servers", ",".join(f"127.0.0.1:{ports.first + each}" for each in range(5))
+    conversation = re.search(r"(?s)\$ nc localhost 8080\n(.*?)```", (ROOT / "README.md").read_text())[1]
+    with ExitStack() as stack:
+        stack.callback(ports.release)
+
+        def start(*command: str | Path) -> Process:
+            process = Process(command, env=ENVIRONMENT, cwd=directory, stdout=subprocess.PIPE, text=True)
+            stack.enter_context(process)
+            stack.callback(process.terminate)
+            return process
+
+        cluster = start(programs / "quintet-start-cluster", "--port", str(ports.first))
+        assert cluster.stdout.readline().startswith("cluster ready")
+        leader = run(*fs, "leader").split()[0]
+        follower_port = ports.first + int(leader) % 5
+        connection = stack.enter_context(socket.create_connection(("127.0.0.1", follower_port), timeout=60))
+        replies = stack.enter_context(connection.makefile())
+        is_content = False
+        for line in conversation.splitlines():
+            text, _, comment = map(str.strip, line.partition("#"))
+            if "seconds later" in comment:
+                time.sleep(3)  # As the README says: the file expires meanwhile.
+            if "kill the leader" in comment:
+                os.kill(int((directory / f"data/server-{leader}/pid").read_text()), signal.SIGKILL)
+            if is_content or text[0].isupper():
+                assert replies.readline().strip() == text
+            else:
+                connection.sendall(f"{text}\r\n".encode())
+            is_content = text.startswith("CONTENTS")
+        start(programs / "quintet-fileserver", "--config", "data/cluster.json", "--id", leader)
+        run(*fs, "health", "--wait", "1m")
+
+        s3 = HTTPConnection("127.0.0.1", follower_port + 300, timeout=60)
+        stack.callback(s3.close)
+        for path, body in ("/inbox", None), ("/inbox/LICENSE", "MIT"):
+            s3.request("PUT", path, body)
+            response = s3.getresponse()
+            assert (response.status, response.read()) == (200, b"")
+        assert run(*fs, "read", "inbox/LICENSE") == "MIT"
 
 
 def check_use(environment: Path, directory: Path) -> None:
@@ -163,7 +227,12 @@ def test_the_installer(tmp_path: Path) -> None:
     shutil.copytree(ROOT, checkout, ignore=shutil.ignore_patterns(".*", "tests", "data", "__pycache__"))
     before = {*checkout.rglob("*")}
     install = ("sh", "-c", 'umask 077; exec "$@"', "sh", checkout / "bin/install", "--prefix", prefix, "--bin", on_path)
+    (prefix / "bin").mkdir(parents=True)
+    on_path.mkdir()
+    (prefix / "bin/quintet-bench").symlink_to(prefix / "current/bin/quintet-bench")  # As release 0.12.0 left them.
+    (on_path / "quintet-bench").symlink_to(prefix / "bin/quintet-bench")
     assert run(*install).startswith(f"installed {run(on_path / 'quintet-fs', '--version').strip()} in ")
+    assert programs_in(on_path) == programs_in(prefix / "bin") == programs_in(prefix / "current/bin") == PROGRAMS
     assert "already installed" in run(*install)
     assert {*checkout.rglob("*")} == before
     assert all(path.stat().st_mode & 0o004 for path in prefix.rglob("*"))
@@ -233,7 +302,9 @@ def test_a_git_url_and_an_editable_installation(clone: Path, tmp_path: Path) -> 
     environment = tmp_path / "environment"
     run(sys.executable, "-m", "venv", "--without-pip", environment)
     pip(environment, "install", f"git+file://{clone}", THE_OTHER)
-    check_use(environment, tmp_path / "data")
+    check_only_the_product(environment)
+    check_first_screen(environment, tmp_path)
+    check_use(environment, tmp_path / "pair")
     pip(environment, "uninstall", "--yes", THE_OTHER)
     pip(environment, "install", "--no-deps", "--editable", ROOT)
     assert run(environment / "bin" / "quintet-fs", "--version").startswith("quintet ")
@@ -256,6 +327,12 @@ def lowest(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_a_cluster_with_the_lowest_versions(lowest: Path, tmp_path: Path) -> None:
     pip(lowest, "install", THE_OTHER)
     check_use(lowest, tmp_path)
+
+
+@pytest.mark.in_every_sample
+def test_the_wheel_has_only_the_product_and_runs_the_readme(lowest: Path, tmp_path: Path) -> None:
+    check_only_the_product(lowest)
+    check_first_screen(lowest, tmp_path)
 
 
 @pytest.mark.in_every_sample

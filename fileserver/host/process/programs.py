@@ -39,11 +39,7 @@ def as_typed(text: str) -> str:
     """
     if (_SCRIPTS / "fs").is_file() and not Path(sys.argv[0]).name.startswith("quintet-"):
         return text
-    return re.sub(
-        r"(?<![\w/])bin/(bench|fileserver|fs|simulate|start_cluster|torture)\b",
-        lambda match: installed_name(match[1]),
-        text,
-    )
+    return re.sub(r"(?<![\w/])bin/(fileserver|fs|start_cluster)\b", lambda match: installed_name(match[1]), text)
 
 
 def advice_as_typed(message: str) -> str:

@@ -23,7 +23,6 @@ from fileserver.cli.common import (
 from fileserver.client import ClientError
 from fileserver.config import Address
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import as_typed
 from fileserver.lab.bench import plot
 from fileserver.lab.bench.cpu import ProcessGone
 from fileserver.lab.bench.load import generator
@@ -191,7 +190,7 @@ def measure_one(
     if servers is not None and not servers:
         raise click.UsageError("--servers names no server")
     if servers and (nodes is not None or directory is not None):
-        raise click.UsageError(as_typed("--nodes and --dir are for a cluster that bin/bench starts, not for --servers"))
+        raise click.UsageError("--nodes and --dir are for a cluster that bin/bench starts, not for --servers")
     check_sample(sample)
     check_directory(directory, mode=0o700, parents=False)  # A mistyped path could be on another disk.
     check_writable(json_file, picture)

@@ -21,7 +21,6 @@ from fileserver.cli.common import (
     fail,
 )
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import as_typed
 from fileserver.lab.simulation.diagram import Recording, draw
 from fileserver.lab.simulation.options import FaultKind
 from fileserver.lab.simulation.runs import settings
@@ -168,7 +167,7 @@ def values_of(text: str, shortcuts: dict[str, object]) -> dict[str, Value]:
 
 def replay_line(trial: Trial) -> str:
     """Return the command that repeats a run."""
-    return f"{as_typed('bin/simulate')} {trial}"
+    return f"bin/simulate {trial}"
 
 
 def show_failure(outcome: Outcome) -> None:

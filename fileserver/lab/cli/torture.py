@@ -22,7 +22,7 @@ from rich.table import Table
 
 from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, ProgramGroup, check_directory, explain, fail
 from fileserver.host.process.exit_status import Exit
-from fileserver.host.process.programs import as_typed, module_command
+from fileserver.host.process.programs import module_command
 from fileserver.host.process.unreleased import opt_in_by_default
 from fileserver.lab.torture.clients import Record
 from fileserver.lab.torture.databases import torture_databases
@@ -149,7 +149,7 @@ def main(
             if artifacts is not None:
                 keep(report, environment.servers, artifacts)
         chosen = ",".join(kind.value for kind in FaultKind if kind in environment.kinds) or NO_FAULTS
-        replay = as_typed("bin/torture") + f" --minutes {minutes:g} --seed {seed} --servers {count} --clients {clients}"
+        replay = f"bin/torture --minutes {minutes:g} --seed {seed} --servers {count} --clients {clients}"
         replay += f" --rate {rate:g} --rate-min {rate_min:g} --faults {chosen}"
         replay += " --stretch" * stretch + " --proxy" * proxy
         show(report, replay, artifacts)

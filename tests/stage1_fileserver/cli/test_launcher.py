@@ -103,12 +103,10 @@ def test_the_package_runs_a_program() -> None:
 HELP_OF_EVERYTHING = """
 from contextlib import suppress
 from importlib import import_module
-from fileserver.cli.__main__ import LAB
 
-subcommands = {"bench": ("suite", "disk")}
-for name in ("bench", "fileserver", "fs", "simulate", "start_cluster", "torture"):
-    program = import_module(f"fileserver.{'lab.' if name in LAB else ''}cli.{name}").main
-    for subcommand in (None, *subcommands.get(name, getattr(program, "commands", ()))):
+for name in ("fileserver", "fs", "start_cluster"):
+    program = import_module(f"fileserver.cli.{name}").main
+    for subcommand in (None, *getattr(program, "commands", ())):
         with suppress(SystemExit):
             program([subcommand, "--help"] if subcommand else ["--help"], prog_name=sys.argv[0])
 """
