@@ -1,1 +1,1 @@
-"""Measurements besides the cases: growth, the disk, single steps, profiles, and other servers for comparison."""
+"""Measurements besides the cases: growth, the disk, distance, large files, uploads and the mount."""
