@@ -137,9 +137,9 @@ class AsyncClient(Operations):
         lock: AsyncHeldLock | None = None,
     ) -> int:
         """Make the files with a prefix what they were then, as `Client.revert_all` does."""
-        from fileserver.client.sync import folder_revert  # noqa: PLC0415 - it takes time, and few need it
+        from fileserver.client.undo import reverting  # noqa: PLC0415 - it takes time, and few need it
 
-        return await folder_revert.revert_for_user(self.session, encode_prefix(prefix), at, exclude, skip_unknown, lock)
+        return await reverting.revert_for_user(self.session, encode_prefix(prefix), at, exclude, skip_unknown, lock)
 
     async def get(
         self,

@@ -489,9 +489,9 @@ class Client:
         500. Raises LockLostError instead of changing anything once that lock is lost.
         Raises LockHeldError if a mount has locked a file that would change, or its database.
         """
-        from fileserver.client.sync import folder_revert  # noqa: PLC0415 - it takes time, and few need it
+        from fileserver.client.undo import reverting  # noqa: PLC0415 - it takes time, and few need it
 
-        return run(folder_revert.revert_for_user(self.session, encode_prefix(prefix), at, exclude, skip_unknown, lock))
+        return run(reverting.revert_for_user(self.session, encode_prefix(prefix), at, exclude, skip_unknown, lock))
 
     def undo(
         self,

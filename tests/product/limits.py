@@ -29,7 +29,7 @@ _LIMITS = {
     },
     "fs": {"client.operations.PAGE_FILES": 2},
     "cp": {"cli.fs_commands.files.organizing._TRANSACTION_FILES": 2},
-    "revert": {"client.sync.folder_revert.TRANSACTION_FILES": 2},
+    "revert": {"client.undo.applying.BATCH_FILES": 2},
     "undo": {"client.undo.applying.BATCH_FILES": 2},
     "restore": {"backup.batches.BATCH_FILES": 2, "backup.partial.writing._BATCH_FILES": 2},
     "copy": {

@@ -1,14 +1,13 @@
-"""Tells a user whose revert names a version inside a transaction, since that stands for the transaction's end."""
+"""A version inside a transaction stands for the transaction's end. Finds that end, and tells the user about it."""
 
 from __future__ import annotations
-
-from contextlib import suppress
 
 from fileserver.client.arguments import When, check_when
 from fileserver.client.core.messages import expect
 from fileserver.client.errors import BadRequestError
 from fileserver.client.history.past import AnySession
 from fileserver.model.answers import UndoPage
+from fileserver.model.errors import Reason
 from fileserver.model.files import Name
 from fileserver.model.queries import PreviewUndo
 
@@ -18,15 +17,44 @@ async def describe_rounding(session: AnySession, name: Name, at: When) -> str:
     version = check_when(at)
     if not isinstance(version, int):
         return ""
-    with suppress(BadRequestError):  # The server is too old to tell, or the revert itself is about to be refused.
-        # An empty period finds no files, but still says where the transaction of its first version begins.
-        folder = name[: name.rfind(b"/") + 1]
-        for subject in dict.fromkeys((name, folder)):
-            pages = expect(list, await session.call(PreviewUndo(version + 1, until=0, name=subject)))
-            scope = expect(UndoPage, pages[-1]).scope
-            if scope is not None and scope.first_version <= version:
-                return (
-                    f"version {version} lies inside a transaction, so it stands for the end of that transaction; "
-                    f"the last version before the transaction is {scope.first_version - 1}"
-                )
+    folder = name[: name.rfind(b"/") + 1]
+    for subject in dict.fromkeys((name, folder)):
+        first = await _transaction_start(session, subject, version + 1)
+        if first <= version:
+            return (
+                f"version {version} lies inside a transaction, so it stands for the end of that transaction; "
+                f"the last version before the transaction is {first - 1}"
+            )
     return ""
+
+
+async def find_transaction_end(session: AnySession, folder: Name, version: int) -> int:
+    """Return the last version of a version's transaction, as far as that has changed a folder."""
+
+    async def is_inside(later: int) -> bool:
+        return await _transaction_start(session, folder, later) <= version
+
+    end = version
+    step = 1
+    while await is_inside(end + step):
+        end += step
+        step *= 2
+    while step > 1:
+        step //= 2
+        if await is_inside(end + step):
+            end += step
+    return end
+
+
+async def _transaction_start(session: AnySession, name: Name, version: int) -> int:
+    """Return the first version of a version's transaction. A version that doesn't exist is its own."""
+    try:
+        # An empty period finds no files, but still says where the transaction of its first version begins.
+        pages = expect(list, await session.call(PreviewUndo(version, until=0, name=name)))
+    except BadRequestError as error:
+        if error.reason in (Reason.FUTURE_VERSION, Reason.SKIPPED_VERSION):
+            return version
+        raise
+    scope = expect(UndoPage, pages[-1]).scope
+    assert scope is not None, "the last page has it"
+    return scope.first_version

@@ -80,13 +80,6 @@ class Selection:
         """Return a path as the patterns see it."""
         return path_of(name)[self._top_bytes :]
 
-    def changed_since(self, earlier: Selection) -> list[Name]:
-        """Return the sorted names that have another version in an earlier selection, or exist in only one of them."""
-        old = earlier._listing
-        new = self._listing
-        changed = [name for name, file in old.items() if name not in new or new[name].version != file.version]
-        return sorted((*changed, *(new.keys() - old.keys())))
-
 
 async def select(
     session: AnySession,

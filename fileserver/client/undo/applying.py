@@ -1,9 +1,9 @@
-"""Carries out the plan of an undo. Each change is conditional on the version that the plan has judged."""
+"""Applies the plan of an undo or a revert. Each change is conditional on the version that the plan has judged."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from graphlib import CycleError, TopologicalSorter
@@ -32,10 +32,21 @@ from fileserver.client.undo.earlier import EarlierVersions, needing_space, new_s
 from fileserver.client.undo.planning import UndoPlan
 from fileserver.model.answers import Excerpt
 from fileserver.model.attributes.metadata_table import COPY, attributes_after
-from fileserver.model.commands import KEEP_EXPTIME, Cas, Check, CheckUnlocked, Command, Delete, Proposal, Revert
+from fileserver.model.commands import (
+    ANY_VERSION,
+    KEEP_EXPTIME,
+    Cas,
+    Check,
+    CheckUnlocked,
+    Command,
+    Delete,
+    Proposal,
+    Revert,
+)
 from fileserver.model.errors import Reason
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.undo import Reversal
+from fileserver.model.locks.lock_marks import is_lock
 from fileserver.model.queries import MayWrite
 from fileserver.model.sqlite_files import database_of
 
@@ -43,7 +54,7 @@ BATCH_FILES: Final = 500
 BATCH_BYTES: Final = 16 << 20
 """How much content from the history a transaction holds in memory. A larger file is streamed by itself."""
 _TOO_LARGE: Final = (Reason.TOO_MUCH_WORK, Reason.TRANSACTION_TOO_LARGE)
-_CHANGED_MEANWHILE: Final = "it was changed during the undo"
+_CHANGED_MEANWHILE: Final = "another client changed it meanwhile"
 
 
 @attrs.define
@@ -94,7 +105,7 @@ class Undo:
                 if not self.count or isinstance(error, LockLostError):
                     raise
                 done = f"only {self.count:,} of {len(self.plan.ready):,} files are done"
-                raise OutcomeUnknownError(f"{done}, so repeat the undo: {error}") from error
+                raise OutcomeUnknownError(f"{done}, so run it again: {error}") from error
 
     def _refuse_if_in_the_way(self) -> None:
         if self.plan.conflicts and not self._skips_changed:
@@ -123,8 +134,10 @@ class Undo:
             return []
         try:
             version = await patiently(self._session, partial(self._commit, batch, versions))
-        except (VersionError, NoSuchFileError, GoneError, LockHeldError):
-            if not await self._drop_changed(batch):
+        except (VersionError, NoSuchFileError, GoneError, LockHeldError) as error:
+            present = await existing(self._session, [each.name for each in batch], is_exact=True)
+            is_locked_by_mount = isinstance(error, LockHeldError) and not any(map(is_lock, present.values()))
+            if is_locked_by_mount or not self._drop_changed(batch, present):
                 raise
             if not self.count:
                 self._refuse_if_in_the_way()
@@ -141,12 +154,9 @@ class Undo:
         self._on_progress(self.count)
         return []
 
-    async def _drop_changed(self, batch: Sequence[Reversal]) -> bool:
+    def _drop_changed(self, batch: Sequence[Reversal], present: Mapping[Name, File]) -> bool:
         """Take the files out of the plan that no longer have the judged version. Return whether there are any."""
-        present = await existing(self._session, [each.name for each in batch], is_exact=True)
-        changed = [
-            each for each in batch if each.current != (present[each.name].version if each.name in present else 0)
-        ]
+        changed = [each for each in batch if not _is_as_judged(each, present.get(each.name))]
         ready_before = [*self.plan.ready.values()]
         for each in changed:
             if each.earlier or each.name in present:
@@ -181,6 +191,12 @@ class Undo:
                 while piece := await download.read():
                     await upload.send(piece)
                 return expect(int, await upload.commit())
+
+
+def _is_as_judged(reversal: Reversal, file: File | None) -> bool:
+    if file is None:
+        return not reversal.current
+    return reversal.current in (file.version, ANY_VERSION) and not is_lock(file)
 
 
 def _may_have_been_deleted(reversal: Reversal) -> bool:

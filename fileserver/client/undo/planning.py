@@ -1,4 +1,4 @@
-"""Decides which files an undo changes, and which are in the way."""
+"""Decides which files an undo or a revert changes, and which are in the way."""
 
 from __future__ import annotations
 
@@ -82,7 +82,8 @@ class UndoPlan:
     """The journals that no longer match their database, because the undo covers only one of the two."""
     wider_folder: Name | None = None
     """If files are in the way because they were moved in from outside: the folder that also has their old names."""
-    _left_expiring: list[Name] = attrs.Factory(list)
+    left_expiring: list[Name] = attrs.Factory(list)
+    """The files that need no change, but have a deadline that they may not have had."""
     _moved_to: defaultdict[Name, list[Reversal]] = attrs.Factory(lambda: defaultdict(list))
 
     @property
@@ -93,7 +94,7 @@ class UndoPlan:
     @property
     def expiring(self) -> list[Name]:
         """The files that will expire, although they were permanent, or may have been."""
-        return [name for name, each in self.ready.items() if each.may_gain_expiry] + self._left_expiring
+        return [name for name, each in self.ready.items() if each.may_gain_expiry] + self.left_expiring
 
     @property
     def skipped(self) -> list[Name]:
@@ -122,7 +123,7 @@ class UndoPlan:
             case UndoVerdict.CHANGED:
                 self.conflicts[name] = self._explain_conflict(reversal)
             case UndoVerdict.SAME if reversal.may_gain_expiry:
-                self._left_expiring.append(name)
+                self.left_expiring.append(name)
             case UndoVerdict.EXPIRED:
                 self.expired.append(name)
             case UndoVerdict.LOCKED:
@@ -212,7 +213,9 @@ class UndoPlan:
         if self.expired:
             logger.warning("expired, so not brought back: %s", describe_files(self.expired, repr))
         if self.blocked:
-            logger.warning("not brought back, because a lock is in the way: %s", describe_files(self.blocked, repr))
+            advice = "wait for its release, or delete the lock if its holder has stopped"
+            names = describe_files(self.blocked, repr)
+            logger.warning("not brought back, because a lock is in the way: %s; %s", names, advice)
 
 
 def encode_author(by: str | bytes | None) -> bytes | None:
@@ -237,8 +240,23 @@ async def plan_undo(
     reversals, scope = await preview(session, query)
     if not query.is_prefix and not reversals:
         await _refuse_folder(session, query)
-    interleaved = [each.name for each in reversals if each.is_interleaved]
     is_excluded = await _exclusion_test(query.name, exclusions, reversals, warn)
+    unknown_prefixes = tuple(each for each in scope.unknown_prefixes if not is_excluded(each[: each.rfind(b"/") + 1]))
+    scope = scope._replace(unknown_prefixes=unknown_prefixes)
+    return await plan_reversals(session, query, reversals, scope, is_excluded, skips_unknown=skips_unknown)
+
+
+async def plan_reversals(
+    session: Streamer,
+    query: PreviewUndo,
+    reversals: list[Reversal],
+    scope: UndoScope,
+    is_excluded: Callable[[Name], bool],
+    *,
+    skips_unknown: bool,
+) -> UndoPlan:
+    """Decide which of a server's reversals are safe together. These are the rules that undos and reverts share."""
+    interleaved = [each.name for each in reversals if each.is_interleaved]
 
     def is_covered(name: Name) -> bool:
         return not is_excluded(name) if query.is_prefix else name == query.name
@@ -248,17 +266,17 @@ async def plan_undo(
     earlier = {each.name: each.earlier for each in reversals}
     databases = await find_databases(session, filter(is_named_like_companion, earlier), earlier)
     reversals = [await _compared(session, each) if database_of(each.name) in databases else each for each in reversals]
-    if mistake.only_deletes:
+    if query.only_deletes:
         reversals = await without_routine_deletions(session, reversals, databases)
         reversals = [await _counting_all_deletions(session, query, each, databases) for each in reversals]
     # The files that end up as they were, with the versions that they had.
     returning = {each.name: each.earlier for each in reversals if each.verdict is UndoVerdict.SAME}
     reversals = _with_unknown_databases([each for each in reversals if is_covered(each.name)], databases)
 
-    plan = UndoPlan(authors_in_period=scope.authors, only_deletes=mistake.only_deletes, databases=databases)
+    plan = UndoPlan(authors_in_period=scope.authors, only_deletes=query.only_deletes, databases=databases)
     plan.unknown = Unknown(
         tuple(each.name for each in reversals if each.verdict is UndoVerdict.UNKNOWN),
-        tuple(each for each in scope.unknown_prefixes if not is_excluded(each[: each.rfind(b"/") + 1])),
+        scope.unknown_prefixes,
     )
     if plan.unknown and not skips_unknown:
         raise _unknown_past(query.name, plan.unknown, scope)

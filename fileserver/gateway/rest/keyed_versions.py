@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
 from http import HTTPStatus
 from typing import Final
 
@@ -14,6 +13,7 @@ from fileserver.gateway.http.messages import Response
 from fileserver.gateway.rest.idempotency import KeyedUpstream, Repetition, UnsupportedKey, announce
 from fileserver.gateway.rest.outcomes import Outcome, Shape
 from fileserver.gateway.rest.responses import json_response
+from fileserver.gateway.rest.undo_session import UndoSession
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.model.commands import ANY_VERSION, CheckUnlocked, Proposal, Purge
@@ -25,27 +25,23 @@ PURGED: Final = Outcome(Shape.VERSION_COUNT, HTTPStatus.NO_CONTENT)
 _TOO_LARGE: Final = "this revert needs several transactions; revert smaller folders, or leave out the key"
 
 
-class Rehearsal:
+class Rehearsal(UndoSession):
     """A session that holds back its one change. So a revert's response is known before anything is changed."""
 
     def __init__(self, upstream: Upstream) -> None:
+        super().__init__(upstream)
         self.proposal: Proposal | None = None
-        self._upstream: Final = upstream
 
     async def call(self, request: Request, /) -> Reply:
         """See `AnySession.call`."""
         if type(request) is not Proposal:
-            return await self._upstream.call(request)
+            return await super().call(request)
         if all(type(command) is CheckUnlocked for command in request.commands):
             return 0  # The change itself has these checks too.
         if self.proposal is not None:
             raise UnsupportedKey(_TOO_LARGE)
         self.proposal = request
         return 0
-
-    def sleep(self, seconds: float, /) -> Awaitable[None]:
-        """See `AnySession.sleep`."""
-        return self._upstream.sleep(seconds)
 
 
 async def revert_folder(upstream: Upstream, proposal: Proposal, result: dict[str, object]) -> int:

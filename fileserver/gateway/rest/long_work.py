@@ -13,7 +13,6 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final, Generic, Self, TypeVar, cast
 
 from fileserver.client.file_revert import Streamer
-from fileserver.client.history.past import AnySession
 from fileserver.client.session import Download, Reply, Upload, run
 from fileserver.model.commands import Command
 from fileserver.model.queries import Query
@@ -99,25 +98,15 @@ class _BlockingUpload(_BlockingTransfer[Upload]):
         return self._caller.wait_for(self._transfer.commit)
 
 
-class Threads:
-    """The threads for one kind of work. Further work waits for its turn."""
-
-    def __init__(self, count: int, name: str) -> None:
-        self._executor: Final = ThreadPoolExecutor(count, name)
-
-    async def run(self, work: Callable[[Streamer], Awaitable[T]], session: Streamer) -> T:
-        """Return the result of work that awaits nothing but the session."""
-        caller = _BlockingCaller(session)
-        try:
-            return await caller.loop.run_in_executor(self._executor, lambda: run(work(caller)))
-        finally:
-            # The work outlives a cancellation, and stays queued if no thread can be started.
-            caller.is_abandoned = True
+_THREADS: Final = ThreadPoolExecutor(4, "long-work")
+"""Several, so that a small undo needn't wait for a large one. Their number bounds the memory of all plans."""
 
 
-_THREAD: Final = Threads(1, "long-work")
-
-
-async def in_thread(work: Callable[[AnySession], Awaitable[T]], session: AnySession) -> T:
-    """Return the result of work that only calls the session. All such work shares one thread."""
-    return await _THREAD.run(work, cast("Streamer", session))
+async def in_thread(work: Callable[[Streamer], Awaitable[T]], session: Streamer) -> T:
+    """Return the result of work that awaits nothing but the session. It waits if all threads are busy."""
+    caller = _BlockingCaller(session)
+    try:
+        return await caller.loop.run_in_executor(_THREADS, lambda: run(work(caller)))
+    finally:
+        # The work outlives a cancellation, and stays queued if no thread can be started.
+        caller.is_abandoned = True

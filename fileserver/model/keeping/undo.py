@@ -41,7 +41,7 @@ class Reversal(NamedTuple):
     earlier: int = 0
     """The version to bring back; 0 to delete the file."""
     current: int = 0
-    """The version to replace; 0 if the file doesn't exist."""
+    """The version to replace; 0 if the file doesn't exist. A revert may set it to `ANY_VERSION`."""
     uploaded_bytes: int = 0
     """The size of the earlier version, if `needs_upload`."""
     needs_upload: bool = False

@@ -18,7 +18,7 @@ import pytest
 from fileserver import testing
 from fileserver.client import BadRequestError, Client, GoneError
 from fileserver.client.history import removals
-from fileserver.client.sync import folder_revert
+from fileserver.client.undo import applying
 from fileserver.model.locks.lock_marks import LOCK_MARK
 from tests.support.mounts import Mounted, require_mounts
 from tests.support.programs import invoke
@@ -379,16 +379,19 @@ def test_a_touch_before_the_chosen_date_counts(scene):
     scene.assert_ttl(scene.a, 0)
 
 
-def test_a_file_that_is_created_during_a_revert_keeps_its_deadline(scene, monkeypatch):
-    async def create(_session, _names):
+def test_a_file_that_is_created_during_a_revert_is_skipped(scene, monkeypatch, caplog):
+    def create():
         scene.client.write(scene.a, "successor", expires_in_seconds=GIVEN)
+        return BytesIO()
 
     scene.old = scene.client.write(scene.a, "permanent")
     scene.client.touch(scene.a, TTL)
     scene.client.delete(scene.a)
-    monkeypatch.setattr(folder_revert, "refuse_locked", create)
-    assert scene.client.revert_all(scene.folder, scene.old, exclude="*.tmp") == 1
+    monkeypatch.setattr(applying, "new_spool", create)
+    assert scene.client.revert_all(scene.folder, scene.old, exclude="*.tmp") == 0
+    assert scene.client.read(scene.a).content == b"successor"
     scene.assert_ttl(scene.a, GIVEN)
+    assert f"skipped, because they are in the way: {scene.a!r}" in caplog.text
 
 
 def test_more_touched_files_come_back_than_fit_into_a_transaction(scene):
@@ -487,10 +490,11 @@ def test_a_folder_revert_says_when_a_deleted_file_inherits_permanence(scene):
 
 
 def test_a_file_that_expires_during_a_revert_stays_absent(scene, monkeypatch):
-    async def expire(_session, _names):
+    def expire():
         scene.let_expire(scene.a)
+        return BytesIO()
 
-    monkeypatch.setattr(folder_revert, "refuse_locked", expire)
+    monkeypatch.setattr(applying, "new_spool", expire)
     assert scene.client.revert_all(scene.folder, scene.old, exclude="*.tmp") == 0
     assert not scene.client.exists(scene.a)
 

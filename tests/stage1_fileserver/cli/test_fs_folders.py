@@ -10,10 +10,12 @@ import pytest
 from fileserver.cli import fs as program
 from fileserver.client import name_of
 from fileserver.client.core.connection import Connection
+from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.session import run
-from fileserver.client.sync.folder_revert import Difference, revert_files
+from fileserver.client.undo.applying import Undo
+from fileserver.client.undo.reverting import plan_revert
 from fileserver.model.commands import BY_PREFIX_FILES_MAX
-from fileserver.model.files import File
+from fileserver.model.keeping.ttls import Chosen
 from tests.support.cli.folders import TREE, fill, lines, objects
 from tests.support.cli.folders import client as client  # noqa: PLC0414 - a fixture
 from tests.support.programs import one_line
@@ -252,12 +254,14 @@ def test_files_that_keep_vanishing_cost_few_log_entries(fs, client, monkeypatch,
 
 
 def test_a_revert_skips_all_vanished_files_at_once(client):
+    client.keep("new/")
+    then = Chosen(client.write("mark", ""))
     fill(client, "new/", 200)
     listed = client.list("new/")
-    differences = [Difference(each.name, None, File(each.version, 0, 0, b"")) for each in listed]
+    plan = run(plan_revert(client.session, b"new/", then, Exclusions(), skips_unknown=False))
     for each in listed[::10]:
         client.delete(each.name)
     before = client.status()["last_index"]
-    assert run(revert_files(client.session, b"new/", differences)) == 180
+    assert run(Undo(client.session, plan.changes).run()) == 180
     assert client.status()["last_index"] - before < 10
     assert not client.list("new/")

@@ -117,6 +117,18 @@ def test_a_move_over_kept_versions_loses_no_file_while_the_rule_is_suspended(fil
     assert files.read(f"{top}new/0", version=moved).content == photos["0"]
 
 
+def test_a_revert_spares_the_target_of_a_move_while_the_rule_is_suspended(files, top):
+    files.keep(top)
+    files.write(f"{top}new/0", "kept")
+    run(files.session.call(Proposal((SetRule(top.encode(), int(RuleState.SUSPENDED)),))))
+    photos, since = store(files, top, 1, 10)
+    move_as_s3_does(files, top, photos)
+    for _ in range(15):
+        files.write("busy", bytes(HISTORY_BYTES // 10))
+    files.revert_all(top, since - 1, skip_unknown=True)
+    assert photos["0"] in contents(files, top).values()
+
+
 def test_a_file_over_a_kept_version_stays_if_the_history_has_dropped_the_whole_move(files, top, undo):
     folder = f"{top}new/"
     files.keep(folder)

@@ -538,7 +538,7 @@ def test_a_change_after_the_plan_stops_a_small_undo(anna, script, top):
     script.write(top + "b", "bad")
     plan = run(plan_undo(anna.session, Mistake(top.encode(), since)))
     script.write(top + "b", "new")
-    with pytest.raises(ChangedAgainError, match=r"nothing was changed.*during the undo"):
+    with pytest.raises(ChangedAgainError, match=r"nothing was changed.*changed it meanwhile"):
         run(Undo(anna.session, plan).run())
     assert contents(anna, top) == {"a": b"bad", "b": b"new"}
 

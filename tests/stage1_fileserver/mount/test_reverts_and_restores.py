@@ -12,7 +12,7 @@ import pytest
 from fileserver.cli.fs_commands.files import reverting
 from fileserver.client import LockHeldError, OutcomeUnknownError
 from fileserver.client.history import mount_locks
-from fileserver.client.sync import folder_revert
+from fileserver.client.undo import applying
 from tests.support.programs import invoke
 
 pytestmark = pytest.mark.full
@@ -46,8 +46,8 @@ def assert_refused(done, folder):
 
 @pytest.mark.parametrize("options", [(), ("--exclude", "*-shm")])
 def test_a_revert_of_only_the_log_waits_for_the_database(database, fs, b, client, folder, options, monkeypatch):
-    for module in (folder_revert, reverting):
-        monkeypatch.setattr(module, "TRANSACTION_FILES", 2)
+    for module in (applying, reverting):
+        monkeypatch.setattr(module, "BATCH_FILES", 2)
     command = "revert", "-r", folder, "--at", str(client.write(f"{folder}mark", b"")), *options
     for name in "abc":
         client.write(folder + name, b"these come first")
@@ -113,17 +113,19 @@ def test_a_database_that_is_opened_during_a_revert_stays_whole(a, client, folder
     client.keep(folder)
     with closing(sqlite3.connect(a / "db", isolation_level=None)) as first:
         first.executescript("pragma journal_mode = wal; create table rows (n)")
+        for name in others:
+            client.write(folder + name, b"old")
         then = client.write(f"{folder}mark", b"")
+        for name in others:  # The oldest changes go back first.
+            client.write(folder + name, b"new")
         first.execute("insert into rows values (1)")
-    for name in others:
-        client.write(folder + name, b"")
 
-    async def then_open(*arguments):
-        await mount_locks.refuse_locked(*arguments)
-        late.execute("insert into rows values (2)")
+    async def open_first(*arguments):
+        late.execute("insert or ignore into rows (rowid, n) values (2, 2)")
+        return await mount_locks.patiently(*arguments)
 
-    monkeypatch.setattr(folder_revert, "refuse_locked", then_open)
-    monkeypatch.setattr(folder_revert, "TRANSACTION_FILES", 3)
+    monkeypatch.setattr(applying, "patiently", open_first)
+    monkeypatch.setattr(applying, "BATCH_FILES", 3)
     with closing(sqlite3.connect(a / "db", isolation_level=None)) as late, pytest.raises(error, match="is locked by"):
         client.revert_all(folder, then, exclude="mark")
     assert rows_in(a / "db") == [1, 2]

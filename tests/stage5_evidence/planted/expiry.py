@@ -11,8 +11,9 @@ from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.client.operations import Operations
-from fileserver.client.sync import folder_revert
+from fileserver.client.undo import applying, reverting
 from fileserver.model.commands import AddToCounter, Command, Proposal, Touch
+from fileserver.model.keeping.undo import Reversal
 from tests.stage5_evidence.planted.buggy_server import BuggyServer
 
 _UPDATERS = "servers=1 faults=none clients=1 watchers=0 users=0 past=0 history-bytes=1000000 updaters=4 keepers=1"
@@ -62,14 +63,14 @@ class FolderRevertDropsDeadlines(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Remove the expiry of each reverted file."""
-        commands_for = folder_revert._commands_for  # noqa: SLF001 - no interface reaches it
+        commands_for = applying._commands_for  # noqa: SLF001 - no interface reaches it
 
-        def with_touch(difference: folder_revert.Difference) -> Sequence[Command]:
-            if difference.old is None:
-                return commands_for(difference)
-            return *commands_for(difference), Touch(difference.name, 0)
+        def with_touch(reversal: Reversal) -> Sequence[Command]:
+            if not reversal.earlier:
+                return commands_for(reversal)
+            return *commands_for(reversal), Touch(reversal.name, 0)
 
-        return patch.object(folder_revert, "_commands_for", with_touch)
+        return patch.object(applying, "_commands_for", with_touch)
 
 
 class FolderRevertResurrectsFiles(BuggyServer):
@@ -79,14 +80,14 @@ class FolderRevertResurrectsFiles(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Take every expiry for a deletion."""
-        find_removals = folder_revert.find_removals
+        find_removals = reverting.find_removals
 
         async def without_expiries(*arguments: Any) -> object:
             removals = await find_removals(*arguments)
             removals.expired.clear()
             return removals
 
-        return patch.object(folder_revert, "find_removals", without_expiries)
+        return patch.object(reverting, "find_removals", without_expiries)
 
 
 class IncrementRepeated(BuggyServer):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from fileserver.cli.common import warn
@@ -36,6 +36,12 @@ def report_expired(names: Sequence[bytes]) -> None:
     if names:
         files = shown(describe_files(names), sys.stderr)
         warn(f"expired, so not brought back: {files}; to recover such a file, revert it by name or use get --at")
+
+
+def report_conflicts(conflicts: Mapping[bytes, str]) -> None:
+    """Name the files that are in the way, and say why."""
+    for name, why in sorted(conflicts.items()):
+        warn(f"left alone: {shown_name(name)}: {shown(why, sys.stderr)}")
 
 
 def report_only_copies(names: Sequence[bytes]) -> None:

@@ -20,6 +20,7 @@ from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.revert_notes import (
     advice_to_undo,
     report_blocked,
+    report_conflicts,
     report_deadlines,
     report_expired,
     report_journals,
@@ -42,16 +43,11 @@ from fileserver.client.selection.clashes import refuse_clash
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.selection.pattern_mistakes import MistakenPatternError
 from fileserver.client.session import expect, run
-from fileserver.client.sync.folder_revert import (
-    TRANSACTION_FILES,
-    Difference,
-    Plan,
-    compare,
-    differences_in,
-    revert_at_once,
-    revert_files,
-)
+from fileserver.client.undo.applying import BATCH_FILES, Undo
 from fileserver.client.undo.inverse import find_transaction
+from fileserver.client.undo.planning import UndoPlan
+from fileserver.client.undo.reverting import plan_revert, revert_at_once
+from fileserver.host.process.exit_status import Exit
 from fileserver.model.answers import Details
 from fileserver.model.commands import CheckUnlocked
 from fileserver.model.errors import Reason
@@ -97,7 +93,8 @@ def revert(
     With -r, everybody's later changes are discarded, and files that didn't exist at that time are deleted; undo takes
     back only certain changes. Locks are left alone, and expired files come back only if they were permanent at that
     time. Up to 5,000 changed files are reverted atomically (at most 500 if others are excluded or skipped), and more in
-    batches. If a mount has locked one of them, or its database, nothing changes and the exit status is 3.
+    batches. A file that is created between batches is skipped, and the exit status is 5.
+    If a mount has locked one of them, or its database, nothing changes and the exit status is 3.
 
     A version that exists only in the history is uploaded again. The exit status is then 3 if another client changes the
     file concurrently.
@@ -185,8 +182,7 @@ def _report_file(name: bytes, reverted: Reverted) -> None:
 
 def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Options) -> None:
     folder = then.name
-    is_whole = not (options.is_dry_run or options.exclusions.patterns or then.instant.unknown)
-    plan = _plan(client, then.name, chosen, options)
+    plan, suits_store = _plan(client, folder, chosen, options)
     announce(then.instant)
     report_expired(plan.expired)
     report_blocked(plan.blocked)
@@ -194,32 +190,33 @@ def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Opti
     if options.is_dry_run:
         report_permanent(plan.permanent, "would be brought back")
         report_deadlines(plan.expiring)
-        for each in run(differences_in(client.session, plan)):
-            print_line(f"{'revert' if each.old else 'delete'} {shown(each.name.decode())}")
+        for name, each in sorted(plan.ready.items()):
+            print_line(f"{'revert' if each.earlier else 'delete'} {shown(name.decode())}")
         return
     progress = _Progress(client, folder)
     count = None
-    tries_at_once = is_whole and plan.suits_store
-    if tries_at_once:
+    if suits_store:
         try:
             count = progress.revert_at_once(then, plan)
-        except GoneError:  # A version has been removed since the comparison.
-            plan = _plan(client, then.name, chosen, options)
+        except GoneError:  # A version has been removed since the plan was made.
+            plan, _ = _plan(client, folder, chosen, options)
     if count is None:
-        differences = run(differences_in(client.session, plan))
-        if len(differences) > (0 if tries_at_once else TRANSACTION_FILES):
-            warn(f"{len(differences):,} files have changed: they are reverted in parts, not all at once")
+        if len(plan.ready) > (0 if suits_store else BATCH_FILES):
+            warn(f"{len(plan.ready):,} files have changed: they are reverted in parts, not all at once")
         with interruptible():
-            count = progress.revert_in_parts(differences)
+            count = progress.revert_in_parts(plan)
     report_permanent(plan.permanent, "brought back")
     with suppress(ClientError):
         _report_expiring(client, folder)
     report_deadlines(plan.expiring)
+    report_conflicts(plan.conflicts)
     if count:
         progress.report()
     else:
-        which = "files" if is_whole and not plan.expired and not plan.blocked else "other files"
-        warn(f"nothing was changed: the {which} are as they were then")
+        is_whole = not (options.exclusions.patterns or plan.unknown or plan.expired or plan.blocked or plan.conflicts)
+        warn(f"nothing was changed: the {'files' if is_whole else 'other files'} are as they were then")
+    if plan.conflicts:
+        fail("to discard those changes too, revert again", Exit.PARTLY_DONE)
 
 
 @attrs.define
@@ -231,7 +228,7 @@ class _Progress:
     _count: int = 0
     _transactions: list[int] = attrs.Factory(list)
 
-    def revert_at_once(self, then: Located, plan: Plan) -> int | None:
+    def revert_at_once(self, then: Located, plan: UndoPlan) -> int | None:
         """Return how many files one command has reverted; None if there are too many."""
         session = self._client.session
         before = self._client.instant(self._folder, _END_OF_TIME, skip_unknown=True).version
@@ -242,25 +239,24 @@ class _Progress:
                 return None
             raise
         with suppress(ClientError):  # The revert has succeeded, and the exit status must say so.
-            names = {each.name for each in plan.changed}
-            if self._count and (version := run(find_transaction(session, self._folder, before, names))):
+            if self._count and (version := run(find_transaction(session, self._folder, before, plan.ready))):
                 self._transactions.append(version)
         return self._count
 
-    def revert_in_parts(self, differences: Sequence[Difference]) -> int:
+    def revert_in_parts(self, plan: UndoPlan) -> int:
         """Return how many files have been reverted. If that is interrupted, say how to undo the part that is done."""
+        job = Undo(self._client.session, plan, skips_changed=True)
+        self._transactions = job.transactions
         try:
-            return run(revert_files(self._client.session, self._folder, differences, self._add))
+            self._count = run(job.run())
         except BaseException as error:
+            self._count = job.count
             if isinstance(error, KeyboardInterrupt):
                 warn("interrupted: one more part may have been reverted, which log would show")
             if self._count:
                 self.report()
             raise
-
-    def _add(self, version: int, files: int) -> None:
-        self._transactions.append(version)
-        self._count += files
+        return self._count
 
     def report(self) -> None:
         """Say how many files were reverted, and how to undo that."""
@@ -284,13 +280,13 @@ def _report_expiring(client: Client, folder: bytes) -> None:
         warn(f"warning: {len(expiring):,} of the files will expire; {advice}")
 
 
-def _plan(client: Client, folder: bytes, at: Chosen, options: _Options) -> Plan:
-    """Compare the folder with its past, and name the unknown files and their possible copies."""
+def _plan(client: Client, folder: bytes, at: Chosen, options: _Options) -> tuple[UndoPlan, bool]:
+    """Return the changes, and whether one command can make them. Name the unknown files and their possible copies."""
     skips = options.skips_unknown
     try:
-        plan = run(compare(client.session, folder, at, options.exclusions, skips_unknown=skips, warn=warn))
+        plan = run(plan_revert(client.session, folder, at, options.exclusions, skips_unknown=skips, warn=warn))
     except MistakenPatternError as error:
         raise click.UsageError(str(error)) from None
-    report_skipped(plan.unknown)
-    report_only_copies(plan.only_copies)
-    return plan
+    report_skipped(plan.changes.unknown)
+    report_only_copies(plan.changes.only_copies)
+    return plan.changes, plan.suits_store

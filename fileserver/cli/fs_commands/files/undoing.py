@@ -20,6 +20,7 @@ from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.revert_notes import (
     advice_to_undo,
     report_blocked,
+    report_conflicts,
     report_deadlines,
     report_expired,
     report_journals,
@@ -225,8 +226,7 @@ def _show_result(job: Undo, *, is_done: bool, as_json: bool) -> None:
         report_journals(plan.stale_journals)
     if job.count or not plan.ready:
         report_deadlines(plan.expiring)
-    for name, why in sorted(plan.conflicts.items()):
-        warn(f"left alone: {shown_name(name)}: {shown(why, sys.stderr)}")
+    report_conflicts(plan.conflicts)
     if is_done:
         report_only_copies(plan.only_copies)
     if as_json:

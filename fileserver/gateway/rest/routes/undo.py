@@ -26,7 +26,7 @@ from fileserver.gateway.rest import problems
 from fileserver.gateway.rest.arguments import author, checked_name, parameters, switch
 from fileserver.gateway.rest.idempotency import KeyedUpstream, UnsupportedKey, announce
 from fileserver.gateway.rest.instants import describe, describe_unknown, when_in
-from fileserver.gateway.rest.long_work import Threads
+from fileserver.gateway.rest.long_work import in_thread
 from fileserver.gateway.rest.outcomes import Outcome
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.rest.undo_session import UndoSession, describe_inverses
@@ -40,8 +40,6 @@ from fileserver.model.keeping.kept import Instant
 from fileserver.model.names import path_of, stored_name
 from fileserver.protocol import requests
 
-_THREADS: Final = Threads(4, "undo")
-"""Several, so that a small undo needn't wait for a large one. Their number bounds the memory of all undos."""
 _SWITCHES: Final = ("skip_changed", "skip_unknown", "dry_run")
 
 
@@ -61,7 +59,7 @@ async def undo(request: Request, upstream: Upstream) -> Response:
     session = _Session(upstream)
     work = partial(_undo, mistake, _Options(*(switch(given, name) for name in _SWITCHES)), session)
     try:
-        return json_response(await _THREADS.run(work, session), "no-store")
+        return json_response(await in_thread(work, session), "no-store")
     except _DetailedProblem as problem:
         if not isinstance(upstream, KeyedUpstream):
             raise

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Awaitable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
@@ -20,10 +20,11 @@ from fileserver.client.history.absence import explain_absence
 from fileserver.client.history.past import AnySession
 from fileserver.client.history.purging import purge_fully
 from fileserver.client.history.transactions import describe_rounding
-from fileserver.client.session import Reply, expect, versions_in
-from fileserver.client.sync.folder_revert import Plan, revert_all
+from fileserver.client.session import versions_in
 from fileserver.client.undo.inverse import find_transaction
 from fileserver.client.undo.losses import MAY_BE_ONLY_COPY
+from fileserver.client.undo.planning import UndoPlan
+from fileserver.client.undo.reverting import RevertPlan, revert_all
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import keyed_versions
 from fileserver.gateway.rest.arguments import (
@@ -46,12 +47,11 @@ from fileserver.gateway.rest.undo_session import TooManyFiles, UndoSession, desc
 from fileserver.gateway.upstreams import Upstream
 from fileserver.host.http.errors import Problem
 from fileserver.host.process.programs import as_typed
-from fileserver.model.commands import ANY_VERSION, CheckUnlocked, Proposal, Purge
+from fileserver.model.commands import ANY_VERSION, Purge
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Instant, Version
 from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListAllVersions, ListVersions
-from fileserver.protocol import requests
 from fileserver.protocol.details import encode_version, fate_as_json
 
 LISTED_MAX: Final = 1000
@@ -139,13 +139,10 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
         revert_all, prefix=folder, at=instant.version, exclude=exclude, skips_unknown=skips, date_us=date_us_in(given)
     )
     rehearsal = keyed_versions.Rehearsal(upstream) if isinstance(upstream, KeyedUpstream) else None
-    session = _Recorder(rehearsal or upstream)
+    session = rehearsal or upstream
     async with past.explaining():
         try:
-            if exclude:  # Matching patterns would block the event loop.
-                count, plan = await in_thread(revert, session)
-            else:
-                count, plan = await revert(session)
+            plan, count, transactions = await in_thread(revert, session)
         except ClientError:
             raise
         except ValueError as error:
@@ -153,7 +150,6 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
         result = _describe_revert(instant, before, count, plan)
         if rounding:
             result["warning"] = rounding
-        transactions = session.transactions
         if rehearsal is not None and rehearsal.proposal is not None:
             reply = await keyed_versions.revert_folder(upstream, rehearsal.proposal, result)
             if rehearsal.proposal.is_transaction:
@@ -162,48 +158,29 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
                 result["changed"] = count = reply
     lookups = UndoSession(upstream)
     if count and not transactions:
-        transactions = await _find_revert(lookups, folder, before, plan)
+        transactions = await _find_revert(lookups, folder, before, plan.changes)
     result["undo"] = await describe_inverses(lookups, folder, transactions, count)
     return json_response(result, "no-store")
 
 
-class _Recorder:
-    """A session that notes the last version of each transaction that changes files."""
-
-    def __init__(self, session: AnySession) -> None:
-        self.transactions: Final[list[int]] = []
-        self._session: Final = session
-
-    async def call(self, request: requests.Request, /) -> Reply:
-        """See `AnySession.call`."""
-        reply = await self._session.call(request)
-        if type(request) is Proposal and request.is_transaction:
-            changes_files = any(type(command) is not CheckUnlocked for command in request.commands)
-            if changes_files:
-                self.transactions.append(expect(int, reply))
-        return reply
-
-    def sleep(self, seconds: float, /) -> Awaitable[None]:
-        """See `AnySession.sleep`."""
-        return self._session.sleep(seconds)
-
-
-async def _find_revert(session: AnySession, folder: Name, before: Instant, plan: Plan) -> list[int]:
+async def _find_revert(session: AnySession, folder: Name, before: Instant, plan: UndoPlan) -> list[int]:
     """Return the transaction of a revert that took one command, if it can be found."""
     with suppress(ClientError, TooManyFiles):  # The revert has succeeded, and the client must learn that.
-        if version := await find_transaction(session, folder, before.version, {each.name for each in plan.changed}):
+        if version := await find_transaction(session, folder, before.version, plan.ready):
             return [version]
     return []
 
 
-def _describe_revert(instant: Instant, before: Instant, count: int, plan: Plan) -> dict[str, object]:
+def _describe_revert(instant: Instant, before: Instant, count: int, revert: RevertPlan) -> dict[str, object]:
+    plan = revert.changes
     result = {"at": describe(instant), "before": describe(before), "changed": count}
-    undo_date = plan.undo_date(before.version)
-    if undo_date:
-        result["undo_at"] = undo_date
+    if date := revert.undo_date(before.version):
+        result["undo_at"] = date
     if plan.expired:
         result["expired"] = len(plan.expired)
     details = []
+    if plan.conflicts:
+        details.append(f"not changed: {describe_files([*plan.conflicts])}: another client changed it meanwhile")
     if plan.only_copies:
         details.append(f"not changed: {describe_files(plan.only_copies)}: {MAY_BE_ONLY_COPY}")
     if plan.blocked:

@@ -7,7 +7,7 @@ from typing import Final
 
 from fileserver.client.errors import ClientError, OutcomeUnknownError, ProtocolError
 from fileserver.client.operations import Operations
-from fileserver.client.sync.folder_revert import revert_all
+from fileserver.client.undo.reverting import revert_all
 from fileserver.lab.simulation.checks.deadlines import DeadlineChecker, Intent, Verb
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
@@ -113,9 +113,9 @@ class UpdatingProgram(Program):
         kept = self._environment.consistency.model.kept
         if load.keepers and kept.unknown(intent.name, is_prefix=True) is None:
             await self._client.keep(intent.name, versions=20)
-        # With an exclusion, the client compares the files itself. The model can't predict which large files the
+        # With an exclusion, the client changes the files itself. The model can't predict which large files the
         # servers would take for equal.
         compares = load.has_large_state or self._rng.random() < 0.5
         exclusions = ["*.tmp"] if compares else []
-        count, *_ = await revert_all(self._session, intent.name, intent.version, exclusions, skips_unknown=False)
-        return count
+        result = await revert_all(self._session, intent.name, intent.version, exclusions, skips_unknown=False)
+        return result.files

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from enum import Enum, auto
 from typing import NamedTuple
 
 from fileserver.model.attributes.metadata import after_overwrite
@@ -19,6 +20,14 @@ from fileserver.store.state import State
 from fileserver.store.tables.history import search
 from fileserver.store.tables.history.replaced import LOST_VERSION
 from fileserver.store.tables.kept.row import KEPT, Row
+
+
+class _Deadline(Enum):
+    """Whether the earlier version had a deadline just before the changes."""
+
+    YES = auto()
+    NO = auto()
+    UNKNOWN = auto()
 
 
 class _Earlier(NamedTuple):
@@ -94,24 +103,28 @@ def _bringing_back(
     if earlier.row is None:
         reversal = reversal._replace(needs_upload=True, uploaded_bytes=earlier.file.size)
     had_deadline = _had_deadline(state, earlier, timeline, period)
+    may_have_been_permanent = had_deadline is not _Deadline.YES
+    may_have_had_deadline = had_deadline is not _Deadline.NO
     if current is not None:
         reversal = _compared(state, reversal, earlier, current)
         if reversal.verdict is UndoVerdict.SAME:
-            return reversal._replace(may_gain_expiry=bool(current.deadline_us) and not had_deadline)
+            return reversal._replace(may_gain_expiry=bool(current.deadline_us) and may_have_been_permanent)
     if _stays_expired(state, name, earlier, timeline, had_deadline):
         return reversal._replace(verdict=UndoVerdict.EXPIRED)
     if current is not None:
         if current.deadline_us:
-            return reversal._replace(may_gain_expiry=not had_deadline)
-        return reversal._replace(may_lose_expiry=bool(had_deadline))
+            return reversal._replace(may_gain_expiry=may_have_been_permanent)
+        if earlier.row is None:  # The history rarely knows, and a note for every file would be noise.
+            return reversal._replace(may_lose_expiry=had_deadline is _Deadline.YES)
+        return reversal._replace(may_lose_expiry=may_have_had_deadline)
     reversal = reversal._replace(may_clash=_has_namesake(state, name))
     if earlier.row is None:
-        return reversal._replace(may_lose_expiry=had_deadline is not False)
-    if had_deadline is None and not state.kept.exptime_of(earlier.row):
+        return reversal._replace(may_lose_expiry=may_have_had_deadline)
+    if had_deadline is _Deadline.UNKNOWN and not state.kept.exptime_of(earlier.row):
         return reversal._replace(may_lose_expiry=True)
-    if had_deadline is None:
+    if had_deadline is _Deadline.UNKNOWN:
         return reversal._replace(may_gain_expiry=True)
-    return reversal._replace(drops_ttl=had_deadline is False and earlier.row.ttl_seconds != FOREVER)
+    return reversal._replace(drops_ttl=had_deadline is _Deadline.NO and earlier.row.ttl_seconds != FOREVER)
 
 
 def _compared(state: State, reversal: Reversal, earlier: _Earlier, current: File) -> Reversal:
@@ -139,33 +152,34 @@ def _restorable(attributes: Attributes) -> Attributes:
 # Expiry
 
 
-def _had_deadline(state: State, earlier: _Earlier, timeline: Timeline, period: Period) -> bool | None:
-    """Return whether the earlier version had a deadline just before the changes; None if that isn't known."""
+def _had_deadline(state: State, earlier: _Earlier, timeline: Timeline, period: Period) -> _Deadline:
+    assert timeline.first is not None, "there are changes"
     row = earlier.row
     if row is None:
-        assert timeline.first is not None, "there are changes"
         if state.history.replaced.was_permanent(timeline.first.change):
-            return False
+            return _Deadline.NO
         # A touch leaves no trace in the history, so only the deadline of the write counts, and not its absence.
-        return True if earlier.file.deadline_us else None
-    if row.ttl_seconds == UNRECORDED:
-        return None
-    if row.ttl_seconds == FOREVER:
-        return False
+        return _Deadline.YES if earlier.file.deadline_us else _Deadline.UNKNOWN
     origin = Origin(*earlier.file.origin)
+    if row.ttl_seconds == FOREVER:
+        removed = Instant(origin.permanent_since, origin.permanent_set_us)
+        was_removed_in_period = bool(origin.permanent_since) and not period.begins_after(removed)
+        return _Deadline.UNKNOWN if was_removed_in_period else _Deadline.NO
+    if row.ttl_seconds == UNRECORDED or origin.deadline_undated:
+        return _Deadline.UNKNOWN
     if not origin.deadline_since or period.begins_after(Instant(origin.deadline_since, origin.deadline_set_us)):
-        return True
+        return _Deadline.YES
     # A touch in the period has set the deadline. It has no author, so only its expiry shows that it was the mistake.
-    assert timeline.first is not None, "there are changes"
-    return False if timeline.first.is_expiry else None
+    return _Deadline.NO if timeline.first.is_expiry else _Deadline.UNKNOWN
 
 
-def _stays_expired(state: State, name: Name, earlier: _Earlier, timeline: Timeline, had_deadline: bool | None) -> bool:
+def _stays_expired(state: State, name: Name, earlier: _Earlier, timeline: Timeline, had_deadline: _Deadline) -> bool:
     """Return whether the earlier version has expired, or would have by now, through a deadline that it already had."""
     if earlier.row is not None:
-        return had_deadline is not False and EXPIRED_MARK in state.kept.removal_after(name, earlier.file.version)
+        is_permanent = had_deadline is _Deadline.NO or earlier.row.ttl_seconds == FOREVER
+        return not is_permanent and EXPIRED_MARK in state.kept.removal_after(name, earlier.file.version)
     removal = timeline.removal
-    return removal is not None and removal.is_expiry and (removal is timeline.first or had_deadline is True)
+    return removal is not None and removal.is_expiry and (removal is timeline.first or had_deadline is _Deadline.YES)
 
 
 # Renames

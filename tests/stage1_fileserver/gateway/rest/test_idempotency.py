@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import pytest
 
-from fileserver.client.sync.folder_revert import TRANSACTION_FILES
+from fileserver.client.undo.applying import BATCH_FILES
 from fileserver.model.keeping.kept import PURGED_AT_ONCE
 from tests.support.gateway import MAX_FILE_BYTES, Answer, Web, alone, web_next_to
 
@@ -176,7 +176,7 @@ def test_a_purge_in_several_steps_is_not_repeated(web: Web, keyed) -> None:
 def test_a_revert_in_several_transactions_refuses_a_key(web: Web, keyed) -> None:
     web.write("wide/first")
     at = last_version(web)
-    web.write(*(f"wide/{number}" for number in range(TRANSACTION_FILES + 1)))
+    web.write(*(f"wide/{number}" for number in range(BATCH_FILES + 1)))
     before = last_version(web)
     answer = keyed("POST", f"/revert?prefix=wide/&at={at}&exclude=*.log")
     assert answer.status == 400

@@ -10,7 +10,7 @@ from fileserver.gateway.rest.long_work import in_thread
 
 
 def test_cancelled_work_sends_nothing_more() -> None:
-    requests, may_go_on, has_begun = [], Event(), asyncio.Event()
+    requests, may_go_on, has_begun, has_ended = [], Event(), asyncio.Event(), Event()
 
     async def call(request):
         requests.append(request)
@@ -19,7 +19,10 @@ def test_cancelled_work_sends_nothing_more() -> None:
     async def work(session):
         await session.call("before")
         may_go_on.wait(30)
-        await session.call("after")
+        try:
+            await session.call("after")
+        finally:
+            has_ended.set()
 
     async def main():
         session = SimpleNamespace(call=call)
@@ -28,6 +31,7 @@ def test_cancelled_work_sends_nothing_more() -> None:
         task.cancel()
         await asyncio.wait([task])
         may_go_on.set()
+        assert await asyncio.to_thread(has_ended.wait, 30)
         await in_thread(lambda it: it.call("next"), session)
 
     asyncio.run(main())
