@@ -82,6 +82,24 @@ class UnsupportedError(BadRequestError):
     """The server runs a release that doesn't have this request. Nothing was changed."""
 
 
+class DataLossError(BadRequestError):
+    """The call would lose something for good, and doesn't have ``allow_loss=True``. Nothing was changed."""
+
+    def __init__(self, loss: str, paths: Sequence[str] = ()) -> None:
+        super().__init__(loss, paths)
+        self.loss = loss
+        """Says what would be lost."""
+        self.paths = paths
+        """The files that would be affected."""
+
+    def __str__(self) -> str:
+        return f"nothing was changed: {self.loss}; pass allow_loss=True to accept the loss"
+
+
+class SplitDatabaseError(BadRequestError):
+    """The call would separate a SQLite database from its journal. Nothing was changed."""
+
+
 class NotAppliedError(ClientError):
     """No server executed the request in time. Nothing was changed."""
 

@@ -28,6 +28,7 @@ from raftnode.network.tls.files import CertificateError
 _EXITS: Final[dict[type[library.ClientError], Exit]] = {
     library.NoSuchFileError: Exit.NO_SUCH_FILE,
     library.GoneError: Exit.NO_SUCH_FILE,
+    library.SplitDatabaseError: Exit.CONFLICT,
     library.BadRequestError: Exit.UNUSABLE,
     library.VersionError: Exit.CONFLICT,
     library.LockHeldError: Exit.CONFLICT,

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping
 from http import HTTPStatus
-from typing import Final, assert_never
+from typing import Any, Final, assert_never
 
-from fileserver.client.errors import BadRequestError, ClientError, NotAppliedError
+from fileserver.client.errors import BadRequestError, ClientError, DataLossError, NotAppliedError, SplitDatabaseError
 from fileserver.client.selection.clashes import ClashError
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import path_of_url
@@ -32,6 +33,18 @@ _STATUS_OF_REASONS: Final = {
     errors.Reason.OVER_QUOTA: HTTPStatus.INSUFFICIENT_STORAGE,
     errors.Reason.OVER_QUOTA_KEPT: HTTPStatus.INSUFFICIENT_STORAGE,
 }
+
+
+class DetailedProblem(Problem):
+    """A problem whose document has further members."""
+
+    def __init__(self, status: HTTPStatus, detail: str, members: Mapping[str, Any]) -> None:
+        super().__init__(status, detail)
+        self._members: Final = members
+
+    def document(self) -> dict[str, Any]:
+        """See `Problem.document`."""
+        return {**super().document(), **self._members}
 
 
 def nothing_at(path: str) -> Problem:
@@ -66,7 +79,10 @@ def problem_for(exception: Exception) -> Problem:
             return exception
         case ClientError(error=error) if error is not None and (problem := _problem_of(error)):
             return problem
-        case ClashError():
+        case DataLossError():
+            why = f"nothing was changed: {exception.loss}; add allow_loss=true to accept the loss"
+            return DetailedProblem(HTTPStatus.BAD_REQUEST, why, {"would_lose": [*exception.paths]})
+        case ClashError() | SplitDatabaseError():
             return Problem(HTTPStatus.CONFLICT, str(exception))
         case BadRequestError():
             return Problem(HTTPStatus.BAD_REQUEST, str(exception))

@@ -60,7 +60,7 @@ async def undo(request: Request, upstream: Upstream) -> Response:
     work = partial(_undo, mistake, _Options(*(switch(given, name) for name in _SWITCHES)), session)
     try:
         return json_response(await in_thread(work, session), "no-store")
-    except _DetailedProblem as problem:
+    except problems.DetailedProblem as problem:
         if not isinstance(upstream, KeyedUpstream):
             raise
         # Refuse the key if the paths are too many to remember. Other long problems are shortened instead.
@@ -167,24 +167,13 @@ def _describe_effects(plan: UndoPlan) -> dict[str, list[str]]:
     }
 
 
-class _DetailedProblem(Problem):
-    """A problem whose document has further members."""
-
-    def __init__(self, status: HTTPStatus, detail: str, members: Mapping[str, Any]) -> None:
-        super().__init__(status, detail)
-        self._members: Final = members
-
-    def document(self) -> dict[str, Any]:
-        return {**super().document(), **self._members}
-
-
 def _in_the_way(job: Undo, inverses: list[dict[str, str]]) -> Problem:
     reasons = job.plan.conflicts
     first = min(reasons)
     outcome = f"only the other {job.count:,} files are done" if job.count else "nothing was changed"
     why = f"{outcome}: {_paths([first])[0]} is in the way, because {reasons[first]}{_others(len(reasons))}"
     members = {"paths": _paths([*reasons]), "undone": job.count, "undo": inverses}
-    return _DetailedProblem(HTTPStatus.CONFLICT, f"{why}; skip_changed=true leaves such files alone", members)
+    return problems.DetailedProblem(HTTPStatus.CONFLICT, f"{why}; skip_changed=true leaves such files alone", members)
 
 
 def _unknown_past(error: UnknownPastError) -> Problem:
@@ -196,7 +185,7 @@ def _unknown_past(error: UnknownPastError) -> Problem:
         f"{texts[0]}{_others(len(texts))}; {advice}"
     )
     members = {"known_since": describe(Instant(error.version, 0)), **describe_unknown(error.unknown)}
-    return _DetailedProblem(HTTPStatus.GONE, why, members)
+    return problems.DetailedProblem(HTTPStatus.GONE, why, members)
 
 
 def _others(count: int) -> str:
