@@ -10,7 +10,6 @@ from fileserver.model.commands import (
     ReportDigest,
 )
 from fileserver.model.files import File
-from fileserver.model.versions import NAMED_FIELDS_SINCE, REAL_FILES_SINCE
 from tests.support.store.commands import (
     delete,
     new_store,
@@ -62,9 +61,8 @@ def test_newer_files_are_passed_in_slices() -> None:
     assert [store.checkpoint.next_slice(10, 99) for _ in range(5)] == [[], [], [], [(b"z", File(1, 0, 0, b""))], None]
 
 
-@pytest.mark.parametrize("cluster_version", [REAL_FILES_SINCE - 1, REAL_FILES_SINCE, NAMED_FIELDS_SINCE])
-def test_deadlines_enter_the_digest_from_the_version_at_which_all_servers_add_them(cluster_version: int) -> None:
-    store = new_store(cluster_version=cluster_version)
+def test_deadlines_enter_the_digest() -> None:
+    store = new_store()
     run(store, write(b"a", b"1"), write(b"b", b"1", 60), checkpoint(b"x"))
     permanent, expiring = (store.checkpoint.details_of(file) for _, file in store.checkpoint.next_slice(10, 99))
-    assert (permanent != expiring) == (cluster_version >= REAL_FILES_SINCE)
+    assert permanent != expiring

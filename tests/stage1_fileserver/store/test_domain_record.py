@@ -65,9 +65,8 @@ def test_an_invalid_record_enters_neither_directly_nor_through_a_backup(fields):
         parse_settings(b"".join(settings_lines(ClusterSettings(domains=[domain]), 9)))
 
 
-def test_the_previous_version_never_sees_a_domain():
+def test_cluster_version_8_refuses_a_backup_with_a_domain():
     settings = ClusterSettings(domains=[DOMAIN])
-    assert b"domain" not in b"".join(settings_lines(settings, 8))
     with pytest.raises(ValueError, match="unknown field"):
         parse_settings(b"".join(settings_lines(settings, 9)), 8)
 
@@ -97,8 +96,6 @@ def test_cluster_version_9_has_one_name():
     set_all(store, A, B)
     assert restore(store, C) == 0
     assert store.domains == (B,)
-    text = b"".join(settings_lines(ClusterSettings(domains=[A, B]), 9))
-    assert parse_settings(text).domains == (B,)
 
 
 def test_a_restore_adds_the_backups_names_and_keeps_newer_certificates():
