@@ -134,12 +134,15 @@ class AsyncClient(Operations):
         *,
         exclude: str | Iterable[str] = (),
         skip_unknown: bool = False,
+        allow_loss: bool = False,
         lock: AsyncHeldLock | None = None,
     ) -> int:
         """Make the files with a prefix what they were then, as `Client.revert_all` does."""
         from fileserver.client.undo import reverting  # noqa: PLC0415 - it takes time, and few need it
 
-        return await reverting.revert_for_user(self.session, encode_prefix(prefix), at, exclude, skip_unknown, lock)
+        return await reverting.revert_for_user(
+            self.session, encode_prefix(prefix), at, exclude, lock, skips_unknown=skip_unknown, allows_loss=allow_loss
+        )
 
     async def get(
         self,

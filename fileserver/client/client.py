@@ -461,15 +461,18 @@ class Client:
         """
         return run(self._core.instant(name, at, skip_unknown=skip_unknown))
 
-    def revert(self, name: AnyName, version: int, *, lock: locking.HeldLock | None = None) -> int:
+    def revert(
+        self, name: AnyName, version: int, *, allow_loss: bool = False, lock: locking.HeldLock | None = None
+    ) -> int:
         """Give a file the content and attributes of an earlier version, and return its new version.
 
         An existing file keeps its deadline, and a deleted one gets the TTL of that version. A warning is logged if the
         file may thus have gained or lost an expiry.
         Raises NoSuchFileError if the version can't be read, and BadRequestError for a lock or if a file and a
         folder would get the same name. With ``lock``, raises LockLostError instead of reverting once that is lost.
+        Raises DataLossError and SplitDatabaseError as `undo` does.
         """
-        return run(self._core.revert(name, version, lock=lock))
+        return run(self._core.revert(name, version, allow_loss=allow_loss, lock=lock))
 
     def revert_all(
         self,
@@ -478,6 +481,7 @@ class Client:
         *,
         exclude: str | Iterable[str] = (),
         skip_unknown: bool = False,
+        allow_loss: bool = False,
         lock: locking.HeldLock | None = None,
     ) -> int:
         """Make the files with a prefix what they were then, at one instant, and return how many have changed.
@@ -488,10 +492,12 @@ class Client:
         With ``lock``, or if files are excluded or skipped, any number of files is reverted, in transactions of up to
         500. Raises LockLostError instead of changing anything once that lock is lost.
         Raises LockHeldError if a mount has locked a file that would change, or its database.
+        Raises DataLossError and SplitDatabaseError as `undo` does.
         """
         from fileserver.client.undo import reverting  # noqa: PLC0415 - it takes time, and few need it
 
-        return run(reverting.revert_for_user(self.session, encode_prefix(prefix), at, exclude, skip_unknown, lock))
+        options = {"skips_unknown": skip_unknown, "allows_loss": allow_loss}
+        return run(reverting.revert_for_user(self.session, encode_prefix(prefix), at, exclude, lock, **options))
 
     def undo(
         self,
@@ -502,6 +508,7 @@ class Client:
         by: str | bytes | None = None,
         only_deletes: bool = False,
         skip_changed: bool = False,
+        allow_loss: bool = False,
         lock: locking.HeldLock | None = None,
     ) -> int:
         """Take back the changes to a file, or to a folder that ends in ``/``, and return how many files have changed.
@@ -516,9 +523,12 @@ class Client:
             by: only the changes of this user count, or without users those of this client name.
             only_deletes: only deletions count.
             skip_changed: leave the files alone that are in the way, and log a warning.
+            allow_loss: go ahead even if replaced or deleted content can't be brought back.
             lock: a held lock or a term. Nothing is changed once it is lost.
 
         Raises:
+            DataLossError: neither a retention rule nor the history would keep content that is replaced or deleted.
+            SplitDatabaseError: a SQLite database would go back without its journal, or the reverse.
             ChangedAgainError: a file has a later change that isn't being taken back, or is half of a rename.
             UnknownPastError: neither a retention rule nor the history has an earlier state.
             LockHeldError: a mount has locked a file that would change, or its database.
@@ -526,7 +536,16 @@ class Client:
         """
         core = self._core
         return run(
-            core.undo(path, since, until=until, by=by, only_deletes=only_deletes, skip_changed=skip_changed, lock=lock)
+            core.undo(
+                path,
+                since,
+                until=until,
+                by=by,
+                only_deletes=only_deletes,
+                skip_changed=skip_changed,
+                allow_loss=allow_loss,
+                lock=lock,
+            )
         )
 
     def purge(self, name: AnyName, version: int | None = None) -> int:

@@ -12,15 +12,23 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, Protocol
 
-from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NoSuchFileError
+from fileserver.client.errors import (
+    BadRequestError,
+    ClientError,
+    DataLossError,
+    DeniedError,
+    GoneError,
+    NoSuchFileError,
+)
 from fileserver.client.history.cluster_version import require_upgraded
-from fileserver.client.history.databases import find_stale_journals, log_stale_journals
+from fileserver.client.history.databases import refuse_split
+from fileserver.client.history.losses import beyond_history, without_rule
 from fileserver.client.history.past import AnySession
 from fileserver.client.history.removals import Removals, find_removals
 from fileserver.client.locks.fenced_session import FencedSession
 from fileserver.client.selection.clashes import existing, refuse_clash
 from fileserver.client.session import Download, Upload, expect
-from fileserver.model.answers import Details, Excerpt
+from fileserver.model.answers import Details, Excerpt, FoundInstant
 from fileserver.model.attributes.metadata import after_overwrite
 from fileserver.model.attributes.metadata_table import after_edit
 from fileserver.model.commands import (
@@ -34,10 +42,12 @@ from fileserver.model.commands import (
     Touch,
 )
 from fileserver.model.files import VERSION_MAX, File, Name
+from fileserver.model.keeping.kept import At
 from fileserver.model.keeping.ttls import Chosen
 from fileserver.model.locks.lock_marks import is_lock, was_lock
-from fileserver.model.queries import Info, Query, ReadRange
-from fileserver.model.sqlite_files import database_of, journals_of
+from fileserver.model.names import is_too_long, path_of
+from fileserver.model.queries import FindInstant, Info, Query, ReadRange
+from fileserver.model.sqlite_files import pairs_with
 
 
 class Streamer(AnySession, Protocol):
@@ -66,11 +76,9 @@ class Reverted(NamedTuple):
     """Whether the file is permanent, although the version had a TTL, or the deleted version may have had one."""
     may_have_gained_expiry: bool
     """Whether the file will expire, although the version was permanent, or may have been."""
-    stale_journals: Sequence[Name]
 
     def log_warnings(self, name: Name) -> None:
-        """Tell the user of a Python client if the file's expiry isn't that of the version, or a journal is stale."""
-        log_stale_journals(self.stale_journals)
+        """Tell the user of a Python client if the file's expiry isn't that of the version."""
         if self.may_have_lost_expiry:
             log_permanent([name])
         if self.may_have_gained_expiry:
@@ -85,13 +93,14 @@ async def revert_version(
     conditions: Sequence[Command] = (),
     *,
     at: Chosen | None = None,
+    allows_loss: bool = False,
 ) -> Reverted:
     """Give a file the content and attributes of a version. An existing file keeps its deadline.
 
     A deleted file gets the TTL with which the version ended, unless it was still permanent at the instant ``at``.
 
-    Raises NoSuchFileError or GoneError if the version can't be read, ClashError, VersionError, and BadRequestError if
-    a held lock would be replaced or a released one would come back.
+    Raises NoSuchFileError or GoneError if the version can't be read, ClashError, VersionError, SplitDatabaseError,
+    DataLossError, and BadRequestError if a held lock would be replaced or a released one would come back.
     """
     await require_upgraded(session)
     await refuse_clash(session, name, version)
@@ -100,6 +109,9 @@ async def revert_version(
     removals = await _removals_of(session, name, version)
     if before.version != version and not removals.began_permanent(name):
         await _refuse_released_lock(session, name, version)
+    lost_files = await plan_loss(session, name, version, at, before)
+    if not allows_loss:
+        refuse_loss(lost_files)
     commands = [*conditions]
     if if_version is not None:
         commands.append(Check(name, if_version))
@@ -127,18 +139,55 @@ async def revert_version(
         lost = not removals.was_permanent(name, chosen)
     else:
         lost = removals.may_have_had_ttl(name, chosen)
-    journals = await _stale_journals(session, name, version, chosen.version)
-    return Reverted(new_version, after.exptime(0), was_deleted, lost, gained, journals)
+    return Reverted(new_version, after.exptime(0), was_deleted, lost, gained)
 
 
-async def _stale_journals(session: AnySession, name: Name, version: int, instant: int) -> list[Name]:
-    """Return the journals that no longer match their database, now that one file is back at an instant."""
-    database = database_of(name)
-    with suppress(ClientError):  # The revert has succeeded, and the caller must learn that.
-        others = await existing(session, journals_of(name) if name == database else [database])
-        later = [other for other, file in others.items() if file.version > instant]
-        return await find_stale_journals(session, {name: version}, later)
-    return []
+async def plan_loss(
+    session: AnySession, name: Name, version: int, at: Chosen | None, current: File | None = None
+) -> list[Name]:
+    """Return a file's name if reverting it would remove its content for good. Raises SplitDatabaseError."""
+    current = current or await _current(session, name)
+    if current.version == version:
+        return []
+    await _refuse_split(session, name, version, at)
+    is_unkept = bool(current.size) and bool(await without_rule(session, name, [name]))
+    lost = await beyond_history(session, {name: current}) if is_unkept else []
+    if lost:  # If the version is gone, say that instead, since accepting the loss wouldn't help.
+        await session.call(Info(name, version=version))
+    return lost
+
+
+async def _refuse_split(session: AnySession, name: Name, version: int, at: Chosen | None) -> None:
+    """Raise SplitDatabaseError if one file can't go back alone. Without an instant, only today's journals count."""
+    relatives = [each for each in pairs_with(name) if not is_too_long(each)]
+    left_out = dict.fromkeys(await existing(session, relatives), 0)
+    if at is not None:
+        for each in relatives:
+            with suppress(NoSuchFileError, GoneError, DeniedError):
+                left_out[each] = await _version_at(session, each, at)
+    await refuse_split(session, {name: version}, left_out)
+
+
+async def _version_at(session: AnySession, name: Name, at: Chosen) -> int:
+    instant = at.version
+    if at.date_us:  # That version is only the last change of the reverted file, which others may have followed.
+        found = await session.call(FindInstant(at.date_us, is_date=True, is_prefix=False, name=name))
+        instant = expect(FoundInstant, found).instant.version
+    return expect(Details, await session.call(Info(name, version=At(instant)))).file.version
+
+
+def describe_loss(lost: Sequence[Name]) -> str:
+    """Say that replacing or deleting some files is final."""
+    return (
+        f"the current content of {describe_files(lost)} can't all be brought back afterwards, because no retention "
+        "rule keeps it, and it doesn't fit into the history"
+    )
+
+
+def refuse_loss(lost: Sequence[Name]) -> None:
+    """Raise DataLossError if there are files whose current content would be removed for good."""
+    if lost:
+        raise DataLossError(describe_loss(lost), [path_of(name).decode(errors="replace") for name in lost])
 
 
 async def log_changed_expiries(session: AnySession, commands: Sequence[Command]) -> None:

@@ -65,6 +65,14 @@ def files_of(database: Name) -> list[Name]:
     return [database + suffix for suffix in (b"", *_COMPANION_SUFFIXES)]
 
 
+def pairs_with(name: Name) -> list[Name]:
+    """Return the names that a file must not be separated from: a journal's database, or a database's journals."""
+    database = database_of(name)
+    if name == database:
+        return journals_of(name)
+    return [] if name.endswith(SHARED_MEMORY_SUFFIX) else [database]
+
+
 def is_named_like_companion(name: Name) -> bool:
     """Return whether a file would belong to a database, if there were one."""
     return database_of(name) != name

@@ -1,12 +1,11 @@
-"""Recognizes the SQLite databases among a cluster's files, and the journals that would no longer match them."""
+"""Recognizes the SQLite databases among a cluster's files, and keeps them together with their journals."""
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
-from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError, NotAppliedError
+from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError, NotAppliedError, SplitDatabaseError
 from fileserver.client.history.past import AnySession
 from fileserver.client.session import Session, expect
 from fileserver.model.answers import Excerpt
@@ -31,18 +30,34 @@ async def _is_database(session: AnySession, database: Name, earlier: Mapping[Nam
     return False
 
 
-async def find_stale_journals(session: AnySession, earlier: Mapping[Name, int], staying: Iterable[Name]) -> list[Name]:
-    """Return the journals that end up beside a database from another instant.
+async def refuse_split(session: AnySession, changing: Mapping[Name, int], left_out: Mapping[Name, int]) -> None:
+    """Raise SplitDatabaseError if a database would go back without a journal that isn't empty, or the reverse.
 
-    Some files return to the versions in ``earlier``, while the ``staying`` ones keep their later changes.
+    Args:
+        session: reads the first bytes of the files.
+        changing: the files that go back, each with the version that it returns to, or 0 if it is deleted.
+        left_out: their relatives that aren't named or are excluded, each with its version at that instant, if any.
     """
-    versions: dict[Name, int | None] = {}
-    for name in staying:
-        if name == database_of(name):
-            versions |= {journal: earlier[journal] for journal in journals_of(name) if earlier.get(journal)}
-        elif earlier.get(database_of(name)):
-            versions[name] = None
-    return [name for name in sorted(versions) if is_journal(name, await _head_of(session, name, versions[name]))]
+    earlier = {**left_out, **changing}
+    for database in sorted(await find_databases(session, left_out, earlier)):
+        for journal in journals_of(database):
+            pair = {database, journal}
+            if pair.isdisjoint(changing) or pair.isdisjoint(left_out):
+                continue
+            was_in_use = bool(earlier[journal]) and bool(await _head_of(session, journal, earlier[journal]))
+            if was_in_use or await _head_of(session, journal):
+                raise _split_by_revert(database, journal, is_only_at_target=not was_in_use and journal in left_out)
+
+
+def _split_by_revert(database: Name, journal: Name, *, is_only_at_target: bool) -> SplitDatabaseError:
+    names = [each.decode(errors="replace") for each in (database, journal)]
+    text = (
+        f"nothing was changed, because the SQLite database {names[0]} and its journal {names[1]} must go back "
+        "together: take both, by naming their folder and excluding neither"
+    )
+    if is_only_at_target:
+        text += "; or stop the program, and checkpoint the database or move that journal away"
+    return SplitDatabaseError(text)
 
 
 async def find_journals(session: Session, names: Iterable[Name]) -> list[Name]:
@@ -62,21 +77,6 @@ def explain_leftover_journal(journal: bytes) -> str:
         f"only the target has {journal.decode(errors='backslashreplace')}: if that is the journal of an earlier "
         "SQLite database, move it away before a program opens the new one, or SQLite may corrupt that"
     )
-
-
-def explain_stale_journal(journal: Name) -> str:
-    """Return the warning for a result of `find_stale_journals`."""
-    return (
-        f"SQLite would apply {journal.decode(errors='replace')} to its database, but only one of the two goes back: "
-        "before a program opens it, make sure that both are from the same instant, or move the journal away if it "
-        "didn't exist then"
-    )
-
-
-def log_stale_journals(journals: Iterable[Name]) -> None:
-    """Warn the user of a Python client of the results of `find_stale_journals`."""
-    for journal in journals:
-        logging.getLogger("fileserver.client").warning("%s", explain_stale_journal(journal))
 
 
 async def _head_of(session: AnySession, name: Name, version: int | None = None) -> bytes:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Container, Iterable
 from contextlib import suppress
+from typing import Final
 
 from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NoSuchFileError
 from fileserver.client.history.past import AnySession
@@ -18,6 +19,9 @@ from fileserver.model.answers import Details
 from fileserver.model.files import File, Name
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import Info, ListFiles
+
+_LISTED_PER_LOOKUP: Final = 10
+"""About how many files a server lists in the time of one lookup."""
 
 
 class ClashError(BadRequestError):
@@ -89,6 +93,16 @@ async def existing(session: AnySession, names: Iterable[Name], *, is_exact: bool
         else:
             found[name] = expect(Details, reply).file
     return found
+
+
+async def existing_in(session: AnySession, path: Name, names: Collection[Name]) -> dict[Name, File]:
+    """Return those of some files that exist. If they are in a small enough folder, one listing replaces the lookups."""
+    if names and is_directory(path):
+        limit = _LISTED_PER_LOOKUP * len(names)
+        listed = dict(files_in(await session.call(ListFiles(path, limit=limit))))
+        if len(listed) < limit:
+            return {name: listed[name] for name in names if name in listed}
+    return await existing(session, names, is_exact=True)
 
 
 def _with_folders(names: Collection[Name]) -> set[Name]:

@@ -24,7 +24,7 @@ from fileserver.client.errors import (
     OutcomeUnknownError,
     VersionError,
 )
-from fileserver.client.file_revert import Streamer, commands_max_of, revert_as_permanent
+from fileserver.client.file_revert import Streamer, commands_max_of, refuse_loss, revert_as_permanent
 from fileserver.client.history.mount_locks import patiently, refuse_locked
 from fileserver.client.selection.clashes import existing
 from fileserver.client.session import expect
@@ -65,6 +65,7 @@ class Undo:
     plan: UndoPlan
     _skips_changed: bool = False
     _on_progress: Callable[[int], None] = lambda _: None
+    _allows_loss: bool = False
     count: int = attrs.field(default=0, init=False)
     """How many files have been changed."""
     transactions: list[int] = attrs.field(factory=list, init=False)
@@ -76,10 +77,13 @@ class Undo:
         Raises:
             ChangedAgainError: files are in the way, unless they are to be skipped. If that only shows after the first
                 batch, the other files are done first.
+            DataLossError: content would be removed for good, unless that is allowed.
             BadRequestError: the temporary directory has no space for the earlier content.
             OutcomeUnknownError: another error has come after the first batch.
         """
         self._refuse_if_in_the_way()
+        if not self._allows_loss:
+            refuse_loss(self.plan.lost)
         pending = deque(batches_of(self.plan.ready.values(), commands_max_of(self._session)))
         with new_spool() as spool:
             versions = EarlierVersions(self._session, spool)

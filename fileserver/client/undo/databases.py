@@ -7,14 +7,14 @@ from contextlib import suppress
 
 from fileserver.client.errors import GoneError, NoSuchFileError
 from fileserver.client.file_revert import Streamer
-from fileserver.client.history.past import AnySession, is_folder_name
-from fileserver.client.selection.clashes import existing
-from fileserver.client.session import expect, files_in
+from fileserver.client.history.past import AnySession
+from fileserver.client.selection.clashes import existing, existing_in
+from fileserver.client.session import expect
 from fileserver.model.answers import Excerpt
 from fileserver.model.content.contents import bytes_of
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.undo import Reversal, UndoVerdict
-from fileserver.model.queries import ListFiles, ReadRange
+from fileserver.model.queries import ReadRange
 from fileserver.model.sqlite_files import (
     HEADER_BYTES,
     ROLLBACK_SUFFIX,
@@ -99,15 +99,6 @@ async def find_later_files(
             database = database_of(each.name)
             instants[database] = min(each.since, instants.get(database, each.since))
     limits = {name: since for database, since in instants.items() for name in (database, *journals_of(database))}
-    present = await _present_versions(session, path, [name for name in limits if name not in returning])
-    versions = {**present, **returning}
+    present = await existing_in(session, path, [name for name in limits if name not in returning])
+    versions = {name: file.version for name, file in present.items()} | {**returning}
     return [name for name, since in limits.items() if versions.get(name, 0) >= since]
-
-
-async def _present_versions(session: AnySession, path: Name, names: Sequence[Name]) -> dict[Name, int]:
-    """Look up some files, or list their folder if that has fewer."""
-    if names and is_folder_name(path):
-        listed = files_in(await session.call(ListFiles(path, limit=len(names))))
-        if len(listed) < len(names):
-            return {name: file.version for name, file in listed}
-    return {name: file.version for name, file in (await existing(session, names)).items()}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import chain
@@ -22,26 +22,27 @@ from fileserver.client.errors import (
     UnknownPastError,
 )
 from fileserver.client.file_revert import Streamer, describe_files, log_expiring, log_permanent
-from fileserver.client.history.databases import find_databases, find_stale_journals, log_stale_journals
+from fileserver.client.history.databases import find_databases, refuse_split
+from fileserver.client.history.losses import beyond_history, without_rule
 from fileserver.client.history.past import NAMED_MAX, AnySession, cluster_date_us, is_folder_name, unknown_texts
 from fileserver.client.history.stale_dates import refuse_stale_date
-from fileserver.client.selection.clashes import explain_clash, find_obstacles, obstacle_for
+from fileserver.client.selection.clashes import existing_in, explain_clash, find_obstacles, obstacle_for
 from fileserver.client.selection.exclusions import Exclusions
 from fileserver.client.selection.pattern_mistakes import corrected
 from fileserver.client.session import Download, expect, files_in, status_in
 from fileserver.client.undo.databases import find_later_files, without_routine_deletions
-from fileserver.client.undo.losses import large_over_small, log_only_copies, without_rule
 from fileserver.model.answers import UndoPage
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import Unknown
 from fileserver.model.keeping.undo import UNKNOWN_SOURCE, Reversal, UndoScope, UndoVerdict
 from fileserver.model.names import is_too_long, path_of
 from fileserver.model.queries import GetStatus, ListFiles, PreviewUndo, ReadRange
-from fileserver.model.sqlite_files import database_of, files_of, is_named_like_companion
+from fileserver.model.sqlite_files import database_of, files_of, is_named_like_companion, pairs_with
 from fileserver.model.values import replace
 from fileserver.protocol.fields import NOBODY
 
 LOST_SETTINGS: Final = "if S3 deleted this bucket, its policy, CORS rules, lifecycle rules and other settings are lost"
+MAY_BE_ONLY_COPY: Final = "it may be the only copy of a deleted file that doesn't come back"
 _NO_EXCLUSIONS: Final = Exclusions()
 
 
@@ -78,8 +79,8 @@ class UndoPlan:
     only_deletes: bool = False
     databases: set[Name] = attrs.Factory(set)
     """The SQLite databases whose companion files are affected."""
-    stale_journals: list[Name] = attrs.Factory(list)
-    """The journals that no longer match their database, because the undo covers only one of the two."""
+    lost: list[Name] = attrs.Factory(list)
+    """Those of `unkept` whose content doesn't fit into the history either, so that it can't be brought back."""
     wider_folder: Name | None = None
     """If files are in the way because they were moved in from outside: the folder that also has their old names."""
     left_expiring: list[Name] = attrs.Factory(list)
@@ -106,11 +107,6 @@ class UndoPlan:
         """The markers of the buckets that come back. S3 has discarded their settings."""
         returning = (name for name, each in self.ready.items() if each.earlier and not each.current)
         return [name for name in returning if name.find(b"/") == len(name) - 1]
-
-    @property
-    def final_deletions(self) -> list[Name]:
-        """The created files to delete that no retention rule keeps."""
-        return [name for name in self.unkept if name in self.ready and not self.ready[name].earlier]
 
     def add(self, reversal: Reversal) -> None:
         """Add a file that isn't excluded."""
@@ -148,20 +144,17 @@ class UndoPlan:
         self.skip_dependents([name])
 
     def keep_only_copies(self) -> None:
-        """Delete no created file for good, because a file that the changes have deleted doesn't come back.
+        """Change only what a retention rule keeps, because a file that the changes have deleted doesn't come back.
 
         Programs move a file by writing its content elsewhere and then deleting it, and nothing links the two.
         """
-        for name in sorted(self.final_deletions):
-            database = self.ready.get(database_of(name))
-            # A newer journal would corrupt the database that goes back.
-            if database is None or not database.earlier or database.name not in self.databases:
-                self.keep_as_only_copy(name)
-
-    def keep_as_only_copy(self, name: Name) -> None:
-        """Leave a file as it is, and report why."""
-        del self.ready[name]
-        self.only_copies.append(name)
+        spared = self.unkept & self.ready.keys()
+        databases = self.databases.intersection(map(database_of, spared))
+        spared.update(name for database in databases for name in files_of(database) if name in self.ready)
+        for name in spared:
+            del self.ready[name]
+        self.only_copies += sorted(spared)
+        self.skip_dependents(spared)
 
     def skip_carried_changes(self, sources: Iterable[Name]) -> None:
         """Put the files in the way to which renames may have carried a change that has to stay."""
@@ -204,10 +197,10 @@ class UndoPlan:
         logger = logging.getLogger("fileserver.client")
         log_permanent(self.permanent)
         log_expiring(self.expiring)
-        log_stale_journals(self.stale_journals)
         if self.conflicts:
             logger.warning("skipped, because they are in the way: %s", describe_files([*self.conflicts], repr))
-        log_only_copies(self.only_copies)
+        if self.only_copies:
+            logger.warning("not changed, because %s: %s", MAY_BE_ONLY_COPY, describe_files(self.only_copies, repr))
         if self.deleted_buckets:
             logger.warning("%s: %s", LOST_SETTINGS, describe_files(self.deleted_buckets, repr))
         if self.expired:
@@ -279,28 +272,44 @@ async def plan_reversals(
         scope.unknown_prefixes,
     )
     if plan.unknown and not skips_unknown:
-        raise _unknown_past(query.name, plan.unknown, scope)
+        has_rest = any(each.verdict is UndoVerdict.READY for each in reversals)
+        raise _unknown_past(query.name, plan.unknown, scope, has_rest=has_rest)
     for each in reversals:
         compared = await _compared(session, each)
         plan.add(compared)
         if compared.verdict in (UndoVerdict.SAME, UndoVerdict.READY):
             returning[each.name] = each.earlier
     plan.skip_carried_changes(interleaved)
-    later = await find_later_files(session, query.name, plan.ready.values(), returning)
+    later = [*filter(is_covered, await find_later_files(session, query.name, plan.ready.values(), returning))]
     databases |= await find_databases(session, later, earlier)
     for name in later:
         if database_of(name) in databases and name not in plan.conflicts:
-            _skip_outdated(plan, name, is_covered=is_covered(name))
+            _skip_outdated(plan, name)
     unreturned = (each for each in plan.sources() if each not in returning or not is_covered(each))
     plan.skip_dependents([*plan.conflicts, *unreturned])
     _advise_wider_folder(plan, query, reversals)
     await _avoid_clashes(session, plan)
     plan.unkept = await without_rule(session, query.name, [name for name, each in plan.ready.items() if each.current])
     if plan.unkept:
-        await _spare_only_copies(session, query, plan)
-    versions = {name: each.earlier for name, each in plan.ready.items()}
-    plan.stale_journals = await find_stale_journals(session, versions, later)
+        await _spare_only_copies(session, query, plan, reversals)
+    await _refuse_left_out_relatives(session, query, plan, earlier, is_covered)
+    unkept = await existing_in(session, query.name, plan.unkept & plan.ready.keys())
+    plan.lost = await beyond_history(session, unkept, (each.uploaded_bytes for each in plan.ready.values()))
     return plan
+
+
+async def _refuse_left_out_relatives(
+    session: AnySession,
+    query: PreviewUndo,
+    plan: UndoPlan,
+    earlier: Mapping[Name, int],
+    is_covered: Callable[[Name], bool],
+) -> None:
+    """Raise SplitDatabaseError if the user has named or excluded only one of a database and its journal."""
+    relatives = {each for name in plan.ready for each in pairs_with(name) if not is_covered(each)}
+    present = await existing_in(session, query.name, relatives)
+    left_out = {name: earlier.get(name, 0) for name in relatives if name in present or earlier.get(name)}
+    await refuse_split(session, {name: each.earlier for name, each in plan.ready.items()}, left_out)
 
 
 def _advise_wider_folder(plan: UndoPlan, query: PreviewUndo, reversals: Sequence[Reversal]) -> None:
@@ -357,39 +366,21 @@ def _with_unknown_databases(reversals: Sequence[Reversal], databases: set[Name])
     ]
 
 
-def _skip_outdated(plan: UndoPlan, later: Name, *, is_covered: bool) -> None:
-    """Put the files in the way that would go back behind another file of their database.
-
-    A user who leaves out a journal only gets a warning. But no journal ever comes back behind its database.
-    """
-    is_database = later == database_of(later)
-    why = f"its {'database' if is_database else 'journal'} {_text(later)} was changed again"
+def _skip_outdated(plan: UndoPlan, later: Name) -> None:
+    """Put the files in the way that would go back behind another file of their database."""
+    why = f"its {'database' if later == database_of(later) else 'journal'} {_text(later)} was changed again"
     for name in files_of(database_of(later)):
-        if name == later or name not in plan.ready:
-            continue
-        if is_covered or (is_database and plan.ready[name].earlier):
+        if name != later and name in plan.ready:
             plan.leave_alone(name, why)
 
 
-async def _spare_only_copies(session: AnySession, query: PreviewUndo, plan: UndoPlan) -> None:
+async def _spare_only_copies(
+    session: AnySession, query: PreviewUndo, plan: UndoPlan, reversals: Iterable[Reversal]
+) -> None:
     """Leave the files alone that may hold the content of a deleted file which doesn't come back."""
-    skipped = await _skipped_deletions(session, query, plan)
-    if not skipped and not plan.unknown.prefixes:
-        return
-    plan.keep_only_copies()
-    has_unknown_deletion = not skipped.isdisjoint(plan.unknown.names)
-    if has_unknown_deletion or plan.unknown.prefixes:
-        replaced = [each for name, each in plan.ready.items() if name in plan.unkept]
-        # A database and its journals go back together.
-        independent = [each for each in replaced if database_of(each.name) not in plan.databases]
-        # Under a suspended rule, a kept version outlasts whatever the history had of the deleted file.
-        spared = [each.name for each in independent if not each.needs_upload]
-        if has_unknown_deletion:  # If the history had dropped the deletion itself, it would lack the overwrite too.
-            spared += await large_over_small(session, independent)
-        for name in sorted(spared):
-            plan.keep_as_only_copy(name)
-        plan.skip_dependents(spared)
-    if plan.only_copies:
+    has_unknown_changes = any(each.verdict is UndoVerdict.UNKNOWN and not each.changes for each in reversals)
+    if has_unknown_changes or plan.unknown.prefixes or await _skipped_deletions(session, query, plan):
+        plan.keep_only_copies()
         await _avoid_clashes(session, plan)  # The files that now stay may be in the way.
 
 
@@ -461,13 +452,15 @@ async def _exclusion_test(
     return lambda name: meant.covers(relative(name))
 
 
-def _unknown_past(name: Name, unknown: Unknown, scope: UndoScope) -> UnknownPastError:
+def _unknown_past(name: Name, unknown: Unknown, scope: UndoScope, *, has_rest: bool) -> UnknownPastError:
     texts = unknown_texts(unknown)
     more = f" and {len(texts) - NAMED_MAX:,} more" if len(texts) > NAMED_MAX else ""
-    known = f" (it would be from version {scope.known_since} on)" if unknown.prefixes else ""
+    remedies = [f"use --since {scope.known_since}, from which on it is known"] if unknown.prefixes else []
+    if has_rest:
+        remedies.append("use --skip-unknown to undo the rest")
     text = (
-        f"nothing was changed, because the period isn't completely known{known}; use --skip-unknown to leave out what "
-        f"neither a retention rule nor the history has: {', '.join(texts[:NAMED_MAX])}{more}"
+        "nothing was changed, because the period isn't completely known: neither a retention rule nor the history has "
+        f"{', '.join(texts[:NAMED_MAX])}{more}; {', or '.join(remedies) or 'get the earlier files from a backup'}"
     )
     error = UnknownPastError(text, scope.known_since, None)
     error.name = _text(name)

@@ -10,13 +10,14 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext, suppress
+from itertools import filterfalse
 from typing import NamedTuple
 
 import attrs
 
 from fileserver.client.arguments import When
 from fileserver.client.errors import BadRequestError, ClientError, GoneError
-from fileserver.client.file_revert import Streamer
+from fileserver.client.file_revert import Streamer, refuse_loss
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import patiently
 from fileserver.client.history.past import AnySession, check_known, cluster_date_us, explaining_gaps, find_instant
@@ -38,9 +39,9 @@ from fileserver.model.errors import Reason
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import UNRECORDED, Partly, Unknown
 from fileserver.model.keeping.ttls import Chosen, was_permanent
-from fileserver.model.keeping.undo import Reversal, UndoScope, UndoVerdict
+from fileserver.model.keeping.undo import Reversal, UndoVerdict
 from fileserver.model.names import path_of
-from fileserver.model.queries import FindInstant, PreviewUndo
+from fileserver.model.queries import FindInstant, MayWrite, PreviewUndo
 from fileserver.protocol.details import format_date
 
 
@@ -78,12 +79,14 @@ async def revert_for_user(
     prefix: Name,
     at: When,
     exclude: str | Iterable[str],
-    skips_unknown: bool,
     lock: BaseHeldLock | None,
+    *,
+    skips_unknown: bool,
+    allows_loss: bool,
 ) -> int:
     """Do the ``revert_all`` of the Python clients, which log what the number of reverted files doesn't tell."""
     async with nullcontext(session) if lock is None else fenced(session, lock) as writer:
-        result = await revert_all(writer, prefix, at, exclude, skips_unknown=skips_unknown)
+        result = await revert_all(writer, prefix, at, exclude, skips_unknown=skips_unknown, allows_loss=allows_loss)
     result.plan.changes.log_warnings()
     with suppress(ClientError):  # The revert has succeeded, and the caller must learn that.
         if rounding := await describe_rounding(session, prefix, at):
@@ -92,7 +95,14 @@ async def revert_for_user(
 
 
 async def revert_all(
-    session: Streamer, prefix: Name, at: When, exclude: str | Iterable[str], *, skips_unknown: bool, date_us: int = 0
+    session: Streamer,
+    prefix: Name,
+    at: When,
+    exclude: str | Iterable[str],
+    *,
+    skips_unknown: bool,
+    allows_loss: bool = False,
+    date_us: int = 0,
 ) -> RevertResult:
     """Revert the files with a prefix. ``date_us`` is the date for which the version ``at`` stands, if any."""
     exclusions = Exclusions(exclude)
@@ -101,6 +111,8 @@ async def revert_all(
     await refuse_clash(session, _folder_of(prefix), instant.version)
     chosen = Chosen(instant.version, date_us or await cluster_date_us(session, at))
     plan = await plan_revert(session, prefix, chosen, exclusions, skips_unknown=skips_unknown)
+    if not allows_loss:
+        refuse_loss(plan.changes.lost)
     if plan.suits_store and not isinstance(session, FencedSession):  # No transaction can hold `RevertAll`.
         try:
             return RevertResult(plan, await revert_at_once(session, prefix, instant.version))
@@ -108,8 +120,15 @@ async def revert_all(
             if not skips_unknown:
                 raise
         plan = await plan_revert(session, prefix, chosen, exclusions, skips_unknown=True)
-    job = Undo(session, plan.changes, skips_changed=True)
+    job = await begin_batches(session, prefix, plan.changes, allows_loss=allows_loss)
     return RevertResult(plan, await job.run(), job.transactions)
+
+
+async def begin_batches(session: Streamer, prefix: Name, changes: UndoPlan, *, allows_loss: bool) -> Undo:
+    """Return the job that reverts a folder in transactions. Raises DeniedError unless all of it may be changed."""
+    if prefix:  # The plan lacks the files that the user may not read, so the result would silently be partial.
+        await session.call(MayWrite(prefix))
+    return Undo(session, changes, skips_changed=True, allows_loss=allows_loss)
 
 
 async def revert_at_once(session: AnySession, prefix: Name, version: int) -> int:
@@ -131,7 +150,7 @@ async def plan_revert(
     """Plan to take back all changes after an instant. Raises ClientError, and ValueError for a mistaken pattern."""
     await require_upgraded(session)
     meant = await _corrected(session, prefix, at.version, exclusions, warn)
-    present = await select(session, prefix, meant)
+    present = await select(session, prefix)
 
     def matches_pattern(name: Name) -> bool:
         return meant.covers(present.relative(name))
@@ -139,18 +158,21 @@ async def plan_revert(
     def is_excluded(name: Name) -> bool:
         return not name.startswith(prefix) or matches_pattern(name)
 
-    query, found = await _changes_after(session, prefix, at)
+    query = await _query_after(session, prefix, at)
+    found, scope = await preview(session, query)
+    if scope.unknown_prefixes or any(each.verdict is UndoVerdict.UNKNOWN for each in found):
+        found = await _bridging_gaps(session, prefix, at, found, present)
     unknown = await check_known(session, prefix, at.version, matches_pattern, skips=skips_unknown)
     reversals = _known_to_rules(found, unknown)
     earlier = {each.name: each.earlier for each in reversals if each.earlier and not is_excluded(each.name)}
     removals = await find_removals(session, prefix, earlier)
     reversals = [_without_later_touches(each, removals, at) for each in reversals]
-    scope = UndoScope(unknown_prefixes=unknown.prefixes)
+    scope = scope._replace(unknown_prefixes=unknown.prefixes)
     changes = await plan_reversals(session, query, reversals, scope, is_excluded, skips_unknown=skips_unknown)
     has_clashes = bool(changes.conflicts)
     _refuse_clashes_with_data(changes, present)
     _discard_concurrent_changes(changes)
-    changes.left_expiring += _touched_since(present, at)
+    changes.left_expiring += filterfalse(is_excluded, _touched_since(present, at))
     # The store knows only the version, so it would bring back what a touch has doomed before the chosen date.
     depends_on_date = any(
         removals.was_permanent(name, at) != removals.was_permanent(name, Chosen(at.version)) for name in earlier
@@ -159,30 +181,50 @@ async def plan_revert(
     return RevertPlan(changes, is_whole and not removals.unmarked and not depends_on_date, present)
 
 
-async def _changes_after(session: AnySession, prefix: Name, at: Chosen) -> tuple[PreviewUndo, list[Reversal]]:
-    """Return the query for the changes after an instant in the folder of a prefix, and its result."""
+async def _query_after(session: AnySession, prefix: Name, at: Chosen) -> PreviewUndo:
+    """Return the query for all changes after an instant, in the folder of a prefix."""
     folder = _folder_of(prefix)
     date_us = at.date_us
     if not date_us:
-        query = PreviewUndo(await find_transaction_end(session, folder, at.version) + 1, name=folder)
+        first = await find_transaction_end(session, folder, at.version) + 1
         try:
-            reversals, _ = await preview(session, query)
+            await session.call(PreviewUndo(first, until=0, name=folder))
         except BadRequestError as error:
             if error.reason is not Reason.SKIPPED_VERSION:
                 raise
-            # The cluster was restored at this instant, and has left a gap in its versions. Dates have no such gap.
-            date_us = await _date_of(session, prefix, at.version)
         else:
-            return query, reversals
-    query = PreviewUndo(date_us + 1, since_is_date=True, name=folder)
-    reversals, _ = await preview(session, query)
-    return query, reversals
+            return PreviewUndo(first, name=folder)
+        # The cluster was restored at this instant, and has left a gap in its versions. Dates have no such gap.
+        found = await session.call(FindInstant(Partly(at.version), name=prefix))
+        date_us = expect(FoundInstant, found).instant.date_us
+    return PreviewUndo(date_us + 1, since_is_date=True, name=folder)
 
 
-async def _date_of(session: AnySession, prefix: Name, version: int) -> int:
-    """Return the date of the last change of a prefix up to a version."""
-    found = await session.call(FindInstant(Partly(version), is_prefix=True, name=prefix))
-    return expect(FoundInstant, found).instant.date_us
+async def _bridging_gaps(
+    session: AnySession, prefix: Name, at: Chosen, found: Iterable[Reversal], present: Selection
+) -> list[Reversal]:
+    """Add the files whose later changes are no longer known. Unlike an undo, a revert needs only their two states."""
+    then = await select(session, prefix, at=at.version, skips_unknown=True)
+    reversals = {each.name: each for each in found if each.verdict is not UndoVerdict.UNKNOWN}
+    earlier = {name: file.version for name, file in then.files.items()}
+    current = {name: file.version for name, file in present.files.items()}
+    changed = {name for name, _ in earlier.items() ^ current.items()} - reversals.keys()
+    removals = await find_removals(session, prefix, {name: earlier[name] for name in changed & earlier.keys()})
+    for name in sorted(changed):
+        reversal = Reversal(name, since=at.version + 1, earlier=earlier.get(name, 0), current=current.get(name, 0))
+        if name in present.skipped:
+            reversal = reversal._replace(verdict=UndoVerdict.LOCKED)
+        elif not reversal.earlier:
+            if name.startswith(then.unknown.prefixes):
+                reversal = reversal._replace(verdict=UndoVerdict.UNKNOWN)
+        elif not reversal.current:
+            reversal = reversal._replace(may_clash=True, may_lose_expiry=removals.ttl_of(name) == UNRECORDED)
+        elif present.files[name].deadline_us:
+            reversal = reversal._replace(may_gain_expiry=removals.may_have_been_permanent(name, at))
+        else:
+            reversal = reversal._replace(may_lose_expiry=removals.may_have_had_ttl(name, at))
+        reversals[name] = reversal
+    return [*reversals.values()]
 
 
 def _known_to_rules(reversals: Iterable[Reversal], unknown: Unknown) -> list[Reversal]:
@@ -190,8 +232,9 @@ def _known_to_rules(reversals: Iterable[Reversal], unknown: Unknown) -> list[Rev
     by_name = {}
     for each in reversals:
         verdict = UndoVerdict.READY if each.verdict is UndoVerdict.CHANGED else each.verdict
-        if each.needs_upload and verdict is UndoVerdict.READY:
-            verdict = UndoVerdict.UNKNOWN
+        if verdict is UndoVerdict.UNKNOWN or (each.needs_upload and verdict is UndoVerdict.READY):
+            by_name[each.name] = Reversal(each.name, UndoVerdict.UNKNOWN)
+            continue
         # Bringing back a kept version moves no content, so that is cheaper than downloading it for a comparison.
         by_name[each.name] = each._replace(verdict=verdict, sources=(), is_only_copy=False, may_be_same=False)
     for name in unknown.names:

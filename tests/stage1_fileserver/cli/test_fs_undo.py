@@ -6,7 +6,6 @@ from datetime import UTC, datetime
 
 import pytest
 
-from fileserver.cli.fs_commands.files import undoing
 from fileserver.client import Client
 from tests.support.programs import invoke
 
@@ -124,7 +123,7 @@ def test_one_date_for_both_ends_is_not_reported_as_a_day_without_changes(fs, sin
 
 @pytest.mark.parametrize(("answer", "is_done"), [(b"n\n", False), (b"y\n", True)])
 def test_a_terminal_is_asked_before_files_are_deleted(fs, anna, since, monkeypatch, answer, is_done):
-    monkeypatch.setattr(undoing, "is_terminal", lambda _: True)
+    monkeypatch.setattr("fileserver.cli.fs_commands.confirmation.is_terminal", lambda _: True)
     done = fs("undo", "shop/", "--since", since, content=answer)
     assert b"This deletes what the changes have created: shop/junk and 1 more" in done.stderr
     assert b"the changes of anna, script" in done.stderr

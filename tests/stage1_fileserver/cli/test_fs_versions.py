@@ -245,15 +245,28 @@ def test_reverting_a_folder_can_be_tried_and_undone(fs, ok, client):
 
 
 @pytest.mark.parametrize("option", ["--at", "--version"])
-def test_reverting_a_database_alone_warns_of_its_journal(fs, client, option):
+def test_reverting_a_database_alone_is_refused_until_its_journal_is_gone(fs, client, option):
     database = f"sqlite{option}/db"
     client.keep(database)
     then = client.write(database, "old")
     client.write(database, "new")
     client.write(f"{database}-wal", bytes.fromhex("377f0682"))
-    client.write(f"{database}-journal", "not SQLite's")
     done = fs("revert", database, option, then)
-    assert (done.returncode, re.findall(r"SQLite would apply (\S+)", done.stderr.decode())) == (0, [f"{database}-wal"])
+    assert (done.returncode, client.read(database).text) == (3, "new")
+    assert b"move that journal away" in done.stderr
+    client.delete(f"{database}-wal")
+    assert fs("revert", database, option, then).returncode == 0
+
+
+def test_a_database_does_not_go_back_to_an_instant_without_the_log_that_it_had(fs, client):
+    client.keep("logged/")
+    client.write("logged/db", "old")
+    then = client.write("logged/db-wal", bytes.fromhex("377f0682"))
+    client.write("logged/db", "new")
+    client.delete("logged/db-wal")
+    for at in (then, client.instant("logged/", then).date.isoformat()):
+        assert fs("revert", "logged/db", "--at", at).returncode == 3
+    assert fs("revert", "-r", "logged/", "--at", then).returncode == 0
 
 
 @pytest.mark.full

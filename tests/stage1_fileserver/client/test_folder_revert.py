@@ -6,7 +6,7 @@ import pytest
 
 from fileserver.backup.restoring import restore
 from fileserver.backup.saving import save
-from fileserver.client import Client
+from fileserver.client import Client, DeniedError
 from fileserver.client.undo import applying
 from tests.support.backups.progress import Count
 from tests.support.programs import invoke
@@ -103,3 +103,37 @@ def test_a_file_that_is_created_meanwhile_is_named(server, client, monkeypatch):
     assert done.returncode == 5
     assert b"left alone: shop/a" in done.stderr
     assert contents(client) == {"shop/a": "new", "shop/b": "good"}
+
+
+@pytest.mark.parametrize("exclude", [(), IN_BATCHES])
+def test_a_revert_needs_no_version_from_after_its_instant(client, exclude):
+    client.write("shop/deleted", "good")
+    then = client.write("shop/a", "good")
+    for name in ("shop/a", "shop/deleted", "shop/new"):
+        secret = client.write(name, "secret")
+        client.write(name, "bad")
+        client.purge(name, secret)
+    client.delete("shop/deleted")
+    assert client.revert_all("shop/", then, exclude=exclude) == 3
+    assert contents(client) == {"shop/a": "good", "shop/deleted": "good"}
+
+
+def test_any_unknown_file_may_have_been_moved(client):
+    then = client.write("shop/live", "only copy")
+    client.leave_out("shop/archive/")
+    client.copy("shop/live", "shop/archive/old")
+    client.write("shop/live", "next")
+    client.purge("shop/live")
+    client.revert_all("shop/", then, skip_unknown=True)
+    assert contents(client) == {"shop/archive/old": "only copy", "shop/live": "next"}
+
+
+def test_a_user_who_sees_only_a_part_of_the_folder_is_denied(server, client):
+    then = client.write("shop/mine/a", "good")
+    client.write("shop/mine/a", "bad")
+    client.write("shop/theirs", "bad")
+    with Client(server.servers, auth=("root", client.users.add("root", admin=[""]))) as root:
+        token = root.users.add("anna", write=["shop/mine/"])
+        root.users.remove("anyone")
+    with Client(server.servers, auth=("anna", token)) as anna, pytest.raises(DeniedError):
+        anna.revert_all("shop/", then, exclude=IN_BATCHES)

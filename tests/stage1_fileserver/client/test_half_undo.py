@@ -1,11 +1,12 @@
-"""An undo or a revert that skips a deleted file deletes no possible copy of it. An undo warns of what it destroys."""
+"""An undo or a revert that skips a deleted file removes no possible copy of it. Any other loss takes consent."""
 
 import json
 import random
+import re
 
 import pytest
 
-from fileserver.client import Client
+from fileserver.client import Client, DataLossError
 from fileserver.client.session import run
 from fileserver.client.undo import applying
 from fileserver.client.undo.applying import Undo
@@ -158,7 +159,7 @@ def test_a_renamed_file_stays_if_its_old_name_has_a_possible_only_copy(files, to
     assert contents(files, top) == {"log": bytes(PHOTO_BYTES), "log.1": b"rotated"}
 
 
-def test_overwritten_files_go_back_if_they_can_t_be_the_copy_of_an_unknown_file(files, top, undo):
+def test_overwritten_files_go_back_beside_an_unknown_deletion_only_under_a_rule(files, top, undo):
     files.write(f"{top}video", bytes(2 * HISTORY_BYTES))
     files.write(f"{top}notes", "good")
     photos, since = store(files, top, 1, PHOTO_BYTES)
@@ -167,6 +168,9 @@ def test_overwritten_files_go_back_if_they_can_t_be_the_copy_of_an_unknown_file(
     files.write(f"{top}old/0", bytes(PHOTO_BYTES))
     done = undo("--since", since, "--skip-unknown", "--json")
     assert json.loads(done.stdout)["unknown"] == [f"{top}video"]
+    assert json.loads(done.stdout)["skipped"] == [f"{top}notes", f"{top}old/0"]
+    files.keep(top)
+    assert undo("--since", since, "--skip-unknown").returncode == 0
     assert contents(files, top) == {"notes": b"good", "old/0": photos["0"]}
 
 
@@ -250,7 +254,58 @@ def test_a_dry_run_says_if_the_removed_content_can_t_come_back(files, top, undo,
     since = files.status()["version"] + 1
     store(files, top, count, PHOTO_BYTES)
     assert (b"can't all be brought back" in undo("--since", since, "--dry-run").stderr) is is_final
-    assert (b"that can't be undone" in undo("--since", since).stderr) is is_final
+    assert undo("--since", since).returncode == (2 if is_final else 0)
+    assert len(files.list(top)) == (count if is_final else 0)
+    assert (b"that can't be undone" in undo("--since", since, "--yes").stderr) is is_final
+    assert not files.list(top)
+
+
+def test_the_advised_rule_lets_a_refused_undo_lose_nothing(files, top, undo):
+    since = files.status()["version"] + 1
+    photos, _ = store(files, top, 4, PHOTO_BYTES)
+    with pytest.raises(DataLossError, match="allow_loss") as refusal:
+        files.undo(top, since)
+    assert refusal.value.paths == [f"{top}old/{name}" for name in photos]
+    assert b"set a retention rule" in undo("--since", since).stderr
+    files.keep(top)
+    assert files.undo(top, since) == len(photos)
+    for number, content in enumerate(photos.values()):
+        assert files.read(f"{top}old/{number}", version=since + number).content == content
+
+
+def test_reverting_one_file_beyond_the_history_takes_consent(server, files, top):
+    name = f"{top}video"
+    old = files.write(name, "draft")
+    files.write(name, bytes(2 * HISTORY_BYTES))
+    with pytest.raises(DataLossError):
+        files.revert(name, old)
+    command = "fs", "--servers", server.servers[0], "revert", name, "--version", str(old)
+    assert invoke(*command).returncode == 2
+    assert files.stat(name).size_bytes == 2 * HISTORY_BYTES
+    assert invoke(*command, "--yes").returncode == 0
+    assert files.read(name).text == "draft"
+
+
+def test_a_move_over_a_file_stays_if_the_source_s_name_is_taken(files, script, top):
+    files.write(f"{top}new/0", "replaced")
+    photos, since = store(files, top, 1, 10)
+    move_as_s3_does(script, top, photos)
+    files.write(f"{top}old/0", "later")
+    assert files.undo(top, since, by="script", skip_changed=True) == 0
+    assert contents(files, top) == {"old/0": b"later", "new/0": photos["0"]}
+
+
+def test_a_period_from_before_the_rule_is_answered_with_a_later_one(files, top, undo):
+    since = files.write(f"{top}a", "first")
+    for _ in range(60):
+        with files.transaction() as changes:
+            for number in range(500):
+                changes.write(f"busy{number}", bytes(100))
+    files.keep(top)
+    files.write(f"{top}a", "bad")
+    later = re.search(rb"use --since (\d+)", undo("--since", since).stderr)[1]
+    assert undo("--since", later.decode()).returncode == 0
+    assert contents(files, top) == {"a": b"first"}
 
 
 def test_only_a_file_that_had_an_expiry_is_said_to_lose_it(files, top, undo):

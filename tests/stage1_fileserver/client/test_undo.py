@@ -24,6 +24,7 @@ from fileserver.client import (
     GoneError,
     LockLostError,
     OutcomeUnknownError,
+    SplitDatabaseError,
     UnknownPastError,
 )
 from fileserver.client.session import run
@@ -429,33 +430,47 @@ def test_a_file_that_is_only_named_like_a_journal_is_in_the_way_if_deleted_twice
         anna.undo(top, since, only_deletes=True)
 
 
-@pytest.mark.parametrize("order", [["db", "db-wal"], ["db-wal", "db"]])
-def test_a_deleted_database_and_its_log_can_return_one_by_one(anna, top, order, caplog):
+def test_a_deleted_database_and_its_log_return_only_together(anna, top):
     files = {"db": bytes(LARGE), "db-wal": LOG}
     for name, content in files.items():
         last = anna.write(top + name, content)
     anna.delete_all(top)
-    for name in order:
-        assert anna.undo(top + name, last + 1, only_deletes=True) == 1
+    for name in files:
+        with pytest.raises(SplitDatabaseError, match="naming their folder") as refusal:
+            anna.undo(top + name, last + 1, only_deletes=True)
+        assert "move that journal away" not in str(refusal.value)
+    assert anna.undo(top, last + 1, only_deletes=True) == 2
     assert contents(anna, top) == files
-    assert "SQLite" not in caplog.text
 
 
 @pytest.mark.parametrize("way", ["undo", "revert", "revert-log", "revert_all"])
-def test_taking_back_half_of_a_database_warns_of_its_log(anna, way, caplog):
+def test_taking_back_half_of_a_database_is_refused(anna, way):
     folder = f"half-{way}/"
     anna.keep(folder)
     database = anna.write(folder + "db", "good")
     log = anna.write(folder + "db-wal", LOG)
     anna.write(folder + "db", "bad")
     anna.append(folder + "db-wal", "bad")
-    {
+    before = contents(anna, folder)
+    take_back = {
         "undo": lambda: anna.undo(folder + "db", log + 1),
         "revert": lambda: anna.revert(folder + "db", database),
         "revert-log": lambda: anna.revert(folder + "db-wal", log),
         "revert_all": lambda: anna.revert_all(folder, log, exclude="*-wal"),
-    }[way]()
-    assert f"SQLite would apply {folder}db-wal" in caplog.text
+    }[way]
+    with pytest.raises(SplitDatabaseError, match=f"{folder}db-wal"):
+        take_back()
+    assert contents(anna, folder) == before
+
+
+def test_an_empty_journal_and_an_index_may_be_excluded(anna):
+    anna.keep("idle/")
+    anna.write("idle/db-wal", "")
+    then = anna.write("idle/db", b"SQLite format 3\0good")
+    anna.write("idle/db", b"SQLite format 3\0bad")
+    anna.write("idle/db-shm", "index")
+    anna.write("idle/db-wal", "")
+    assert anna.revert_all("idle/", then, exclude=["*-wal", "*-shm"]) == 1
 
 
 def test_a_lock_does_not_hide_who_has_replaced_a_file(anna, script, top):
@@ -620,7 +635,7 @@ def test_a_large_undo_saves_the_past_of_files_that_share_it_with_the_present(mon
             last = client.write(f"mixed/{name}", content)
         for name in files:
             client.append(f"mixed/{name}", b"bad")
-        assert client.undo("mixed/", last + 1) == len(files)
+        assert client.undo("mixed/", last + 1, allow_loss=True) == len(files)
         assert contents(client, "mixed/") == files
         with pytest.raises(GoneError):
             client.read("mixed/large", version=last)

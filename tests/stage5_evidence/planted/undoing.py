@@ -57,7 +57,7 @@ class HalfAnUndoDeletesCopies(BuggyServer):
     seconds = 10
 
     def patched(self) -> AbstractContextManager[object]:
-        """Delete the created files whatever is skipped."""
+        """Change the files without a rule whatever is skipped."""
         return patch.object(UndoPlan, "keep_only_copies")
 
 

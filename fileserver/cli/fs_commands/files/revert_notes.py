@@ -1,4 +1,4 @@
-"""The notes that ``revert`` and ``undo`` print about expiry, locks and journals, and about how to take them back."""
+"""The notes that ``revert`` and ``undo`` print about expiry, locks and losses, and about how to take them back."""
 
 from __future__ import annotations
 
@@ -7,15 +7,14 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from fileserver.cli.common import warn
+from fileserver.cli.fs_commands.confirmation import confirm_loss
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.client import Client, ClientError
-from fileserver.client.file_revert import describe_files
-from fileserver.client.history.databases import explain_stale_journal
+from fileserver.client.file_revert import describe_files, describe_loss
 from fileserver.client.session import run
 from fileserver.client.undo.inverse import inverses_of
-from fileserver.client.undo.losses import MAY_BE_ONLY_COPY
-from fileserver.client.undo.planning import Mistake
+from fileserver.client.undo.planning import MAY_BE_ONLY_COPY, Mistake
 
 
 def report_permanent(names: Sequence[bytes], verb: str) -> None:
@@ -58,10 +57,12 @@ def report_blocked(names: Sequence[bytes], command: str = "revert") -> None:
         warn(f"not brought back, because a lock is in the way: {files}; {advice}")
 
 
-def report_journals(journals: Sequence[bytes]) -> None:
-    """Name the journals that SQLite would apply to a database from another instant."""
-    for journal in journals:
-        warn(shown(f"warning: {explain_stale_journal(journal)}", sys.stderr))
+def confirm_removal(lost: Sequence[bytes], question: str, *, yes: bool, is_dry_run: bool) -> None:
+    """Ask before the current content of some files is removed for good."""
+    if lost:
+        loss = shown(describe_loss(lost), sys.stderr)
+        remedy = "first set a retention rule for its folder with keep"
+        confirm_loss(loss, question, yes=yes, is_dry_run=is_dry_run, remedy=remedy)
 
 
 def advice_to_undo(client: Client, name: bytes, transactions: Sequence[int], count: int) -> str:

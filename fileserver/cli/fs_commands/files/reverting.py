@@ -13,17 +13,18 @@ import click
 
 from fileserver.cli.common import PlainNumber, fail, interruptible, warn
 from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.confirmation import YES
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.absence import explaining_absence
 from fileserver.cli.fs_commands.files.exclude_options import with_patterns
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.revert_notes import (
     advice_to_undo,
+    confirm_removal,
     report_blocked,
     report_conflicts,
     report_deadlines,
     report_expired,
-    report_journals,
     report_only_copies,
     report_permanent,
     shown_name,
@@ -33,7 +34,7 @@ from fileserver.cli.fs_commands.instants import AT, SKIP_UNKNOWN, absence, annou
 from fileserver.cli.fs_commands.spelling import find_name, is_folder, shown, with_slash
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import BadRequestError, Client, ClientError, GoneError
-from fileserver.client.file_revert import Reverted, revert_version
+from fileserver.client.file_revert import Reverted, plan_loss, revert_version
 from fileserver.client.history.cluster_version import require_upgraded
 from fileserver.client.history.mount_locks import refuse_locked
 from fileserver.client.history.past import Located, cluster_date_us, is_folder_name, locate
@@ -43,10 +44,10 @@ from fileserver.client.selection.clashes import refuse_clash
 from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.selection.pattern_mistakes import MistakenPatternError
 from fileserver.client.session import expect, run
-from fileserver.client.undo.applying import BATCH_FILES, Undo
+from fileserver.client.undo.applying import BATCH_FILES
 from fileserver.client.undo.inverse import find_transaction
 from fileserver.client.undo.planning import UndoPlan
-from fileserver.client.undo.reverting import plan_revert, revert_at_once
+from fileserver.client.undo.reverting import begin_batches, plan_revert, revert_at_once
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.answers import Details
 from fileserver.model.commands import CheckUnlocked
@@ -64,6 +65,7 @@ class _Options(NamedTuple):
     is_dry_run: bool
     skips_unknown: bool
     exclusions: Exclusions
+    yes: bool
 
 
 @click.command()
@@ -74,6 +76,7 @@ class _Options(NamedTuple):
 @with_patterns
 @click.option("-r", "-R", "--recursive", is_flag=True, help="NAME is a folder: revert all files below it. Needs --at.")
 @click.option("-n", "--dry-run", is_flag=True, help="Only list what would be done. Needs --at.")
+@YES
 @click.pass_obj
 def revert(
     cluster: ClusterAccess,
@@ -84,6 +87,7 @@ def revert(
     patterns: Sequence[str | IgnoreFile],
     recursive: bool,
     dry_run: bool,
+    yes: bool,
 ) -> None:
     """Revert a file or folder to an earlier version.
 
@@ -93,8 +97,10 @@ def revert(
     With -r, everybody's later changes are discarded, and files that didn't exist at that time are deleted; undo takes
     back only certain changes. Locks are left alone, and expired files come back only if they were permanent at that
     time. Up to 5,000 changed files are reverted atomically (at most 500 if others are excluded or skipped), and more in
-    batches. A file that is created between batches is skipped, and the exit status is 5.
+    batches. If a lock or a file that was just created is in the way, the exit status is 5.
     If a mount has locked one of them, or its database, nothing changes and the exit status is 3.
+
+    This asks before it replaces content that can't be brought back; a script needs --yes for that.
 
     A version that exists only in the history is uploaded again. The exit status is then 3 if another client changes the
     file concurrently.
@@ -106,20 +112,21 @@ def revert(
     if patterns and not recursive:
         raise click.UsageError("--exclude is for folders, and needs -r")
     try:
-        options = _Options(recursive, dry_run, skips_unknown, Exclusions(patterns))
+        options = _Options(recursive, dry_run, skips_unknown, Exclusions(patterns), yes)
     except ValueError as error:
         fail(f"--exclude: {error}")
     with cluster.connected() as client, skipped_if_unknown(skips_unknown):
         encoded = b"" if recursive and not name else find_name(client, name)
         if version is not None:
-            _revert_version(client, encoded, version)
+            _revert_version(client, encoded, version, options)
         elif at is not None:
             _revert_to_instant(client, encoded, at, options)
 
 
-def _revert_version(client: Client, name: bytes, version: int) -> None:
+def _revert_version(client: Client, name: bytes, version: int, options: _Options) -> None:
     with explaining_absence(client, name, version):
-        _report_file(name, run(revert_version(client.session, name, version)))
+        _confirm_file(client, name, version, None, options)
+        _report_file(name, run(revert_version(client.session, name, version, allows_loss=True)))
     with suppress(ClientError):  # The revert has succeeded, and the exit status must say so.
         if is_terminal(sys.stderr) and not client.info(name).attributes:
             old = expect(Details, run(client.session.call(Info(name, version=version)))).file
@@ -153,20 +160,28 @@ def _revert_to_instant(client: Client, name: bytes, at: int | datetime, options:
         earlier = run(select_file(client.session, then.name, at=then.instant.version))
         if _name_skipped(present) or _name_skipped(earlier):
             report_blocked([*earlier.files])
+            if earlier.files and not options.is_dry_run:
+                sys.exit(Exit.PARTLY_DONE)
             return
+    version = client.info(then.name, at=chosen.version).version
+    _confirm_file(client, then.name, version, chosen, options)
     if options.is_dry_run:
         print_line(f"revert {shown(then.name.decode())}")
     else:
-        _revert_file(client, then.name, chosen, respects_locks=recursive)
+        _revert_file(client, then.name, version, chosen, respects_locks=recursive)
 
 
-def _revert_file(client: Client, name: bytes, at: Chosen, *, respects_locks: bool) -> None:
+def _confirm_file(client: Client, name: bytes, version: int, at: Chosen | None, options: _Options) -> None:
+    lost = run(plan_loss(client.session, name, version, at))
+    confirm_removal(lost, "Revert the file?", yes=options.yes, is_dry_run=options.is_dry_run)
+
+
+def _revert_file(client: Client, name: bytes, version: int, at: Chosen, *, respects_locks: bool) -> None:
     if respects_locks:
         run(require_upgraded(client.session))
         run(refuse_locked(client.session, [name]))
     conditions = [CheckUnlocked(name)] if respects_locks else []
-    version = client.info(name, at=at.version).version
-    reverted = run(revert_version(client.session, name, version, conditions=conditions, at=at))
+    reverted = run(revert_version(client.session, name, version, conditions=conditions, at=at, allows_loss=True))
     _report_file(name, reverted)
     warn(advice_to_undo(client, name, [reverted.version], 1))
 
@@ -177,7 +192,6 @@ def _report_file(name: bytes, reverted: Reverted) -> None:
         warn(f"{shown_name(name)} expires in {reverted.exptime:,} s; use touch to change that")
     elif reverted.may_have_lost_expiry:
         report_permanent([name], "brought back")
-    report_journals(reverted.stale_journals)
 
 
 def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Options) -> None:
@@ -186,7 +200,7 @@ def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Opti
     announce(then.instant)
     report_expired(plan.expired)
     report_blocked(plan.blocked)
-    report_journals(plan.stale_journals)
+    confirm_removal(plan.lost, "Revert the folder?", yes=options.yes, is_dry_run=options.is_dry_run)
     if options.is_dry_run:
         report_permanent(plan.permanent, "would be brought back")
         report_deadlines(plan.expiring)
@@ -217,6 +231,8 @@ def _revert_folder(client: Client, then: Located, chosen: Chosen, options: _Opti
         warn(f"nothing was changed: the {'files' if is_whole else 'other files'} are as they were then")
     if plan.conflicts:
         fail("to discard those changes too, revert again", Exit.PARTLY_DONE)
+    if plan.blocked:
+        sys.exit(Exit.PARTLY_DONE)
 
 
 @attrs.define
@@ -245,7 +261,7 @@ class _Progress:
 
     def revert_in_parts(self, plan: UndoPlan) -> int:
         """Return how many files have been reverted. If that is interrupted, say how to undo the part that is done."""
-        job = Undo(self._client.session, plan, skips_changed=True)
+        job = run(begin_batches(self._client.session, self._folder, plan, allows_loss=True))
         self._transactions = job.transactions
         try:
             self._count = run(job.run())

@@ -14,16 +14,17 @@ import click
 
 from fileserver.cli.common import fail, interruptible, warn
 from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.confirmation import YES, can_ask, confirm
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.files.exclude_options import with_patterns
 from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.files.revert_notes import (
     advice_to_undo,
+    confirm_removal,
     report_blocked,
     report_conflicts,
     report_deadlines,
     report_expired,
-    report_journals,
     report_only_copies,
     report_permanent,
     shown_name,
@@ -40,8 +41,7 @@ from fileserver.client.selection.exclusions import Exclusions, IgnoreFile
 from fileserver.client.selection.pattern_mistakes import MistakenPatternError
 from fileserver.client.session import run
 from fileserver.client.undo.applying import BATCH_FILES, Undo
-from fileserver.client.undo.losses import MAY_BE_ONLY_COPY, beyond_history
-from fileserver.client.undo.planning import LOST_SETTINGS, Mistake, UndoPlan, encode_author, plan_undo
+from fileserver.client.undo.planning import LOST_SETTINGS, MAY_BE_ONLY_COPY, Mistake, UndoPlan, encode_author, plan_undo
 from fileserver.host.process.exit_status import Exit
 from fileserver.model.files import Name
 from fileserver.model.keeping.undo import Reversal
@@ -71,6 +71,7 @@ Examples:
 @click.option("--skip-unknown", "skips_unknown", is_flag=True, help="Report and skip files whose past is unknown.")
 @with_patterns
 @click.option("-n", "--dry-run", is_flag=True, help="Only list what would be done, and what is in the way.")
+@YES
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object.")
 @click.pass_obj
 def undo(
@@ -84,6 +85,7 @@ def undo(
     skips_unknown: bool,
     patterns: Sequence[str | IgnoreFile],
     dry_run: bool,
+    yes: bool,
     as_json: bool,
 ) -> None:
     """Take back some changes, and keep all others.
@@ -96,10 +98,11 @@ def undo(
     for a file that was moved here from a place where the undo can't put it back. Locks and expiry are treated as by
     revert -r. Up to 500 files are changed atomically, and more in batches. An undo can safely be repeated.
 
-    If a deleted file is skipped, created files may be its only copies. Those are then deleted only if a retention rule
-    keeps them.
+    If a deleted file is skipped, any file that the changes wrote may be its only copy. Files are then replaced or
+    deleted only if a retention rule keeps them.
 
-    On a terminal, this asks before it deletes files, removes content for good, or takes back several users' changes.
+    This asks before it removes content for good; a script needs --yes for that. On a terminal, it also asks before it
+    deletes files, or takes back several users' changes.
     """
     try:
         exclusions = Exclusions(patterns)
@@ -115,15 +118,15 @@ def undo(
         report_skipped(plan.unknown)
         report_expired(plan.expired)
         report_blocked(plan.blocked, "undo")
-        job = Undo(client.session, plan, skips_changed, lambda count: _show_progress(count, plan))
+        job = Undo(client.session, plan, skips_changed, lambda count: _show_progress(count, plan), allows_loss=True)
         is_refused = bool(plan.conflicts) and not skips_changed
         if dry_run:
-            _warn_of_losses(client, plan)
+            confirm_removal(plan.lost, "", yes=yes, is_dry_run=True)
             _show_plan(plan, as_json=as_json)
             run(refuse_locked(client.session, [*plan.ready]))
         else:
             if not is_refused:
-                _confirm(client, plan)
+                _confirm(plan, yes=yes)
                 with interruptible():
                     _run(client, job, name)
             _show_result(job, is_done=not is_refused, as_json=as_json)
@@ -133,6 +136,8 @@ def undo(
             warn(_why_nothing(plan, mistake))
         if plan.conflicts and not skips_changed:
             _fail_for_changed(job, is_dry_run=dry_run)
+        if plan.blocked and not dry_run:
+            sys.exit(Exit.PARTLY_DONE)
 
 
 def _verb_for(reversal: Reversal) -> str:
@@ -145,7 +150,6 @@ def _show_plan(plan: UndoPlan, *, as_json: bool) -> None:
     report_permanent(plan.permanent, "would be brought back")
     report_deadlines(plan.expiring)
     _report_buckets(plan)
-    report_journals(plan.stale_journals)
     if as_json:
         _print_json(plan, len(plan.ready))
         return
@@ -157,38 +161,32 @@ def _show_plan(plan: UndoPlan, *, as_json: bool) -> None:
         print_line(shown(f"not changed: {name.decode()}: {MAY_BE_ONLY_COPY}"))
 
 
-def _warn_of_losses(client: Client, plan: UndoPlan) -> bool:
-    """Say if what the undo removes can't be brought back, and return whether that is so."""
-    unkept = [plan.ready[name] for name in plan.unkept if name in plan.ready]
-    lost = run(beyond_history(client.session, unkept)) if unkept else []
-    if lost:
-        files = shown(describe_files(lost), sys.stderr)
-        warn(
-            f"warning: what this removes can't all be brought back, because no retention rule keeps it, and it doesn't "
-            f"fit into the history: {files}; save it with get first if you may need it"
-        )
-    return bool(lost)
-
-
 def _report_buckets(plan: UndoPlan) -> None:
     if plan.deleted_buckets:
         warn(f"{shown(describe_files(plan.deleted_buckets), sys.stderr)}: {LOST_SETTINGS}")
 
 
-def _confirm(client: Client, plan: UndoPlan) -> None:
-    """Ask before an undo whose period or user may well be mistaken."""
-    if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)):
-        return
-    deleted = [name for name, each in plan.ready.items() if not each.earlier]
+def _confirm(plan: UndoPlan, *, yes: bool) -> None:
+    """Ask before a loss. Also ask a person before an undo whose period or user may well be mistaken."""
+    doubts = _doubts(plan) if can_ask() and not yes else []
+    for doubt in doubts:
+        warn(doubt)
+    question = f"Undo the changes to {_files(len(plan.ready))}?"
+    if plan.lost:
+        confirm_removal(plan.lost, question, yes=yes, is_dry_run=False)
+    elif doubts:
+        confirm(question)
+
+
+def _doubts(plan: UndoPlan) -> list[str]:
+    doubts = []
+    if deleted := [name for name, each in plan.ready.items() if not each.earlier]:
+        doubts.append(shown(f"This deletes what the changes have created: {describe_files(deleted)}", sys.stderr))
     authors = sorted({author for each in plan.ready.values() for author in each.authors})
-    if deleted:
-        warn(shown(f"This deletes what the changes have created: {describe_files(deleted)}", sys.stderr))
     if len(authors) > 1:
-        warn(f"This takes back the changes of {_listed(authors)}. With --by, it takes back only those of one user.")
-    is_final = _warn_of_losses(client, plan)
-    is_risky = bool(deleted) or len(authors) > 1 or is_final
-    if is_risky and not click.confirm(f"Undo the changes to {_files(len(plan.ready))}?", err=True):
-        fail("nothing was changed")
+        advice = "With --by, it takes back only those of one user."
+        doubts.append(f"This takes back the changes of {_listed(authors)}. {advice}")
+    return doubts
 
 
 def _run(client: Client, job: Undo, name: Name) -> None:
@@ -223,7 +221,6 @@ def _show_result(job: Undo, *, is_done: bool, as_json: bool) -> None:
     if job.count:
         report_permanent(plan.permanent, "brought back")
         _report_buckets(plan)
-        report_journals(plan.stale_journals)
     if job.count or not plan.ready:
         report_deadlines(plan.expiring)
     report_conflicts(plan.conflicts)

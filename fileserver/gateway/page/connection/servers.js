@@ -25,12 +25,13 @@ export class Unreachable extends Error {
 
 /** A server has refused a request. With `isInDoubt`, one of its attempts may have been applied all the same. */
 export class Refused extends Error {
-  constructor(status, detail, isInDoubt = false) {
+  constructor(status, detail, isInDoubt = false, problem = {}) {
     // The server's explanation of a 401 is about HTTP headers, which only helps programmers.
     const why = status === 401 ? "you need to sign in first" : detail;
     super(why ? sentence(why) : `The server answered with status ${status}.`);
     this.status = status;
     this.isInDoubt = isInDoubt;
+    this.problem = problem;
   }
 }
 
@@ -147,7 +148,8 @@ export class Servers extends EventTarget {
       if (response.status === 401 && maySignIn && (await this.#login.recover(this, authorization))) continue;
       // After 503, nothing was changed. The key or the condition takes care of an unknown outcome.
       if (![503, ...UNKNOWN_OUTCOMES].includes(response.status) || tries >= BUSY_TRIES) {
-        throw new Refused(response.status, detailOf(response.body), isInDoubt);
+        const problem = problemIn(response.body);
+        throw new Refused(response.status, problem.detail ?? problem.title, isInDoubt, problem);
       }
       const seconds = Number(response.headers.get("Retry-After")) || 1;
       await new Promise((resolve) => setTimeout(resolve, Math.min(seconds * 1000, BUSY_MS_MAX)));
@@ -221,11 +223,10 @@ async function probe(server, isLearned, clusterId) {
 }
 
 /** Return the explanation in a problem (RFC 9457), or any other short text. */
-function detailOf(body) {
+function problemIn(body) {
   try {
-    const { detail, title } = JSON.parse(body);
-    return detail ?? title;
+    return JSON.parse(body) ?? {};
   } catch {
-    return body.length < 300 ? body.trim() : "";
+    return { detail: body.length < 300 ? body.trim() : "" };
   }
 }

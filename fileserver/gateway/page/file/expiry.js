@@ -9,9 +9,6 @@ import { isCount, numberField, numberIn } from "../parts/numbers.js";
 const UNITS = { minutes: 60, hours: 3600, days: 86400 };
 const NUMBER_MAX = 1000000;
 const NUMBER_RULE = "Enter a whole number from 1 to 1,000,000, and choose its unit.";
-const STALE_JOURNAL =
-  "Only a part of a SQLite database went back. Before a program opens it, make sure that the database and its -wal " +
-  "or -journal file are from the same instant.";
 
 /** Create a button with the time that is left. `update(expiresAtMs, fate)` has to be called every second. */
 export function expiryButton(page, path) {
@@ -34,8 +31,7 @@ export function expiryButton(page, path) {
 }
 
 /** Report that a version is back. Say so if the file will expire, or may have lost its expiry. */
-export function notifyBack(page, path, text, { hasExpiry, isBackPermanent, staleJournals = 0 }) {
-  if (staleJournals > 0) return notify(`${text}. ${hasExpiry ? "It will expire. " : ""}${STALE_JOURNAL}`);
+export function notifyBack(page, path, text, { hasExpiry, isBackPermanent }) {
   if (hasExpiry) return notify(`${text}. It will expire.`);
   if (!isBackPermanent) return notify(text);
   const action = { text: "Set an expiry", run: () => changeExpiry(page, path, null) };
@@ -43,13 +39,12 @@ export function notifyBack(page, path, text, { hasExpiry, isBackPermanent, stale
 }
 
 /** Add to a notice how many files may have lost or gained an expiry, and how many didn't come back. */
-export function withExpiryNotes(text, { withoutExpiry, expiring = 0, expired = 0, blocked = 0, staleJournals = 0 }) {
+export function withExpiryNotes(text, { withoutExpiry, expiring = 0, expired = 0, blocked = 0 }) {
   const notes = [];
   if (withoutExpiry > 0) notes.push(`${plural(withoutExpiry, "file")} came back with no expiry, but may have had one.`);
   if (expiring > 0) notes.push(`${plural(expiring, "file")} will expire.`);
   if (expired > 0) notes.push(`Skipped ${plural(expired, "expired file")}.`);
   if (blocked > 0) notes.push(`A lock is in the way of ${plural(blocked, "file")}. Delete it, and try again.`);
-  if (staleJournals > 0) notes.push(STALE_JOURNAL);
   return notes.length === 0 ? text : `${text}. ${notes.join(" ")}`;
 }
 

@@ -7,6 +7,7 @@ import { attempt } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, date, exactTime, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
+import { askingBeforeLoss } from "../past/losses.js";
 import { mayUndo, undoChange } from "../past/undo.js";
 import { comparison } from "./comparison.js";
 import { notifyBack } from "./expiry.js";
@@ -189,7 +190,8 @@ export class Versions {
       if (isHeld || (await kept.isLock(this.#path, change.version))) {
         throw new Error("A lock can't be reverted or replaced, because it belongs to a running process.");
       }
-      const reverted = await kept.revert(this.#path, change.version, present);
+      const reverted = await askingBeforeLoss((allowsLoss) => kept.revert(this.#path, change.version, present, allowsLoss));
+      if (reverted === undefined) return;
       if (reverted === null) throw new Error("The content of this version is no longer kept.");
       const text = `${shownPath(this.#path)} is as it was in version ${change.version}`;
       notifyBack(this.#page, this.#path, text, reverted);

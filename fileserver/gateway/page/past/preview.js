@@ -17,12 +17,11 @@ export async function planAll({ kept }, wanted, areIndependent = false) {
   const plans = [];
   const spared = [];
   for (const period of periods) plans.push(await kept.planUndo(period));
-  // A created file may be the only copy of one that doesn't come back. The server only sees that within a period.
+  // Any written file may be the only copy of one that doesn't come back. The server only sees that within a period.
   const leavesFilesOut = plans.some((plan) => isIncomplete(plan) || plan.skipped.length > 0);
   if (periods.length > 1 && !areIndependent && leavesFilesOut) {
     for (const [index, { replaced, deleted, notKept, skipped }] of plans.entries()) {
-      const unprotected = new Set(notKept);
-      if (!deleted.some((path) => unprotected.has(path))) continue;
+      if (notKept.length === 0) continue;
       periods[index] = { ...periods[index], only_deletes: true };
       plans[index] = await kept.planUndo(periods[index]);
       const changed = new Set(changedBy(plans[index]));
@@ -86,13 +85,12 @@ function effectsOf({ broughtBack, replaced, deleted, skipped, unknown, unknownFo
   ];
 }
 
-function describeRisks({ notKept, expiring, withoutExpiry, staleJournals }) {
+function describeRisks({ notKept, expiring, withoutExpiry }) {
   const risks = [
     notKept.length > 0 &&
       `Versioning is off for ${plural(notKept.length, "file")} that this replaces or deletes, so that may be final.`,
     expiring > 0 && `${plural(expiring, "file")} will expire, but may have been permanent before.`,
     withoutExpiry > 0 && `${plural(withoutExpiry, "file")} will have no expiry, but may have had one.`,
-    staleJournals > 0 && "Only a part of a SQLite database goes back, which can corrupt it.",
   ];
   return risks.filter(Boolean).join(" ");
 }

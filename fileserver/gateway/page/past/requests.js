@@ -35,7 +35,6 @@ import { Conflict, fileTarget, queryOf } from "../files/requests.js";
  * @property {string[]} unknownFolders the prefixes that may have more of those
  * @property {number} expiring how many files will expire, although they may have been permanent
  * @property {number} withoutExpiry how many files may lose an expiry
- * @property {number} staleJournals how many journals of SQLite will no longer match their database
  */
 
 /** During an upgrade, a server may not know these routes, or the cluster may not have rules yet. */
@@ -49,6 +48,13 @@ export class Unknown extends Error {
     super("The state at that time is no longer completely known.");
     const { version, date } = JSON.parse(body).known_since;
     this.since = { version, atMs: Date.parse(date) || null };
+  }
+}
+
+/** An undo or a revert would remove the current content of some files for good. */
+export class WouldLose extends Error {
+  constructor(paths) {
+    super(`The current content of ${someOf(paths)} can't be brought back afterwards.`);
   }
 }
 
@@ -195,15 +201,16 @@ export class Kept {
    * @returns `{hasExpiry}`, and `isBackPermanent` if the file may have lost one; null if neither a rule nor the
    *   history still has the version
    * @throws {Conflict}
+   * @throws {WouldLose} unless `allowsLoss`
    */
-  async revert(path, version, present) {
-    const { ok, status, headers } = await this.#change("POST", fileTarget(path, { version }, "revert"), {
+  async revert(path, version, present, allowsLoss = false) {
+    const target = fileTarget(path, { version, allow_loss: allowsLoss || null }, "revert");
+    const { ok, status, headers } = await this.#takeBack(target, {
       headers: this.#files.headers(present),
       accept: [404, 412],
     });
     const expiresIn = headers.get("Expires-In");
-    const staleJournals = Number(headers.get("Stale-Journals"));
-    if (ok) return { hasExpiry: Number(expiresIn) > 0, isBackPermanent: expiresIn === "0", staleJournals };
+    if (ok) return { hasExpiry: Number(expiresIn) > 0, isBackPermanent: expiresIn === "0" };
     if (status === 404) return null;
     // A first try may have succeeded although its answer got lost.
     const content = await this.#files.readBlob(path, version);
@@ -221,9 +228,9 @@ export class Kept {
    * @returns the periods that undo it as `inverses`, and how many files have `changed`, are back `withoutExpiry`,
    *   are `expiring`, or stay `expired` or `blocked` by a lock
    */
-  async revertFolder(prefix, at, skipsUnknown) {
-    const query = queryOf({ prefix, at, skip_unknown: skipsUnknown || null });
-    const { body } = await this.#change("POST", `revert${query}`, { as: "json" });
+  async revertFolder(prefix, at, skipsUnknown, allowsLoss) {
+    const query = queryOf({ prefix, at, skip_unknown: skipsUnknown || null, allow_loss: allowsLoss || null });
+    const { body } = await this.#takeBack(`revert${query}`, { as: "json" });
     return { changed: body.changed, ...sharedResultOf(body) };
   }
 
@@ -234,10 +241,12 @@ export class Kept {
    * @returns how many files are `undone`, the `skipped` and `unknown` paths, and the rest as for `revertFolder`
    * @throws {InTheWay} unless `skipsChanged`
    * @throws {Forgotten} unless `skipsUnknown`
+   * @throws {WouldLose} unless `allowsLoss`
    */
-  async undo(period, { skipsChanged = false, skipsUnknown = false }) {
-    const query = queryOf({ ...period, skip_changed: skipsChanged || null, skip_unknown: skipsUnknown || null });
-    const { ok, status, body } = await this.#change("POST", `undo${query}`, { as: "json", accept: [409, 410] });
+  async undo(period, { skipsChanged = false, skipsUnknown = false, allowsLoss = false }) {
+    const skips = { skip_changed: skipsChanged || null, skip_unknown: skipsUnknown || null };
+    const query = queryOf({ ...period, ...skips, allow_loss: allowsLoss || null });
+    const { ok, status, body } = await this.#takeBack(`undo${query}`, { as: "json", accept: [409, 410] });
     if (ok) return undoResultOf(body);
     const problem = JSON.parse(body);
     if (status === 410) throw new Forgotten(problem);
@@ -250,14 +259,22 @@ export class Kept {
     const { body } = await this.#change("POST", `undo${query}`, { as: "json" });
     const { brought_back: broughtBack, replaced, deleted, not_kept: notKept } = body.plan;
     const { files: unknown = [], prefixes: unknownFolders = [] } = body.unknown ?? {};
-    const { expiring, withoutExpiry, staleJournals } = sharedResultOf(body);
-    const counts = { expiring, withoutExpiry, staleJournals };
+    const { expiring, withoutExpiry } = sharedResultOf(body);
+    const counts = { expiring, withoutExpiry };
     return { broughtBack, replaced, deleted, notKept, skipped: body.skipped, unknown, unknownFolders, ...counts };
   }
 
   /** Return the version of the cluster's latest change. The user must be able to list the folder. */
   async latestVersion(prefix) {
     return (await this.#servers.request(`files${queryOf({ prefix, limit: 1 })}`, { as: "json" })).body.version;
+  }
+
+  async #takeBack(target, options) {
+    try {
+      return await this.#change("POST", target, options);
+    } catch (error) {
+      throw error instanceof Refused && error.problem.would_lose ? new WouldLose(error.problem.would_lose) : error;
+    }
   }
 
   #change(method, target, options = {}) {
@@ -276,7 +293,7 @@ function undoResultOf(body) {
 
 function sharedResultOf(body) {
   const { blocked = 0, expired = 0, expiring = 0, without_expiry: withoutExpiry = 0, undo = [] } = body;
-  return { blocked, expired, expiring, withoutExpiry, staleJournals: body.stale_journals ?? 0, inverses: undo };
+  return { blocked, expired, expiring, withoutExpiry, inverses: undo };
 }
 
 function entryOf({ path, version, size, ...rest }, date) {

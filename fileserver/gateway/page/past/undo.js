@@ -6,10 +6,11 @@ import { someOf } from "../files/questions.js";
 import { ask, attempt, dismissNotices, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { plural } from "../parts/format.js";
+import { confirmLoss } from "./losses.js";
 import { changedBy, confirmPlan, isIncomplete, planAll } from "./preview.js";
-import { Forgotten, InTheWay, ruleFor } from "./requests.js";
+import { Forgotten, InTheWay, WouldLose, ruleFor } from "./requests.js";
 
-const COUNTS = ["undone", "expired", "blocked", "withoutExpiry", "expiring", "staleJournals"];
+const COUNTS = ["undone", "expired", "blocked", "withoutExpiry", "expiring"];
 const PARTLY_KEPT = "Neither versioning nor the history has kept all of the earlier files. The rest can be undone:";
 
 /** Return the period of one transaction, limited to the smallest folder that has all of these paths. */
@@ -92,6 +93,9 @@ async function undoAll(page, periods, { needsKnownFolders = false, areIndependen
         remaining = rest.periods;
         spared.push(...rest.spared);
         skips = { ...skipsOf(rest.plan), skipsUnknown: true };
+      } else if (error instanceof WouldLose) {
+        isWanted = await confirmLoss(error, "Undo");
+        skips = { ...skips, allowsLoss: true };
       } else throw error;
       if (isWanted) continue;
       if (undone() > 0) notify(`Stopped after undoing the changes to ${plural(undone(), "file")}`);

@@ -14,6 +14,7 @@ import { icon, iconButton } from "../parts/icons.js";
 import { LongList } from "../parts/long_list.js";
 import { Unknown } from "./requests.js";
 import { changeRule, describeRules, loadRules } from "./rule.js";
+import { askingBeforeLoss } from "./losses.js";
 import { notifyUndone, undoAction, undoDeletions } from "./undo.js";
 
 const NAMED_MAX = 5;
@@ -225,7 +226,8 @@ export class PastView {
       buttons: [{ name: "revert", text: "Revert", kind: "danger" }],
     });
     if (!pressed) return;
-    const result = await kept.revertFolder(folder, version, Boolean(unknown));
+    const result = await askingBeforeLoss((allowsLoss) => kept.revertFolder(folder, version, Boolean(unknown), allowsLoss));
+    if (result === undefined) return;
     const { changed, inverses } = result;
     const action = undoAction(this.#page, inverses, (total) => notifyUndone("The revert is undone", total));
     const unchanged = result.blocked > 0 ? "Nothing was changed" : "The folder is like that already";

@@ -177,6 +177,7 @@ _PROBLEM: Final = _object(
     {"title": _TEXT, "status": {"type": "integer", "format": "int32"}, "detail": _TEXT},
     known_since={**_INSTANT, "description": "with 410 for `at` or `since`: from when on the state is known"},
     paths={**_TEXTS, "description": "with 409 for an undo: the files that are in the way"},
+    would_lose={**_TEXTS, "description": "with 400: the files that would be lost; `allow_loss` accepts that"},
     undone={**_WHOLE, "description": "with `paths`: how many other files were changed; 0 unless the undo is large"},
     undo=_INVERSES,
     path={**_TEXT, "description": "with 412 for a transaction: the file of the first condition that failed"},
@@ -343,6 +344,7 @@ _PARAMETERS: Final[Json] = {
     "by": _query("by", "Only the changes of this user, or on a cluster without users, of this client.", _USER_NAME),
     "only_deletes": _query("only_deletes", "Only deletions.", _BOOLEAN),
     "skip_changed": _query("skip_changed", "Leave the files alone that are in the way, and do the rest.", _BOOLEAN),
+    "allow_loss": _query("allow_loss", "Go ahead even if something would be lost for good.", _BOOLEAN),
     "undo_dry_run": _query("dry_run", "Change nothing, and return the `plan`.", _BOOLEAN),
     "purged_version": _required("version", "A kept version, or `all`.", {**_TEXT, "pattern": "^([0-9]{1,18}|all)$"}),
     "purged_prefix": _required("prefix", "A folder with its final `/`.", _FOLDER),
@@ -477,9 +479,7 @@ _LEFT_OUT: Final[Json] = {
     "expired": {**_WHOLE, "description": "how many files aren't restored because they have expired"},
     "blocked": {**_WHOLE, "description": "how many files aren't restored because a lock is in the way"},
 }
-_STALE_JOURNALS: Final = "how many SQLite journals are left beside a database that may be from another instant"
 _NOTES: Final[Json] = {
-    "stale_journals": {**_WHOLE, "description": _STALE_JOURNALS},
     "without_expiry": {**_WHOLE, "description": "how many files are back without an expiry that they may have had"},
     "expiring": {**_WHOLE, "description": "how many files will expire, although they may have been permanent"},
 }
@@ -512,6 +512,7 @@ _UNDONE: Final = _object(
             "replaced": {**_TEXTS, "description": "the files that would return to an earlier version"},
             "deleted": {**_TEXTS, "description": "the created files that would be deleted"},
             "not_kept": {**_TEXTS, "description": "the replaced and deleted files that no retention rule keeps"},
+            "would_lose": {**_TEXTS, "description": "those of them that don't fit into the history; see `allow_loss`"},
         }
     ),
 )
@@ -622,13 +623,13 @@ _OPERATIONS: Final[Json] = {
         "Make a folder what it was at an instant, discarding everybody's later changes",
         {"200": _ok("Reverted.", _json(_REVERTED))},
         *("404", "409", "410", "504"),
-        parameters=("reverted_prefix", "reverted_at", "skip_unknown", "exclude", "Client-Name"),
+        parameters=("reverted_prefix", "reverted_at", "skip_unknown", "exclude", "allow_loss", "Client-Name"),
     ),
     "POST /revert/{name} revertFile": _change(
         "Give a file the content and attributes of an earlier version",
-        {"204": _empty("Reverted.", "ETag", "Expires-In", "Stale-Journals")},
+        {"204": _empty("Reverted.", "ETag", "Expires-In")},
         *("404", "409", "412", "504"),
-        parameters=("reverted_version", *_CONDITIONS, "Client-Name"),
+        parameters=("reverted_version", "allow_loss", *_CONDITIONS, "Client-Name"),
     ),
     "POST /undo undoChanges": _change(
         f"Take back the changes of a period to at most {FILES_MAX:,} files, and keep all others",
@@ -636,7 +637,7 @@ _OPERATIONS: Final[Json] = {
         *("409", "410", "504", "507"),
         parameters=(
             *("undone_prefix", "since", "until", "by", "only_deletes"),
-            *("skip_changed", "skip_unknown", "undo_dry_run", "Client-Name"),
+            *("skip_changed", "skip_unknown", "undo_dry_run", "allow_loss", "Client-Name"),
         ),
     ),
     "POST /share/{name} shareFile": _operation(
@@ -784,15 +785,17 @@ _DETAILS: Final = {
         "the majority."
     ),
     "revertFolder": (
-        "409 means that a file and a folder would get one name, or that a mount has locked a file that would change. "
+        "409 means that a file and a folder would get one name, that a mount has locked a file that would change, "
+        "or that a SQLite database would be separated from its journal. "
         "After 410, `unknown` names the files whose state isn't known. After 504, some files may be done. `exclude` is "
-        "limited to 32 lines of 256 bytes, and a server runs one revert with `exclude` at a time. A revert that needs "
+        "limited to 32 lines of 256 bytes, and a server runs four reverts or undos at a time. A revert that needs "
         "several transactions, or reports kilobytes of unknown paths, refuses an Idempotency-Key."
     ),
     "undoChanges": (
         "Each file returns to its state just before its first change in the period, and a transaction counts as a "
         "whole. 409 with `paths` means that those files were changed again, or moved from a place outside the undo; "
-        "without `paths`, a mount has locked a file. After 410, `unknown` names the files, and nothing was changed. "
+        "without `paths`, a mount has locked a file, or a SQLite database would be separated from its journal. "
+        "After 410, `unknown` names the files, and nothing was changed. "
         "After 504, some files may be done, so repeat the request, with a version or a date as `since`. A server runs "
         "four undos at a time."
     ),
@@ -870,7 +873,6 @@ DESCRIPTION: Final[Json] = {
             "ETag": {"description": "The version, in quotation marks.", "schema": {"type": "string"}},
             "Last-Modified": {"description": "When the content was last changed.", "schema": _TEXT},
             "File-Count": {"description": "How many files were moved or deleted.", "schema": _WHOLE},
-            "Stale-Journals": {"description": f"Says {_STALE_JOURNALS}.", "schema": _WHOLE},
             "Version-Count": {"description": "How many versions and deletions were removed.", "schema": _WHOLE},
             "At-Version": {"description": "The version that `at` has chosen.", "schema": _WHOLE},
             "At-Date": {"description": "The date of the last change up to that version.", "schema": _DATE},

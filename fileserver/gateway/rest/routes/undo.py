@@ -40,7 +40,7 @@ from fileserver.model.keeping.kept import Instant
 from fileserver.model.names import path_of, stored_name
 from fileserver.protocol import requests
 
-_SWITCHES: Final = ("skip_changed", "skip_unknown", "dry_run")
+_SWITCHES: Final = ("skip_changed", "skip_unknown", "dry_run", "allow_loss")
 
 
 class _Options(NamedTuple):
@@ -49,6 +49,7 @@ class _Options(NamedTuple):
     skips_changed: bool
     skips_unknown: bool
     is_dry_run: bool
+    allows_loss: bool
 
 
 async def undo(request: Request, upstream: Upstream) -> Response:
@@ -113,7 +114,7 @@ class _Session(UndoSession):
 async def _undo(mistake: Mistake, options: _Options, own: _Session, session: Streamer) -> dict[str, Any]:
     """Return the body of the response. This runs in a thread, from which ``session`` leads to ``own``."""
     plan = own.plan = await _plan(session, mistake, skips_unknown=options.skips_unknown)
-    job = Undo(session, plan, options.skips_changed)
+    job = Undo(session, plan, options.skips_changed, allows_loss=options.allows_loss)
     if options.is_dry_run:
         if plan.conflicts and not options.skips_changed:
             raise _in_the_way(job, [])
@@ -151,7 +152,6 @@ def _describe(plan: UndoPlan, count: int) -> dict[str, Any]:
         "blocked": plan.blocked,
         "without_expiry": plan.permanent,
         "expiring": plan.expiring,
-        "stale_journals": plan.stale_journals,
     }
     counts = {key: len(names) for key, names in notes.items() if names}
     return {"undone": count, "skipped": _paths(plan.skipped), **counts, **describe_unknown(plan.unknown)}
@@ -164,6 +164,7 @@ def _describe_effects(plan: UndoPlan) -> dict[str, list[str]]:
         "replaced": _paths([each.name for each in files if each.current and each.earlier]),
         "deleted": _paths([each.name for each in files if each.current and not each.earlier]),
         "not_kept": _paths([name for name in plan.unkept if name in plan.ready]),
+        "would_lose": _paths(plan.lost),
     }
 
 

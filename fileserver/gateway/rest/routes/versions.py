@@ -22,8 +22,7 @@ from fileserver.client.history.purging import purge_fully
 from fileserver.client.history.transactions import describe_rounding
 from fileserver.client.session import versions_in
 from fileserver.client.undo.inverse import find_transaction
-from fileserver.client.undo.losses import MAY_BE_ONLY_COPY
-from fileserver.client.undo.planning import UndoPlan
+from fileserver.client.undo.planning import MAY_BE_ONLY_COPY, UndoPlan
 from fileserver.client.undo.reverting import RevertPlan, revert_all
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import keyed_versions
@@ -35,6 +34,7 @@ from fileserver.gateway.rest.arguments import (
     file_and_parameters,
     number,
     parameters,
+    switch,
 )
 from fileserver.gateway.rest.idempotency import KeyedUpstream, announce
 from fileserver.gateway.rest.instants import Past, date_us_in, describe, describe_unknown, skips_unknown
@@ -99,16 +99,17 @@ def _page(key: str, versions: list[Version], following: int | str | None) -> Res
 
 async def revert_file(request: Request, upstream: Upstream) -> Response:
     """Give a file the content and attributes of an earlier version."""
-    name, given = file_and_parameters(request, "version", route=b"/revert/")
+    name, given = file_and_parameters(request, "version", "allow_loss", route=b"/revert/")
     if (version := number(given, "version")) is None:
         raise Problem(HTTPStatus.BAD_REQUEST, "the parameter version is missing; /versions/<path> lists the versions")
     upstream.author = author(request)
+    allows_loss = switch(given, "allow_loss")
     required = None
     if is_conditional_change(request.headers):
         _, required = await look(request, upstream, name)
     announce(upstream, Outcome(Shape.FILE_REVERTED, HTTPStatus.NO_CONTENT))
     try:
-        reverted = await revert_version(upstream, name, version, required)
+        reverted = await revert_version(upstream, name, version, required, allows_loss=allows_loss)
     except (NoSuchFileError, GoneError):
         if required is not None:
             await look(request, upstream, name)  # If the file has just been deleted, it is the condition that fails.
@@ -118,14 +119,12 @@ async def revert_file(request: Request, upstream: Upstream) -> Response:
     headers = {"ETag": f'"{reverted.version}"'}
     if reverted.exptime or reverted.may_have_lost_expiry:  # 0 tells the caller that the file has become permanent.
         headers["Expires-In"] = str(reverted.exptime)
-    if reverted.stale_journals:
-        headers["Stale-Journals"] = str(len(reverted.stale_journals))
     return Response(HTTPStatus.NO_CONTENT, headers)
 
 
 async def revert_folder(request: Request, upstream: Upstream) -> Response:
     """Make a folder what it was at an instant, except for excluded or skipped files."""
-    given = parameters(request, "prefix", "at", "skip_unknown", "exclude")
+    given = parameters(request, "prefix", "at", "skip_unknown", "exclude", "allow_loss")
     folder = b"" if given.get("prefix") == b"" else _folder(given)
     upstream.author = author(request)
     past = Past(upstream, folder)
@@ -136,7 +135,13 @@ async def revert_folder(request: Request, upstream: Upstream) -> Response:
     rounding = "" if at is None else await describe_rounding(upstream, folder, at)
     before = await past.latest()
     revert = partial(
-        revert_all, prefix=folder, at=instant.version, exclude=exclude, skips_unknown=skips, date_us=date_us_in(given)
+        revert_all,
+        prefix=folder,
+        at=instant.version,
+        exclude=exclude,
+        skips_unknown=skips,
+        allows_loss=switch(given, "allow_loss"),
+        date_us=date_us_in(given),
     )
     rehearsal = keyed_versions.Rehearsal(upstream) if isinstance(upstream, KeyedUpstream) else None
     session = rehearsal or upstream
@@ -193,8 +198,6 @@ def _describe_revert(instant: Instant, before: Instant, count: int, revert: Reve
         result["without_expiry"] = len(plan.permanent)
     if plan.expiring:
         result["expiring"] = len(plan.expiring)
-    if plan.stale_journals:
-        result["stale_journals"] = len(plan.stale_journals)
     return result | describe_unknown(plan.unknown)
 
 

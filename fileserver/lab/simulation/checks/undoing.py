@@ -183,9 +183,9 @@ class _Judge:
             faults[f"overwrites the later changes {lost} of"] = bool(lost)
             faults[f"doesn't restore the state before change {selected[0].version} of"] = not beginnings
             faults["destroys the only copy of"] = self._is_only_copy(replaced, selected)
-            is_final = not left.version and not any(self._rule_keeps(name))
+            is_final = bool(replaced.version) and not any(self._rule_keeps(name))
             is_half = is_final and any(map(self._must_be_skipped, self._deleted_and_left()))
-            faults["skips a deleted file, but deletes for good"] = is_half
+            faults["skips a deleted file, but replaces or deletes for good"] = is_half
         return [text for text, is_true in faults.items() if is_true]
 
     def _is_rewritten(self, name: bytes) -> bool:
@@ -223,10 +223,10 @@ class _Judge:
         return has_conflict and is_recorded and not self._needs_nothing(name)
 
     def _may_be_kept_as_copy(self, name: bytes) -> bool:
-        """Return whether a file may stay because it was created, and the undo may have skipped a deleted one."""
-        is_created = any(not each.before.version for each in self._beginnings(name))
+        """Return whether a file may stay because no rule keeps it, and the undo may have skipped a deleted one."""
+        exists = any(each.version for each in self._states_of(name))
         is_unkept = not all(self._rule_keeps(name))
-        return is_created and is_unkept and any(map(self._is_in_the_way, self._deleted_and_left()))
+        return exists and is_unkept and any(map(self._is_in_the_way, self._deleted_and_left()))
 
     def _states_of(self, name: bytes) -> list[FileState]:
         """Return the states that the undo may have seen."""

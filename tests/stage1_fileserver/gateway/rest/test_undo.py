@@ -144,6 +144,7 @@ def test_a_dry_run_returns_the_plan_and_changes_nothing(web: Web, folder: str) -
         "replaced": [f"{folder}replaced"],
         "deleted": [f"{folder}created"],
         "not_kept": [] if folder.startswith("kept/") else [f"{folder}created", f"{folder}replaced"],
+        "would_lose": [],
     }
     assert contents(web, folder) == {"replaced": b"bad", "created": b"bad"}
 
@@ -206,7 +207,7 @@ def test_changes_between_batches_survive(web: Web, folder: str, monkeypatch: pyt
             put(web, f"{folder}b", b"ben's", "ben")
 
     monkeypatch.setattr(applying, "BATCH_FILES", 1)
-    monkeypatch.setattr("fileserver.gateway.rest.routes.undo.Undo", lambda *arguments: Undo(*arguments, interfere))
+    monkeypatch.setattr("fileserver.gateway.rest.routes.undo.Undo", partial(Undo, on_progress=interfere))
     answer = undo(web, folder, since)
     assert (answer.status, answer.json["paths"], answer.json["undone"]) == (409, [f"{folder}b"], 2)
     monkeypatch.undo()
@@ -265,17 +266,16 @@ def test_a_held_lock_is_reported(web: Web, folder: str) -> None:
 
 
 @pytest.mark.parametrize("has_key", [False, True])
-def test_taking_back_a_database_alone_reports_its_stale_journal(web: Web, has_key: bool) -> None:
+def test_taking_back_a_database_alone_is_refused(web: Web, has_key: bool) -> None:
     def post(target: str) -> Answer:
         return web("POST", target, **({"Idempotency_Key": str(uuid4())} if has_key else {}))
 
     folder = f"kept/{uuid4()}/"
     good = put(web, f"{folder}db", b"good")
     put(web, f"{folder}db-wal", bytes.fromhex("377f0682"))
-    assert post(f"/undo?prefix={folder}db&since={put(web, f'{folder}db', b'bad')}").json.get("stale_journals") is None
     since = put(web, f"{folder}db", b"bad")
-    put(web, f"{folder}db-wal", bytes.fromhex("377f0683"))
-    assert post(f"/undo?prefix={folder}db&since={since}").json["stale_journals"] == 1
-    put(web, f"{folder}db", b"bad")
-    assert post(f"/revert?prefix={folder}&at={good}&exclude=*-wal").json["stale_journals"] == 1
-    assert post(f"/revert/{folder}db?version={good}").headers["stale-journals"] == "1"
+    assert post(f"/undo?prefix={folder}db&since={since}").status == 409
+    assert post(f"/revert?prefix={folder}&at={good}&exclude=*-wal").status == 409
+    assert post(f"/revert/{folder}db?version={good}").status == 409
+    assert contents(web, folder)["db"] == b"bad"
+    assert post(f"/revert?prefix={folder}&at={good}").json["changed"] == 2

@@ -1,0 +1,46 @@
+"""Works out which content an undo or a revert would remove for good."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
+
+from fileserver.client.errors import DeniedError
+from fileserver.client.history.past import AnySession
+from fileserver.client.session import rule_set_in, status_in
+from fileserver.model.content.contents import PIECE_BYTES
+from fileserver.model.files import File, Name
+from fileserver.model.keeping.kept import RuleState, rule_in_force
+from fileserver.model.queries import GetStatus, ListRules
+
+
+async def without_rule(session: AnySession, prefix: Name, names: Collection[Name]) -> set[Name]:
+    """Return those of some files with a prefix whose current version no retention rule would keep."""
+    rules = {}
+    if names:
+        with suppress(DeniedError):
+            rules = {each.prefix: each for each in rule_set_in(await session.call(ListRules(prefix))).rules}
+    lengths = sorted({*map(len, rules)}, reverse=True)
+
+    def is_kept(name: Name) -> bool:
+        rule = rule_in_force(rules, lengths, name)
+        return rule is not None and rule.state is RuleState.KEEPING
+
+    return {name for name in names if not is_kept(name)}
+
+
+async def beyond_history(session: AnySession, unkept: Mapping[Name, File], uploads: Iterable[int] = ()) -> list[Name]:
+    """Return the files whose content the history can't all hold, once they are replaced or deleted.
+
+    Small and large content each have a budget, so one kind may fit although the other doesn't. ``uploads`` are the
+    sizes of what is written meanwhile, which pushes the earlier of these changes out.
+    """
+    sizes = {name: file.size for name, file in unkept.items() if file.size}
+    if not sizes:
+        return []
+    limit_bytes = status_in(await session.call(GetStatus())).history_limit_bytes
+    if sum(size for size in uploads if size <= PIECE_BYTES) > limit_bytes:
+        return sorted(sizes)
+    small = {name: size for name, size in sizes.items() if size <= PIECE_BYTES}
+    large = {name: size for name, size in sizes.items() if size > PIECE_BYTES}
+    return sorted(name for kind in (small, large) if sum(kind.values()) >= limit_bytes for name in kind)
