@@ -6,6 +6,7 @@ on the same few names, so features meet. Read the modules in this order:
 * ``model``: the names, and what users were promised
 * ``world``: what a step can do and check; it also writes each action down as a line for a shell
 * ``protection``: checks after each step that the protected versions are intact
+* ``losses``: checks that a command loses nothing without consent
 * ``steps/`` and ``catalogue``: the steps, by subject
 * ``plan``, ``situations``, ``preludes``: the default run, in which every step meets every situation
 * ``search``: makes random examples, runs any example, and shortens one that fails

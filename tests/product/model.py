@@ -10,6 +10,7 @@
 8. No protected version disappears or changes, until its protection ends or is lifted by somebody who may do that.
 9. The fate that is shown for a version is what then happens, also after a restore.
 10. Content that an undo deletes while it skips a deleted file stays readable.
+11. A command that succeeds without ``--yes`` or ``allow_loss`` has destroyed no content that it wasn't told to.
 
 A step says what it has asked for (`Intent`), and `check_outcome` compares that with the files before and after.
 """

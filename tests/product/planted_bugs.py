@@ -206,6 +206,8 @@ BROAD_BUGS = {
         "store/queries/undo/verdicts.py", "_has_conflict", "return False"),
     "half-an-undo-deletes-the-only-copy": BroadBug("half-undos", "half_undos",
         "client/undo/planning.py", "keep_only_copies", "return"),
+    "an-undo-destroys-content-without-consent": BroadBug("half-undos", "half_undos",
+        "client/history/losses.py", "beyond_history", "return []"),
     "a-database-goes-back-without-its-log": BroadBug("database-mistakes", "database_mistakes",
         "client/history/databases.py", "find_databases", "return set()"),
     "purges-spare-the-history": BroadBug("ordinary-file", "past",

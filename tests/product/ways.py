@@ -113,9 +113,9 @@ class Blocking(Way):
         command = DeleteVersion(name_of(path.encode()).encode(), int(number))
         run(self.client.session.call(Proposal((command,))))
 
-    def undo(self, path):
+    def undo(self, path, *switches):
         versions = sorted(each.version for each in self.call("versions", path))
-        self.call("revert", path, versions[-2])
+        self.call("revert", path, versions[-2], **dict.fromkeys(switches, True))
 
     def append(self, path, content):
         self.call("append", path, content)
@@ -162,8 +162,8 @@ class Blocking(Way):
     def rename_all(self, folder, target):
         self.call("rename_all", folder, target)
 
-    def revert_all(self, folder, version):
-        self.call("revert_all", folder, int(version))
+    def revert_all(self, folder, version, *switches):
+        self.call("revert_all", folder, int(version), **dict.fromkeys(switches, True))
 
     def undo_changes(self, path, since, until, by, *switches):
         options = dict.fromkeys(switches, True)
@@ -414,8 +414,8 @@ class Http(Gateway):
     def rename_all(self, folder, target):
         self.rename(folder, target)
 
-    def revert_all(self, folder, version):
-        self._ask("POST", f"/revert?prefix={quote(folder)}&at={version}")
+    def revert_all(self, folder, version, *switches):
+        self._ask("POST", f"/revert?prefix={quote(folder)}&at={version}" + "".join(f"&{each}=1" for each in switches))
 
     def undo_changes(self, path, since, until, by, *switches):
         given = {"prefix": path, "since": since, "until": until, "by": by} | dict.fromkeys(switches, 1)

@@ -20,6 +20,7 @@ from fileserver.client import Client, ClientError
 from tests.product import audit, clusters
 from tests.product.clusters import PATIENCE_SECONDS, DeployedCluster, Login, eventually
 from tests.product.limits import PROGRAM, small_limits
+from tests.product.losses import TAKING_BACK, folder_in, is_refused_for_loss, run_without_loss
 from tests.product.model import NAMES, Broken, File, Instant, Intent, Model, Protection, Tree, check_outcome, require
 from tests.product.protection import check_protected
 from tests.product.ways import REFUSALS, WAYS, Gateway, Way, listing
@@ -253,7 +254,12 @@ class World(ExitStack):
         options = self._note_fs(words, on, user, f"{data.command} |" if data else "", f"> {into}" if into else "")
         cluster, event = on or self.here, audit.event_of(words)
         before = audit.changes(cluster) if event else set()
-        result = self.run("fs", *options, *words, content=data.content if data else b"")
+        with self.using(cluster, self.user):
+            content = data.content if data else b""
+            result = run_without_loss(self, words, lambda: self.run("fs", *options, *words, content=content))
+        if words[0] in TAKING_BACK and is_refused_for_loss(result):
+            self._check_loss_is_possible(folder_in(self, words))
+            return self.fs(*words, "--yes", on=on, user=user)
         is_repetition = result.output == b'{"changed": false}\n'
         if event and not result.status and not is_repetition and not cluster.model.lacks_room:
             audit.check_recorded(cluster, event, before)
@@ -320,11 +326,24 @@ class World(ExitStack):
         user = user or self.user
         self.note("via", way, self.here.name, user, method, *words, before=f"{data.command} |" if data else "")
         action = getattr(self.way(way, self.here.login(user)), method)
-        try:
-            self.last = Result(0, action(*words, *([data.content] if data else [])) or b"")
-        except REFUSALS as error:
-            self.last = Result(2, errors=repr(error), exception=error)
+
+        def act() -> Result:
+            try:
+                return Result(0, action(*words, *([data.content] if data else [])) or b"")
+            except REFUSALS as error:
+                return Result(2, errors=f"{error!r}: {error}", exception=error)
+
+        self.last = run_without_loss(self, (method, *words), act)
+        if method in TAKING_BACK and is_refused_for_loss(self.last):
+            self._check_loss_is_possible(folder_in(self, words))
+            return self.via(way, method, *words, "allow_loss", user=user)
         return self.last
+
+    def _check_loss_is_possible(self, folder: str) -> None:
+        """A user insists after such a refusal. It is never needed under a rule for all files."""
+        states = {rule.prefix: rule.state for rule in self.admin(self.here).rules(folder)}
+        is_all_kept = folder.encode() in states and {*states.values()} == {"keeping"}
+        require(not is_all_kept, "a loss is announced, although a rule keeps every version")
 
     def way(self, name: str, login: Login) -> Way:
         if (name, login) not in self._ways:

@@ -107,6 +107,15 @@ def undo_move_over_small_files(world):
         _check_content(world, move, result, has_rule=False)
 
 
+@step("undo", weight=0.3, way=("fs", "client", "async", "http"))
+def undo_only_the_target_of_a_move(world, way):
+    """The history can't hold the copies, so deleting them takes consent (promise 11)."""
+    with _moved_files(world, (160_000, 160_000), has_rule=False) as move:
+        mistake = Mistake("new/", move.since, None, by="", only_deletes=False)
+        require(not run_undo(world, way, move.folder, mistake, skips_changed=False).status, "consent doesn't help")
+        require(all(_read(world, each.path) is None for each in move.copies.values()), "the copies are still there")
+
+
 @step("undo", weight=0.3, way=("fs", "client", "async", "http"), has_rule=(False, True))
 def undo_move_from_reused_name(world, way, has_rule):
     """After the move, somebody writes another file under the name of an original."""

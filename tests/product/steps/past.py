@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from fileserver.client import GoneError, NoSuchFileError
-from tests.product.model import FOLDERS, NAMES, SUBFOLDERS, Broken, File, Intent, have_clash, require
+from tests.product.model import FOLDERS, NAMES, PARTLY_DONE, SUBFOLDERS, Broken, File, Intent, have_clash, require
 from tests.product.steps import step
 from tests.product.steps.files import check_read, json_lines
 from tests.product.steps.folders import PATTERNS, check_get, excluding, included
@@ -95,6 +95,12 @@ def reverted(model, name, old):
     )  # The past has each version's last tags.
 
 
+def may_split_database(model, is_covered):
+    """Return whether a command covers only one of a database and its journal, so that it may be refused."""
+    has_journal = any("a/db-wal" in each.tree.files for each in model.instants) or "a/db-wal" in model.passing_names
+    return has_journal and is_covered("a/db") != is_covered("a/db-wal")
+
+
 def file_revert(model, name, old, may_fail):
     if model.tree.has_lock(name):
         return Intent(obstacle=f"{name} is a lock")
@@ -105,6 +111,7 @@ def file_revert(model, name, old, may_fail):
         if old.content != model.tree.files[name].content:
             return Intent(obstacle=f"{name} was a lock")
         may_fail = True
+    may_fail |= may_split_database(model, name.__eq__)
     return Intent({name: reverted(model, name, old)}, may_fail=may_fail, may_exceed_quota=True)
 
 
@@ -119,7 +126,7 @@ def revert_file(world, name, age, is_recursive):
     if is_recursive:  # The name then has to be that of a file only, and locks of both kinds are respected.
         assume(not any(each.tree.has_folder(f"{name}/") for each in model.instants))
         if old.is_lock or now.is_lock:
-            intent = Intent(may_fail=may_fail or old.is_lock)
+            intent = Intent(may_fail=True, obstacle="" if old.is_lock else f"a lock keeps {name} from coming back")
         elif locked := locked_in_mount(world, {name}):
             intent = Intent(obstacle=f"a mount has locked {locked}")
     world.expect(world.fs("revert", *["-r"] * is_recursive, "--at", world.version_of(then), world.top + name), intent)
@@ -167,7 +174,17 @@ def check_revert(world, folder, age, pattern, run):
     may_fail = not model.knows(then) or not old.has_folder(folder) or have_clash(old.names() | now.names(), near=folder)
     may_fail |= not model.seen_by(world.user, _as_kept(model, then)).has_folder(folder)
     may_fail |= bool(locked_in_mount(world, changes))  # Equal content may still be another version.
+    may_fail |= may_split_database(
+        model, lambda name: name.startswith(folder) and bool(included({name: None}, folder, pattern))
+    )
+    blocked = included(
+        {name: file for name, file in old.data_under(folder).items() if now.has_lock(name)}, folder, pattern
+    )
     result = run(world.version_of(then))
+    if result.status == PARTLY_DONE and (blocked or may_fail) and "a lock is in the way" in result.errors:
+        result = result._replace(status=0)
+    elif blocked and result.errors and not may_fail:
+        require(result.status, f"revert has succeeded, although a lock keeps {sorted(blocked)} from coming back")
     if locked:
         require(result.status, f"revert has succeeded, although a mount has locked {locked}")
     optional = same | doubtful
