@@ -14,6 +14,7 @@ from typing import Final
 import click
 
 from fileserver.cli.common import config_option, explain, fail
+from fileserver.cli.fs_commands.confirmation import YES, confirm_loss
 from fileserver.cli.fs_commands.first_run import accepts
 from fileserver.cli.server_directories import DIRECTORY, DIRECTORY_OPTION, directories_of, servers_in
 from fileserver.cli.terminal import visible
@@ -47,7 +48,7 @@ ELECTION_SECONDS: Final = 3.0
 @DIRECTORY
 @DIRECTORY_OPTION
 @config_option(help="cluster.json, if the server's address has changed or its data predates release 0.2.0.")
-@click.option("--yes", is_flag=True, help="Don't ask for confirmation.")
+@YES
 def recover(argument: Path | None, option: Path | None, config_file: Path | None, yes: bool) -> None:
     """Create a new single-server cluster from the data in DIR.
 
@@ -62,7 +63,7 @@ def recover(argument: Path | None, option: Path | None, config_file: Path | None
     The command refuses to run while the cluster has a leader, even if DIR is only a copy.
 
     Exit status: 0 if the new cluster is complete, and 5 if it was created but the content of some files is missing.
-    1 if the server's data can't be used or you don't confirm, and 2 for other refusals.
+    1 if the server's data can't be used, and 2 for other refusals. Without a terminal, it refuses unless it has --yes.
     """
     directories = directories_of(argument, option)
     if len(directories) > 1:
@@ -225,8 +226,7 @@ def _ask(directory: Path, contents: DirectoryContents, members: Members, *, yes:
         )
     click.echo(f"{directory} has {contents}.\n{losses}", err=True)
     _report_lost_content(contents)
-    if not yes:
-        click.confirm("Make a new cluster?", abort=True, err=True)
+    confirm_loss("a new cluster replaces the old one for good", "Make a new cluster?", yes=yes)
 
 
 def _report_lost_content(contents: DirectoryContents) -> None:

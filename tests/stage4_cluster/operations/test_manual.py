@@ -24,7 +24,15 @@ from tests.support.deployment.manual import blocks
 from tests.support.processes import Process
 from tests.support.programs import awaited
 
-PAGES = ("reference/by-hand.md", "security.md", "operations.md", "sizing.md", "reference/recovering.md", "backups.md")
+PAGES = (
+    "bad-day.md",
+    "reference/by-hand.md",
+    "security.md",
+    "operations.md",
+    "sizing.md",
+    "reference/recovering.md",
+    "backups.md",
+)
 MANUAL = "".join((ROOT / "docs" / page).read_text() for page in PAGES)
 
 
@@ -91,26 +99,26 @@ class Site:
         except ClientError:
             return {}
 
-    def run(self, machine: int, line: str, answer: str = "") -> subprocess.CompletedProcess[str]:
+    def run(self, machine: int, line: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             self._command(line),
             cwd=self.home(machine),
             env=self._environment(machine, is_server=False),
-            input=answer,
+            input="",
             capture_output=True,
             text=True,
             check=False,
             timeout=60,
         )
 
-    def ok(self, machine: int, line: str, answer: str = "") -> str:
-        done = self.run(machine, line, answer)
+    def ok(self, machine: int, line: str) -> str:
+        done = self.run(machine, line)
         assert done.returncode == 0, f"{line}: {done.stderr}"
         return done.stdout + done.stderr
 
-    def follow(self, machine: int, line: str, answer: str = "") -> str:
+    def follow(self, machine: int, line: str) -> str:
         assert line in MANUAL
-        return self.ok(machine, line, answer)
+        return self.ok(machine, line)
 
 
 @pytest.fixture
@@ -243,7 +251,7 @@ def test_versions_rise_across_restores_and_recoveries(site: Site) -> None:
     for _ in range(2):
         shutil.rmtree(state)
         shutil.copytree(site.directory / "survivor", state)
-        site.follow(1, "sudo quintet-fileserver recover /var/lib/quintet", "y\n")
+        site.follow(1, "sudo quintet-fileserver recover --yes /var/lib/quintet")
         site.start(1)
         write()
         site.kill(1)

@@ -151,7 +151,7 @@ def test_the_new_cluster_does_not_wait_for_servers_of_the_old_one(data: Path) ->
 def test_a_new_cluster_is_only_made_when_the_user_agrees(data: Path) -> None:
     before = contents_of(data)
     arguments = "recover", "--config", data / "cluster.json", data / "server-2"
-    assert invoke("fileserver", *arguments, content=b"n\n").returncode == 1
+    assert invoke("fileserver", *arguments, content=b"y\n").returncode == 2, "piped input is no answer"
     status, said = check("recover", "--yes", data)
     assert status == 2
     assert f"{data} has the files of 3 servers: name one of them" in said
