@@ -230,10 +230,12 @@ def purge(world, target):
     versions = _earlier_versions(world, {name for name, _, _ in earlier})
     result = world.fs("purge", *["-r"] * is_folder, world.top + target)
     model.known_since = None
-    if not result.status:
+    is_incomplete = "the purge is incomplete" in result.errors
+    if not result.status or is_incomplete:
         require(model.may(world.user, "admin", target), f"{world.user} isn't an admin of {target}")
         is_seen = any(model.may(world.user, "read", name) for name in left)
-        require("warning" in result.errors or not is_seen, f"purge doesn't warn of the versions under {left}")
+        is_admitted = (is_incomplete and result.status) or "cut short" in result.errors
+        require(is_admitted or not is_seen, f"purge succeeds, although versions remain under {left}")
         for name, file, instant in earlier[-2:]:
             read = world.fs("read", "--at", world.version_of(instant), world.top + name)
             require(read.status or read.output != file.content, f"a purged version of {name} can still be read")

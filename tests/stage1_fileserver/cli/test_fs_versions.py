@@ -304,8 +304,10 @@ def test_purge_names_the_old_place_of_a_moved_folder(fs, ok, client):
     client.write("shifted/old/a", "password")
     client.write("shifted/old/a", "clean")
     ok("mv shifted/old shifted/new")
-    assert b"such as shifted/old/a;" in fs("purge", "-r", "shifted/new").stderr
-    assert b"warning" not in fs("purge", "-r", "shifted").stderr
+    done = fs("purge", "-r", "shifted/new")
+    assert (done.returncode, b"under shifted/old/a;" in done.stderr) == (5, True)
+    done = fs("purge", "-r", "shifted")
+    assert (done.returncode, b"rename" in done.stderr) == (0, False)
 
 
 def test_purge_of_a_folder_without_a_rule_mentions_the_history(fs, client):

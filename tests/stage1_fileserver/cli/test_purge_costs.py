@@ -58,7 +58,18 @@ def test_a_search_among_many_kept_versions_is_bounded_and_says_so(fs, client):
     assert other_names.other_names(session, b"conf/password", recursive=False) == ([b"conf/.password.tmp"], False)
     assert session.items < other_names.LISTED_MAX + 30
     done = fs("purge", "conf/password")
-    assert (done.returncode, b"cut short" in done.stderr) == (0, True)
+    assert (done.returncode, b"cut short" in done.stderr) == (5, True)
+
+
+@pytest.mark.parametrize("has_rule", [True, False])
+def test_a_purge_succeeds_only_once_the_temporary_name_is_purged_too(fs, client, has_rule):
+    if has_rule:
+        client.keep("conf/")
+    save(client)
+    client.write("conf/password", "clean")
+    done = fs("purge", "conf/password")
+    assert (done.returncode, b"purge conf/.password.tmp" in done.stderr) == (5, True)
+    assert [fs("purge", name).returncode for name in ("conf/.password.tmp", "conf/password")] == [0, 0]
 
 
 def test_a_failed_search_raises_nothing(client):

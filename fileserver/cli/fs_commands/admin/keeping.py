@@ -12,7 +12,7 @@ from typing import Final
 import attrs
 import click
 
-from fileserver.cli.common import PlainNumber, warn
+from fileserver.cli.common import PlainNumber, fail, warn
 from fileserver.cli.fs_commands.admin.rule_changes import (
     confirm,
     confirm_unlock,
@@ -42,11 +42,12 @@ from fileserver.client.history.former_names import (
     last_rename,
 )
 from fileserver.client.history.log import newest_events
-from fileserver.client.history.other_names import LISTED_MAX, other_names
+from fileserver.client.history.other_names import LISTED_MAX, OtherNames, other_names
 from fileserver.client.history.past import leave_out_command
 from fileserver.client.history.rules import list_rules
 from fileserver.client.results import ruled
 from fileserver.client.session import run, versions_in
+from fileserver.host.process.exit_status import Exit
 from fileserver.model.commands import SetRule
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
@@ -57,8 +58,8 @@ from fileserver.protocol.details import format_date
 _SEARCHED_NAMES_MAX: Final = 100
 """How many files of a deleted folder are looked up in the history, each with a request."""
 _ONLY_HISTORY: Final = "0 that a rule had kept, and all that the history had"
-_PURGE_OTHER_NAME: Final = "check them with the versions command, and to remove them all for good, run"
 """Servers don't count what they purge from the history, and a plain 0 would suggest that nothing was removed."""
+_PURGE_OTHER_NAME: Final = "check them with the versions command, and to remove them all for good, run"
 
 
 @click.command()
@@ -249,6 +250,9 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
     This covers both kept versions and the history, but not the current version. purge -r test matches the folder test/,
     never test2. Only an admin can purge, and it can't be undone: --at no longer works for the times when those versions
     existed. The servers erase the data from disk in the background. If any version is protected, nothing is purged.
+
+    If a rename has left versions under another name, such as an editor's temporary file, purge names it and exits
+    with 5. That name needs a purge of its own, since it may also have versions of unrelated files.
     """
     if recursive and version is not None:
         raise click.UsageError("--version is for a single file, and can't be combined with -r")
@@ -259,43 +263,36 @@ def purge(cluster: ClusterAccess, name: str, recursive: bool, version: int | Non
         encoded = find_name(client, name, destroys=True)
         # The purge removes the traces of a rename.
         others = other_names(client.session, encoded, recursive=recursive, version=version)
-        note = None
-        if recursive:
-            note = _note_on_move(client, with_slash(encoded))
-        if note is None:
-            note = _note_on_rename(client, encoded)
+        if version is None:
+            others = _with_former_names(client, encoded, others, recursive=recursive)
         count = _purge(client, encoded, recursive) if version is None else _purge_version(client, encoded, version)
     warn(f"versions and deletions purged from {shown(encoded.decode('utf-8', 'replace'), sys.stderr)}: {count}")
-    if note:
-        warn(note)
     for other in others.names:
         text = shown(other.decode("utf-8", "replace"), sys.stderr)
-        command = command_line("purge", text)
-        if not (note and note.endswith(command)):
-            warn(f"warning: a rename has left versions under {text}; {_PURGE_OTHER_NAME} {command}")
+        warn(f"a rename has left versions under {text}; {_PURGE_OTHER_NAME} {command_line('purge', text)}")
     if not others.is_complete:
-        warn("the search for renames was cut short: if these files have had other names, purge those too")
+        warn("warning: the search for renames was cut short: if these files have had other names, purge those too")
+    if others.names:
+        fail(
+            f"the purge is incomplete: versions remain under {counted(len(others.names), 'other name')}",
+            Exit.PARTLY_DONE,
+        )
 
 
-def _note_on_rename(client: Client, name: bytes) -> str | None:
-    """Return a warning if a file has versions under an earlier name, which a purge doesn't reach."""
+def _with_former_names(client: Client, name: bytes, others: OtherNames, *, recursive: bool) -> OtherNames:
+    """Add the name before the last rename if it has any versions, and one such name for the files of a folder."""
+    names = {*others.names}
+    is_complete = others.is_complete
+    if recursive and (outside := former_name_outside(client.session, with_slash(name))):
+        names.add(outside)
     with suppress(ClientError):
         if renamed := last_rename(versions_in(run(client.session.call(ListVersions(name, LISTED_MAX))))):
-            if (former := former_name(client.session, renamed)) is None:
-                return "warning: the file was renamed, and versions under its old name stay until you purge that name"
-            if has_earlier_versions(client.session, former):
-                text = shown(former.decode(), sys.stderr)
-                command = command_line("purge", text)
-                return f"warning: the file was renamed from {text}, whose versions stay; {_PURGE_OTHER_NAME} {command}"
-    return None
-
-
-def _note_on_move(client: Client, folder: bytes) -> str | None:
-    """Return a warning if files came from outside a folder, and have versions there."""
-    if former := former_name_outside(client.session, folder):
-        text = shown(former.decode(), sys.stderr)
-        return f"warning: files were moved here, such as {text}; versions under old names need their own purge"
-    return None
+            former = former_name(client.session, renamed)
+            if former is None:
+                is_complete = False
+            elif has_earlier_versions(client.session, former):
+                names.add(former)
+    return OtherNames(sorted(names), is_complete)
 
 
 def _purge_version(client: Client, name: bytes, version: int) -> int:
