@@ -69,9 +69,9 @@ def test_content_from_a_file(fs: Run, tmp_path: Path) -> None:
 
 
 def test_a_file_that_cannot_be_read(fs: Run, tmp_path: Path) -> None:
-    for path, why in ((tmp_path, "Is a directory"), (tmp_path / "x", "No such file or directory")):
+    for path, status, why in ((tmp_path, 2, "Is a directory"), (tmp_path / "x", 1, "No such file or directory")):
         done = fs("write", "in/none", "--file", path)
-        assert (done.returncode, one_line(done)) == (2, f"{path}: {why}")
+        assert (done.returncode, one_line(done)) == (status, f"{path}: {why}")
     assert fs("write", "in/none", "text", "--file", tmp_path).returncode == 2
     assert fs("stat", "in/none").returncode == 1
 

@@ -28,6 +28,7 @@ from fileserver.client.access.user_listing import list_users
 from fileserver.client.access.users import permission_settings
 from fileserver.client.arguments import encode_client, encode_prefix
 from fileserver.client.session import expect, run
+from fileserver.host.process.exit_status import Exit
 from fileserver.host.process.programs import as_typed
 from fileserver.model.access.users import ANYONE, Permission, Settings
 from fileserver.model.answers import Status
@@ -344,9 +345,11 @@ def token(cluster: ClusterAccess, name: str, keep_old: int, file: str | None) ->
     with cluster.connected() as client:
         _warn_if_revoked(client, name, chosen, is_key=False)
         new = client.users.new_token(name, token=chosen, keep_old_seconds=keep_old)
-    _update_own_login(cluster, name, new)
-    if chosen is None:
-        print(new)
+    try:
+        _update_own_login(cluster, name, new)
+    finally:
+        if chosen is None:
+            print(new)
 
 
 def _update_own_login(cluster: ClusterAccess, name: str, new: str) -> None:
@@ -354,7 +357,8 @@ def _update_own_login(cluster: ClusterAccess, name: str, new: str) -> None:
         try:
             cluster.update_login(cluster.login._replace(token=new))
         except (OSError, ValueError) as error:
-            warn(as_typed(f"warning: the stored login still has the old token ({error}): run bin/fs login again"))
+            why = f"the token was replaced, but the stored login still has the old one ({error})"
+            fail(as_typed(f"{why}: run bin/fs login again"), Exit.PARTLY_DONE)
 
 
 @users.command()

@@ -20,6 +20,7 @@ from fileserver.cli.common import PathOption, fail, warn
 from fileserver.cli.terminal import is_terminal
 from fileserver.client.streaming.local_file import COLLECTED_BYTES_MAX, ChangeGuard, Readable
 from fileserver.config import LARGEST_CONTENT_BYTES
+from fileserver.host.process.exit_status import Exit
 from fileserver.platforms.console import END_OF_INPUT
 
 _READ_BYTES: Final = 1024 * 1024
@@ -59,7 +60,8 @@ def _read_file(path: Path, files: ExitStack) -> bytes | Readable:
     try:
         return _Input(files.enter_context(path.open("rb")), str(path)).content()
     except OSError as error:
-        fail(f"{path}: {error.strerror}")
+        status = Exit.NO_SUCH_FILE if isinstance(error, FileNotFoundError) else Exit.UNUSABLE
+        fail(f"{path}: {error.strerror}", status)
 
 
 def _read_input(may_be_empty: bool) -> bytes | Readable:
