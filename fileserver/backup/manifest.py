@@ -7,10 +7,12 @@ It is a dump in which each content is replaced by a `Record`, which says where t
     FILE 7 128 0 conf/app @1798465345000000 {}
     sha256:CHECKSUM SIZE MTIME_NS FINGERPRINT files/conf/app
     END
+    cluster ID restored SECONDS
     backup NUMBER files COUNT lost COUNT
     SHA-256 of all earlier lines
 
-Folder markers and kept versions that have no content have an empty line instead of a record.
+Folder markers and kept versions that have no content have an empty line instead of a record. The line ``cluster`` is
+optional. Releases up to 0.12.0 don't write it, and skip it when they read.
 """
 
 from __future__ import annotations
@@ -34,9 +36,12 @@ _FIRST_LINE: Final = b"quintet manifest 2\n"
 _RELEASED_FIRST_LINE: Final = b"quintet manifest 1\n"
 """Begins a manifest without named fields, as releases up to 0.8.0 wrote it."""
 _CHECKSUM_LINE_BYTES: Final = 65
-_END_BYTES_MAX: Final = 200
+_END_BYTES_MAX: Final = 300
 _match_head: Final = re.compile(rb"DUMP (\d{1,20}) ").match
-_find_end: Final = re.compile(rb"\nbackup (\d+) files (\d+) lost (\d+)\n[0-9a-f]{64}\n\Z").search
+_NO_ID: Final = "-"
+_find_end: Final = re.compile(
+    rb"\n(?:cluster ([0-9a-f]+|-) restored (\d+)\n)?backup (\d+) files (\d+) lost (\d+)\n[0-9a-f]{64}\n\Z"
+).search
 _match_record: Final = re.compile(rb"sha256:(.{64}) (\d{1,19}) (-?\d{1,30}) ([^ ]+) ((?:files|other)/.+)").fullmatch
 
 
@@ -74,6 +79,15 @@ class Record(NamedTuple):
         raise BadBackup("its manifest is malformed")
 
 
+class SourceCluster(NamedTuple):
+    """The cluster of which a backup was taken."""
+
+    id: str = ""
+    """Empty for an in-memory server, and in the backups of releases up to 0.12.0."""
+    restored_seconds: int = 0
+    """The Unix time at which a restore filled the cluster; 0 if none did."""
+
+
 class Summary(NamedTuple):
     """What decides whether ``--keep`` removes a backup."""
 
@@ -83,6 +97,12 @@ class Summary(NamedTuple):
     lost: int
     version: int = 0
     """The cluster's. The manifest has it in the head of the dump."""
+    cluster: SourceCluster = SourceCluster()
+
+    def encode(self) -> bytes:
+        """Return the lines that follow the dump."""
+        cluster = f"cluster {self.cluster.id or _NO_ID} restored {self.cluster.restored_seconds}\n"
+        return f"{cluster}backup {self.number} files {self.files} lost {self.lost}\n".encode()
 
 
 def write_manifest(file: BinaryIO, pieces: Iterable[bytes | Summary]) -> None:
@@ -90,10 +110,7 @@ def write_manifest(file: BinaryIO, pieces: Iterable[bytes | Summary]) -> None:
     digest = sha256(_FIRST_LINE)
     file.write(_FIRST_LINE)
     for piece in pieces:
-        if isinstance(piece, Summary):
-            data = b"backup %d files %d lost %d\n" % (piece.number, piece.files, piece.lost)
-        else:
-            data = piece
+        data = piece.encode() if isinstance(piece, Summary) else piece
         digest.update(data)
         file.write(data)
     file.write(digest.hexdigest().encode() + b"\n")
@@ -110,8 +127,10 @@ def summary_of(backup: Path) -> Summary | None:
         return None
     if match is None or head is None:
         return None
-    number, files, lost = map(int, match.groups())
-    return Summary(number, files, lost, version=int(head[1]))
+    cluster_id, restored_seconds, *counts = match.groups(b"")
+    cluster = SourceCluster(cluster_id.decode().removeprefix(_NO_ID), int(restored_seconds or 0))
+    number, files, lost = map(int, counts)
+    return Summary(number, files, lost, int(head[1]), cluster)
 
 
 class Manifest:

@@ -13,8 +13,9 @@ import re
 import secrets
 import shutil
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
+from datetime import datetime
 from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -22,8 +23,9 @@ from typing import Final, NamedTuple
 import attrs
 
 from fileserver.backup.archive import BadBackup
+from fileserver.backup.batches import status_of
 from fileserver.backup.dumps import DumpedFiles, Interrupted, dump_of
-from fileserver.backup.manifest import FILES, MANIFEST, OTHER, Summary, summary_of
+from fileserver.backup.manifest import FILES, MANIFEST, OTHER, SourceCluster, Summary, summary_of
 from fileserver.backup.previous import Previous
 from fileserver.backup.progress import Progress
 from fileserver.backup.saving import ATTEMPTS, EVERYTHING, may_start_over
@@ -54,6 +56,9 @@ class Saved:
     dump: DumpedFiles
     """Already read to its end."""
     fetched_bytes: int
+    cluster: SourceCluster
+    is_latest_stale: bool
+    """Whether ``latest`` should lead to this backup, but is still an earlier one."""
 
 
 class _Member(NamedTuple):
@@ -83,6 +88,34 @@ class _Member(NamedTuple):
         files = self.summary.files
         lost = self.summary.lost
         return files > 0 and not any(it.files and (lost or not it.lost) for it in self.newer_among(others))
+
+
+def _member(path: Path, summary: Summary) -> _Member:
+    now = time.strftime(_TIME, time.gmtime())
+    is_in_future = path.name[: len(now)] > now
+    return _Member(summary, "" if is_in_future else path.name, path)
+
+
+def _of_other_clusters(backups: Sequence[_Member], cluster: SourceCluster, version: int) -> list[_Member]:
+    """Return the backups that may not be earlier states of a cluster that has reached this version."""
+    is_shared = any(it.summary.cluster.id not in ("", cluster.id) for it in backups)
+    restored = time.strftime(_TIME, time.gmtime(cluster.restored_seconds))
+
+    def is_other(backup: _Member) -> bool:
+        if backup.summary.version > version:  # Even with the same id, it has changes that a rollback has lost.
+            return True
+        if backup.summary.cluster.id:
+            return backup.summary.cluster.id != cluster.id
+        precedes_restore = cluster.restored_seconds > 0 and backup.name[: len(restored)] <= restored
+        return is_shared or precedes_restore
+
+    return [*filter(is_other, backups)]
+
+
+def _source_cluster(client: Client) -> SourceCluster:
+    status = status_of(client)
+    restored_seconds = int(datetime.fromisoformat(status.last_restore).timestamp()) if status.last_restore else 0
+    return SourceCluster(status.cluster_id or "", restored_seconds)
 
 
 @contextmanager
@@ -134,15 +167,16 @@ class Series:
         return self._attempt(client, progress, query)
 
     def prune_after(self, saved: Saved, keep: int) -> None:
-        """Remove each backup that has ``keep`` provably newer ones, unless it may have the last copy of files."""
+        """Remove this cluster's backups that have ``keep`` provably newer ones, but never the last copy of files."""
         if saved.dump.refusal:  # The new backup can't be restored, so it replaces no earlier one.
             return
-        backups = self._members()
+        members = self._members()
+        others = self._others_than(saved, members)
+        backups = [it for it in members if it not in others]
         failure = None
-        unreadable = {*self._paths()}.difference(it.path for it in backups)
+        unreadable = {*self._paths()}.difference(it.path for it in members)
         for old in reversed(backups):
-            is_spared = old.path == saved.path or old.summary.version > saved.dump.head.version
-            if is_spared or len([*islice(old.newer_among(backups), keep)]) < keep:
+            if old.path == saved.path or len([*islice(old.newer_among(backups), keep)]) < keep:
                 continue
             if old.may_have_last_copy(backups):
                 self._warn(f"{old.path} is kept, because the newer backups are empty or lack lost files")
@@ -159,17 +193,28 @@ class Series:
         if failure:
             raise failure
 
-    def highest(self) -> tuple[int, Path | None]:
-        """Return the highest version of any backup, and that backup. This needs no lock."""
-        return max(((it.summary.version, it.path) for it in self._members()), default=(0, None))
+    def newer_than(self, backup: Path, summary: Summary) -> Path | None:
+        """Return the newest backup, if it has a higher version or is provably newer. This needs no lock."""
+        members = self._members()
+        own = _member(backup, summary)
+        provably_newer = {*own.newer_among(members)} - {summary}
+        newer = [it for it in members if it.summary.version > summary.version or it.summary in provably_newer]
+        return max(newer, key=lambda it: it.summary.version).path if newer else None
 
-    def warn_if_behind(self, latest: int) -> None:
-        """Warn if a backup has a higher version than the latest one."""
-        version, path = self.highest()
-        if version > latest:
-            why = f"this backup has only {latest}, so it may be of an abandoned, a new or another cluster"
-            advice = "--keep removes no backup with a higher version; move those away if you don't need them"
-            self._warn(f"warning: {path} has version {version}, but {why}. {advice}")
+    def of_other_cluster(self, summary: Summary) -> Path | None:
+        """Return the last backup that may be of another cluster than the described one. This needs no lock."""
+        others = _of_other_clusters(self._members(), summary.cluster, summary.version)
+        return next((it.path for it in others if it.summary != summary), None)
+
+    def _others_than(self, saved: Saved, members: Sequence[_Member]) -> list[_Member]:
+        others = _of_other_clusters(members, saved.cluster, saved.dump.head.version)
+        return [it for it in others if it.path != saved.path]
+
+    def _name_others(self, saved: Saved) -> None:
+        if others := self._others_than(saved, self._members()):
+            paths = ", ".join(sorted(str(it.path) for it in others))
+            why = "these backups may be of another cluster, so --keep neither counts nor removes them"
+            self._warn(f"warning: {why}: {paths}; remove them yourself once you no longer need them")
 
     def recent(self, versions: range) -> Path | None:
         """Return the newest backup from the last day that has one of these versions. This needs no lock."""
@@ -181,19 +226,16 @@ class Series:
 
     def _members(self) -> list[_Member]:
         """Return the backups that have a summary, from the highest number down."""
-        now = time.strftime(_TIME, time.gmtime())
-        members = []
-        for path in self._paths():
-            if summary := summary_of(path):
-                is_in_future = path.name[: len(now)] > now
-                members.append(_Member(summary, "" if is_in_future else path.name, path))
+        members = [_member(path, summary) for path in self._paths() if (summary := summary_of(path))]
         return sorted(members, reverse=True)
 
     def _attempt(self, client: Client, progress: Progress, query: queries.Dump) -> Saved:
+        cluster = _source_cluster(client)
         backups = self._members()
         incomplete = _hidden_in(self._directory)
         number = backups[0].summary.number + 1 if backups else 1
-        newest = next((it.path for it in backups if not any(it.newer_among(backups))), None)
+        similar = [it for it in backups if it.summary.cluster.id == cluster.id] or backups
+        newest = next((it.path for it in similar if not any(it.newer_among(similar))), None)
         with ExitStack() as stack:
             stack.callback(shutil.rmtree, incomplete, ignore_errors=True)
             incomplete.mkdir(0o700)
@@ -203,22 +245,25 @@ class Series:
             with opened_directory(incomplete, os.O_NOFOLLOW) as descriptor, dump_of(client, query) as dump:
                 progress.start(dump.head.files)
                 writer = TreeWriter(descriptor, dump, previous, progress)
-                writer.write(number)
+                writer.write(number, cluster)
                 if newest and not query.with_keys:  # The owner may have no permission for keys.
                     self._keep_owner(descriptor, newest)
             _rename(incomplete, path)
         if not FileSystems().can_flush_whole(path.stat().st_dev):
             _await_files(path)
+        is_latest_stale = False
         if self._awaits_restore(path):
             self._warn(f"warning: {self._directory / LATEST} wasn't moved, because the cluster is new and has no files")
         else:
             self._point_to(path)
-        self.warn_if_behind(dump.head.version)
+            is_latest_stale = summary_of(self._directory / LATEST) not in (None, summary_of(path))
+        saved = Saved(path, dump, writer.fetched_bytes, cluster, is_latest_stale)
+        self._name_others(saved)
         if writer.copied:
             self._warn(f"unchanged files were copied, because hard links can't be made here: {writer.copied:,}")
         if writer.displaced:
             self._warn(f"files whose paths can't be local paths are listed in {path}/manifest: {writer.displaced:,}")
-        return Saved(path, dump, writer.fetched_bytes)
+        return saved
 
     def _awaits_restore(self, path: Path) -> bool:
         """Return whether a new backup is of an empty replacement. Deleting all files would have raised the version."""

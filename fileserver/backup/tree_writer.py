@@ -20,7 +20,7 @@ from itertools import chain
 from typing import Final
 
 from fileserver.backup.dumps import DumpedFiles, Interrupted
-from fileserver.backup.manifest import FILES, MANIFEST, OTHER, Manifest, Record, Summary, write_manifest
+from fileserver.backup.manifest import FILES, MANIFEST, OTHER, Manifest, Record, SourceCluster, Summary, write_manifest
 from fileserver.backup.previous import Previous
 from fileserver.backup.progress import Progress
 from fileserver.backup.sources import DamagedContent
@@ -71,11 +71,11 @@ class TreeWriter:
         self._written: Final[dict[bytes, Record]] = {}
         """Large files that are new in this backup, by fingerprint."""
 
-    def write(self, number: int) -> None:
+    def write(self, number: int, cluster: SourceCluster) -> None:
         """Write and flush everything. Raises OSError and ClientError."""
         self._make_folder(FILES)
         with open(self._create(MANIFEST.encode()), "wb") as file:
-            write_manifest(file, self._manifest(number))
+            write_manifest(file, self._manifest(number, cluster))
             file.flush()
             portable.flush(file.fileno())
         if self.copied and self._previous:
@@ -96,7 +96,7 @@ class TreeWriter:
         elif NEEDS_FSYNC_FIRST:
             os.fsync(descriptor)
 
-    def _manifest(self, number: int) -> Iterator[bytes | Summary]:
+    def _manifest(self, number: int, cluster: SourceCluster) -> Iterator[bytes | Summary]:
         dump = self.dump
         yield from encode_dump_head(dump.head)
         for page in dump.checked_pages():
@@ -111,7 +111,8 @@ class TreeWriter:
         lost = *dump.lost, *dump.lost_versions
         yield from map(encode_lost_file, lost)
         yield END
-        yield Summary(number, dump.head.files - dump.settings.rows - len(dump.lost), len(lost))
+        saved_files = dump.head.files - dump.settings.rows - len(dump.lost)
+        yield Summary(number, saved_files, len(lost), cluster=cluster)
 
     def _save(self, name: Name, file: File) -> Record | None:
         """Save a file's content at its path if possible, and otherwise under a number."""

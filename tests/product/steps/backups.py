@@ -2,7 +2,6 @@
 
 import copy
 import os
-import re
 import shutil
 import time
 from pathlib import Path
@@ -60,7 +59,7 @@ def back_up_into_directory(world, keep):
     series = world.directory / f"backups-of-{world.here.name}"
     world.cleanups.callback(shutil.rmtree, series, ignore_errors=True)
     world.manage("backup", "--into", series, "--keep", keep)
-    _new_backup(world, series / "latest")
+    _new_backup(world, (series / "latest").resolve())
     tree, saved = world.model.tree, tree_at(series / "latest" / "files" / world.top).files
     for name in {*tree.files, *saved}:
         found, wanted = saved.get(name), tree.files.get(name)
@@ -118,7 +117,7 @@ def let_backup_rot(world, name, remedy):
     tree = world.model.tree
     assume(tree.data_under("").get(name, File(b"")).content and not have_clash(tree.names(), near=name))
     back_up_into_directory(world, keep=2)
-    latest = last_backup(world).path
+    latest = last_backup(world).path.with_name("latest")
     world.note("rot", latest / "files" / world.top / name)
     flip_last_byte(latest / "files" / world.top / name)
     if remedy == "skip":
@@ -131,6 +130,7 @@ def let_backup_rot(world, name, remedy):
         require(world.fs("restore", "--check", latest).status, "the check overlooks a damaged file")
     for _ in range(30 if remedy == "30 nights" else 1):
         world.manage("backup", "--into", latest.parent, "--keep", 2)
+    world.notes["backup"] = last_backup(world)._replace(path=latest.resolve())
     is_repaired = (latest / "files" / world.top / name).read_bytes() == tree.files[name].content
     require(is_repaired, f"after {remedy}, the latest backup is still damaged")
 
@@ -138,7 +138,7 @@ def let_backup_rot(world, name, remedy):
 def _restore_all_but(world, damaged):
     backup = world.notes.pop("backup")  # Later steps expect an intact one.
     replace_cluster(world, world.there, keeps_authority=True)
-    result = world.fs("restore", backup.path, "--skip-damaged", on=world.there, user="admin")
+    result = world.fs("restore", backup.path, "--skip-damaged", "--yes", on=world.there, user="admin")
     require(result.status == PARTLY_DONE, f"--skip-damaged has ended with {result.status}")
     require(f"{world.top}{damaged}: left out" in result.errors, f"--skip-damaged doesn't name {damaged}")
     _check_restored(world, world.there, backup.model, damaged)
@@ -146,19 +146,20 @@ def _restore_all_but(world, damaged):
 
 @step("backup", is_costly=True, begins_here=(True, False))
 def back_up_both_clusters(world, begins_here):
-    """A job that reaches an older cluster warns, and removes no backup of the newer one."""
+    """A job that reaches another cluster names the first one's backups, and removes none of them."""
     # An empty backup displaces no other one, however old that is.
     assume(not world.unchecked and world.here.model.tree.files and world.there.model.tree.files)
-    series, versions = world.directory / f"backups-{world.number()}", {}
+    series, newest = world.directory / f"backups-{world.number()}", {}
     world.cleanups.callback(shutil.rmtree, series, ignore_errors=True)
     first, second = (world.here, world.there) if begins_here else (world.there, world.here)
     for cluster in (first, second, second, first):
         result = world.manage("backup", "--into", series, "--keep", 1, on=cluster)
-        version = int(re.search(rb"at version (\d+)", result.output)[1])
-        versions = {path: it for path, it in versions.items() if it > version}
-        require(bool(versions) == ("higher version" in result.errors), "the warning about an older cluster is wrong")
-        versions[(series / "latest").resolve()] = version
-        require({*series.resolve().glob("2*")} == {*versions}, "--keep has left the wrong backups")
+        others = [path for name, path in newest.items() if name != cluster.name]
+        require(all(path.name in result.errors for path in others), "the other cluster's backup isn't named")
+        newest[cluster.name] = (series / "latest").resolve()
+        require({*series.resolve().glob("2*")} == {*newest.values()}, "--keep has left the wrong backups")
+    result = world.fs("restore", series / "latest", user="admin")
+    require(result.status and "another cluster" in result.errors, "restore takes latest although two clusters share it")
 
 
 def replace_cluster(world, cluster, *, keeps_authority):
@@ -185,7 +186,10 @@ def replace_cluster(world, cluster, *, keeps_authority):
 def restore_everything(world, is_here, keeps_authority):
     backup, cluster = last_backup(world), world.here if is_here else world.there
     replace_cluster(world, cluster, keeps_authority=keeps_authority)
-    world.manage("restore", backup.path, on=cluster)
+    result = world.fs("restore", backup.path, on=cluster, user="admin")
+    if result.status:  # A bucket may have been public.
+        require("lets anyone do more" in result.errors, f"restore has failed: {result.errors}")
+        world.manage("restore", backup.path, "--yes", on=cluster)
     _check_restored(world, cluster, backup.model)
 
 

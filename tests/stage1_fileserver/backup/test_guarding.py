@@ -76,7 +76,7 @@ def test_an_older_cluster_displaces_no_backup_of_a_newer_one(client, tmp_path, c
         own = []
         for _ in range(4):
             own.append(back_up(abandoned, tmp_path, keep=2).path)
-            assert f"warning: {real[2]} has version" in capsys.readouterr().out
+            assert ", ".join(map(str, real)) in capsys.readouterr().out
     assert backups_in(tmp_path) == {*real, *own[2:]}
     assert (tmp_path / "latest").resolve() == own[3]
     # When the job is back at the real cluster, the abandoned one's backups don't count as newer.
@@ -86,14 +86,18 @@ def test_an_older_cluster_displaces_no_backup_of_a_newer_one(client, tmp_path, c
     assert (backups_in(tmp_path), capsys.readouterr().out) == ({first, second}, "")
 
 
-@pytest.mark.parametrize("options", [(), ("--check",), ("--only", "", "--dry-run")])
-def test_a_restore_warns_if_latest_has_a_lower_version_than_another_backup(client, tmp_path, options):
+@pytest.mark.parametrize(
+    ("options", "status"),
+    [((), 2), (("--only", ""), 2), (("--only", "", "--yes"), 0), (("--check",), 0), (("--only", "", "--dry-run"), 0)],
+)
+def test_a_restore_asks_if_latest_has_a_lower_version_than_another_backup(client, tmp_path, options, status):
     older, real = nights(client, tmp_path, (1, 2))
     with standalone_server() as address, Client([address]) as new:
         fs = "fs", "--servers", str(address)
         new.write("early", "")
         back_up(new, tmp_path)  # A client and the nightly job were faster than the operator.
-        assert f"warning: {real} has version" in invoke(*fs, "restore", tmp_path / "latest", *options).stderr.decode()
+        done = invoke(*fs, "restore", tmp_path / "latest", *options)
+        assert (done.returncode, f"{real} has newer data" in done.stderr.decode()) == (status, True)
         back_up(client, tmp_path)
         assert [invoke(*fs, "restore", "--check", it).stderr for it in (older, tmp_path / "latest")] == [b"", b""]
 

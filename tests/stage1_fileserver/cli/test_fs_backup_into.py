@@ -56,6 +56,14 @@ def test_root_adds_to_the_series_of_a_user(fs: Run, tmp_path: Path, options: tup
     assert (done.returncode, owners(), b"belongs to the user 1234" in done.stderr) == (0, {owner}, bool(owner))
 
 
+def test_a_backup_fails_if_latest_stays_an_earlier_one(fs: Run, tmp_path: Path) -> None:
+    assert fs("backup", "--into", tmp_path / "a").returncode == 0
+    shutil.copytree(tmp_path / "a", tmp_path / "b")  # This turns the link into a directory.
+    assert fs("backup", "--into", tmp_path / "b").returncode == 5
+    shutil.rmtree(tmp_path / "b/latest")
+    assert fs("backup", "--into", tmp_path / "b").returncode == 0
+
+
 def test_a_second_job_is_refused(fs: Run, tmp_path: Path) -> None:
     with locked_series(tmp_path, print):
         assert "another backup" in one_line(fs("backup", "--into", str(tmp_path)))

@@ -90,7 +90,7 @@ def test_a_damaged_backup_changes_nothing(backup: Path, new: Run, tmp_path: Path
         assert one_line(done).startswith(f"{damaged} can't be restored: it is")
         assert int(new("write", "x", "x").stdout) == number + 1, "the cluster is as before"
     done = new("restore", tmp_path / "missing")
-    assert done.returncode == 2
+    assert done.returncode == 1
     assert one_line(done).startswith(f"{tmp_path}/missing: No such file or directory: restore reads a backup")
 
 

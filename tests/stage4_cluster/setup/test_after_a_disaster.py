@@ -1,12 +1,13 @@
 """``restore`` picks the right backup, and ``health`` repeats its advice until that has been followed."""
 
-import os
-import subprocess
+import re
+from hashlib import sha256
+
+import pytest
 
 from fileserver.testing import cluster
 from tests.product.clusters import eventually
-from tests.support.clusters import program_command
-from tests.support.programs import invoke
+from tests.support.programs import invoke, typed
 
 
 def options_for(servers):
@@ -21,11 +22,66 @@ def fs(servers, *words, status=0):
 
 
 def restore_on_a_terminal(servers, backup, answer):
-    ours, theirs = os.openpty()
-    with open(ours, "wb", buffering=0) as keyboard, open(theirs, "rb") as terminal:
-        keyboard.write(answer)
-        command = program_command("fs", *options_for(servers), "restore", backup)
-        return subprocess.run(command, stdin=terminal, timeout=60, check=False).returncode
+    return typed(answer, "fs", *map(str, options_for(servers)), "restore", str(backup))[0]
+
+
+def back_up(servers, directory, *, is_recorded=True):
+    """Return a new backup, and what the job has printed. An unrecorded one is as 0.12.0 has written it."""
+    said = fs(servers, "backup", "--into", directory, "--keep", "2")
+    backup = (directory / "latest").resolve()
+    if not is_recorded:
+        text = re.sub(rb"(?m)^cluster .*\n", b"", (backup / "manifest").read_bytes()[:-65])
+        (backup / "manifest").write_bytes(text + sha256(text).hexdigest().encode() + b"\n")
+    return backup, said
+
+
+@pytest.mark.parametrize("is_recorded", [True, False])
+def test_after_a_restore_the_job_goes_on_and_spares_the_old_backups(tmp_path, is_recorded):
+    latest = tmp_path / "latest"
+    with cluster() as old, cluster() as new, cluster() as third:
+        fs(old, "write", "shop/orders", "1")
+        earlier = [back_up(old, tmp_path, is_recorded=is_recorded)[0] for _ in range(3)][1:]
+        assert sorted(tmp_path.glob("2*")) == earlier
+        fs(new, "restore", latest)
+        later, said = zip(*(back_up(new, tmp_path) for _ in range(3)), strict=True)
+        assert sorted(tmp_path.glob("2*")) == [*earlier, *later[1:]]
+        assert all(str(path) in said[-1] for path in earlier)
+
+        fs(new, "restore", latest, "--only", "shop/")
+        assert "warning" not in fs(third, "restore", "--check", latest)
+        assert f"{earlier[1]} is a backup of another cluster" in fs(third, "restore", latest, status=2)
+        fs(third, "restore", *([latest, "--yes"] if is_recorded else [later[-1]]))
+        assert fs(third, "read", "shop/orders") == "1"
+
+
+def test_an_unrecorded_backup_stays_in_a_directory_that_two_clusters_share(tmp_path):
+    with cluster() as one, cluster() as other:
+        for servers in (one, other):
+            fs(servers, "write", "a", "1")
+        unrecorded, _ = back_up(one, tmp_path, is_recorded=False)
+        foreign, _ = back_up(other, tmp_path)
+        own = [back_up(one, tmp_path)[0] for _ in range(3)]
+        assert {*tmp_path.glob("2*")} == {unrecorded, foreign, *own[1:]}
+
+
+@pytest.mark.parametrize(
+    ("present", "asks"), [("--read=inbox/", True), ("--write=inbox/a/", True), ("--write=", False)]
+)
+def test_a_script_needs_yes_to_let_anyone_do_more(tmp_path, present, asks):
+    backup = tmp_path / "backup"
+    with cluster() as old, cluster() as new:
+        for servers, permission in ((old, "--write=inbox/"), (new, present)):
+            fs(servers, "users", "add", "root", "--admin", "")
+            fs(servers, "users", "remove", "anyone")
+            fs(servers, "users", "add", "anyone", permission)
+        fs(old, "write", "inbox/a", "1")
+        fs(old, "backup", backup)
+        fs(new, "restore", "--check", backup)
+        if asks:
+            assert "write inbox/" in fs(new, "restore", backup, status=2)
+            fs(new, "read", "inbox/a", status=1)
+        fs(new, "restore", backup, *["--yes"] * asks)
+        assert "nothing was changed" in fs(new, "restore", backup)
 
 
 def test_restoring_after_a_playbook_has_backed_up_a_rebuilt_cluster(tmp_path, monkeypatch):
@@ -42,11 +98,12 @@ def test_restoring_after_a_playbook_has_backed_up_a_rebuilt_cluster(tmp_path, mo
         fs(rebuilt, "keep", "photos/", "--days", "30")
         fs(rebuilt, "mkdir", "photos/")
         fs(rebuilt, "backup", "--into", tmp_path)
-        refusal = fs(new, "restore", latest, status=2)
+        refusal = fs(new, "restore", latest, "--yes", status=2)
         assert str(real) in refusal
         assert str(latest.resolve()) in refusal
         fs(rebuilt, "write", "photos/test", "1")
         fs(rebuilt, "backup", "--into", tmp_path)
+        assert str(real) in fs(new, "restore", latest, status=2)
         assert restore_on_a_terminal(new, latest, b"\n") == 2
 
         advice = fs(new, "restore", real)

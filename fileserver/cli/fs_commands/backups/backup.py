@@ -15,7 +15,7 @@ import click
 from fileserver.backup.dumps import DumpedFiles
 from fileserver.backup.restoring import ONLY_FILES
 from fileserver.backup.saving import EVERYTHING, note_backup, save_to_file, save_to_stream
-from fileserver.backup.series import locked_series
+from fileserver.backup.series import LATEST, locked_series
 from fileserver.cli.common import PathOption, discard_output, fail, warn
 from fileserver.cli.fs_commands.backups.reporting import Bar, counted, counted_settings, fail_if_lost
 from fileserver.cli.fs_commands.connection import ClusterAccess
@@ -48,7 +48,10 @@ _WHEN_FULL: Final = (
     help="Create a backup directory in DIR instead of writing FILE.",
 )
 @click.option(
-    "--keep", type=click.IntRange(min=1), metavar="N", help="Afterwards, remove all but the newest N backups in DIR."
+    "--keep",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Afterwards, keep only this cluster's newest N backups.",
 )
 @click.option("--overwrite", is_flag=True, help="Replace FILE if it exists.")
 @click.option(
@@ -82,7 +85,7 @@ def backup(
 
     With --into, the backup is a directory of plain files, and DIR/latest points to it. Content that is already in the
     previous backup is hard-linked instead of transferred. Each run verifies a thirtieth of it, and downloads corrupt
-    files again. --keep never removes a backup whose version is higher than the cluster's.
+    files again. --keep neither counts nor removes the backups of other clusters.
     """
     if as_json and not service:
         raise click.UsageError("--json needs --service")
@@ -177,6 +180,8 @@ def _back_up_into(cluster: ClusterAccess, directory: Path, keep: int | None, que
         advice = _WHEN_FULL if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
         fail(f"{directory}: {error.strerror}{advice}", Exit.UNWRITABLE)
     _fail_if_flawed(saved.dump)
+    if saved.is_latest_stale:
+        fail(f"the backup is complete, but {directory / LATEST} is still an earlier one", Exit.PARTLY_DONE)
 
 
 def _fail_if_flawed(dump: DumpedFiles) -> None:

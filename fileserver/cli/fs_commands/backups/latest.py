@@ -1,42 +1,46 @@
-"""Keeps ``restore DIR/latest`` from loading the backup of a rebuilt cluster instead of the lost one's."""
+"""Keeps ``restore DIR/latest`` from loading an outdated backup, or that of a rebuilt or a staging cluster."""
 
 from __future__ import annotations
 
-import sys
+import shlex
 from contextlib import suppress
 from pathlib import Path
-
-import click
 
 from fileserver.backup.manifest import summary_of
 from fileserver.backup.series import LATEST, Series
 from fileserver.backup.sources import opened
 from fileserver.cli.common import fail, warn
-from fileserver.cli.terminal import is_terminal
+from fileserver.cli.fs_commands.confirmation import confirm_loss
 from fileserver.store.tables.kept.dump_view import SEPARATOR
 
 
-def check_latest(path: Path, *, is_only_read: bool) -> None:
-    """If a path is ``latest`` and another backup has a higher version, warn, ask or exit. Raises BadBackup."""
+def check_latest(path: Path, *, is_check: bool, is_full: bool, yes: bool, is_dry_run: bool) -> None:
+    """Ask or exit if a path is ``latest``, and the user may mean another backup. Raises BadBackup."""
+    doubt = _doubt_about(path, is_full=is_full and not is_check)
+    if doubt is None:
+        return
+    if is_check:
+        warn(f"warning: {doubt}")
+        return
+    remedy = "name the directory of the backup that you want"
+    if _has_only_empty_folders(path):
+        fail(f"nothing was restored, because {path} contains nothing but empty folders; {doubt}: {remedy}")
+    confirm_loss(doubt, f"Restore {LATEST} anyway?", yes=yes, is_dry_run=is_dry_run, remedy=remedy)
+
+
+def _doubt_about(path: Path, *, is_full: bool) -> str | None:
     summary = summary_of(path) if path.name == LATEST else None
     if summary is None:
-        return
-    version = 0
-    highest = None
-    with suppress(OSError):  # The user may be allowed to read only this backup.
-        version, highest = Series(path.parent, warn).highest()
-    if version <= summary.version:
-        return
+        return None
     chosen = path.parent / path.resolve().name
-    doubt = "so it may be of an abandoned, a new or another cluster"
-    warn(f"warning: {highest} has version {version}, but {LATEST} is {chosen} with only {summary.version}, {doubt}")
-    if is_only_read:
-        return
-    advice = f"name the backup's own directory, such as {highest}"
-    if _has_only_empty_folders(path):
-        fail(f"nothing was restored, because {path} contains nothing but empty folders: {advice}")
-    if is_terminal(sys.stdin) and not click.confirm(f"Restore {chosen} anyway?", err=True):
-        fail(f"nothing was restored: {advice}")
+    series = Series(path.parent, warn)
+    meaning = f"{LATEST} is {shlex.quote(str(chosen))}"
+    with suppress(OSError):  # The user may be allowed to read only this backup.
+        if newer := series.newer_than(chosen, summary):
+            return f"{meaning}, but {shlex.quote(str(newer))} has newer data, or that of another cluster"
+        if is_full and (other := series.of_other_cluster(summary)):
+            return f"{meaning}, but {shlex.quote(str(other))} is a backup of another cluster"
+    return None
 
 
 def _has_only_empty_folders(path: Path) -> bool:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
 import click
 
 from fileserver.backup.archive import BadBackup
+from fileserver.backup.public_access import public_permissions
 from fileserver.backup.restoring import Backup, ClusterTooOld, DiffersSinceRestore, FileTooLarge, NotEmpty
 from fileserver.backup.restoring import check as check_backup
 from fileserver.backup.restoring import restore as load
@@ -25,13 +28,14 @@ from fileserver.cli.fs_commands.backups.reporting import (
     told_how_far,
     warn_of_unverified,
 )
+from fileserver.cli.fs_commands.confirmation import YES, confirm_loss
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import ClientError, DeniedError
 from fileserver.host.process.exit_status import Exit
-from fileserver.model.access.users import ADMIN, ANYONE
+from fileserver.model.access.users import ADMIN, ANYONE, Permission
 from fileserver.model.formats.dump_formats import WITH_OMITTED_KEYS
 from fileserver.model.health.problems import domain_problems
 from fileserver.model.settings import ClusterSettings
@@ -49,6 +53,7 @@ from fileserver.model.versions import RELEASED_VERSION, SUPPORTED_VERSION, UNREL
 @click.option("--into", metavar="PREFIX", help="With --only, restore under this prefix instead.")
 @click.option("--overwrite", is_flag=True, help="With --only, replace files that differ from the backup's.")
 @click.option("-n", "--dry-run", is_flag=True, help="With --only, list the changes without making them.")
+@YES
 @JSON
 @click.pass_obj
 def restore(
@@ -61,6 +66,7 @@ def restore(
     into: str | None,
     overwrite: bool,
     dry_run: bool,
+    yes: bool,
     as_json: bool,
 ) -> None:
     """Restore a whole backup, or selected files from it.
@@ -71,6 +77,9 @@ def restore(
     Files keep their versions, dates and attributes, and their time to live continues. New versions start far above
     those in the backup, so none is reused. Other clients must wait until the restore is complete. If it is interrupted,
     run it again. The exit status is 5 if any file or kept version from the backup is missing afterwards.
+
+    It asks first if it would allow more without signing in than this cluster does, or if FILE is DIR/latest although
+    DIR has a newer backup or, for a full restore, one of another cluster. A script needs --yes in these cases.
 
     Lifecycle rules restart their day counts, and those whose date has passed are disabled.
 
@@ -98,7 +107,7 @@ def restore(
     bar = Bar("restoring")
     source = sys.stdin.buffer if file == "-" else Path(file)
     try:
-        check_latest(Path(file), is_only_read=check or dry_run)
+        check_latest(Path(file), is_check=check, is_full=not only, yes=yes, is_dry_run=dry_run)
         if only:
             from fileserver.cli.fs_commands.backups import restore_only as partly  # noqa: PLC0415 - it takes time
 
@@ -111,8 +120,9 @@ def restore(
             if check:
                 restored = check_backup(source, salvages=skip_damaged)
             else:
+                confirm_public = partial(_confirm_public, bar=bar, yes=yes)
                 with cluster.bulk_client() as client:
-                    restored = load(client, source, bar, salvages=skip_damaged)
+                    restored = load(client, source, bar, salvages=skip_damaged, confirm_public=confirm_public)
     except BadBackup as error:
         _fail_as_bad(name, error)
     except ClusterTooOld as error:
@@ -122,7 +132,7 @@ def restore(
     except NotEmpty as error:
         fail(f"this cluster isn't new: {_why_not_new(error)}")
     except OSError as error:
-        fail(f"{name}: {error.strerror}{_advice_for(error, file)}")
+        _fail_as_unreadable(name, file, error)
     if not check:
         _tell_of_outcome(restored)
         _warn_if_signed_out(cluster, restored.settings)
@@ -131,6 +141,17 @@ def restore(
     _report(restored, _verdict(restored) if check else "restored", as_json=as_json)
     if restored.damaged or restored.unverified:
         fail(f"{name} is damaged: look for what was left out in another backup", Exit.PARTLY_DONE)
+
+
+def _confirm_public(added: Sequence[Permission], *, bar: Bar, yes: bool) -> None:
+    loss = f"the backup lets anyone do more without signing in than this cluster does: {_listed(added)}"
+    remedy = "choose another backup"
+    with bar.paused():
+        confirm_loss(loss, "Restore it anyway?", yes=yes, remedy=remedy)
+
+
+def _listed(permissions: Sequence[Permission]) -> str:
+    return ", ".join(f"{level.decode()} {shown_prefix(prefix)}" for level, prefix in permissions)
 
 
 def _why_not_new(error: NotEmpty) -> str:
@@ -153,12 +174,12 @@ def _tell_of_outcome(restored: Backup) -> None:
         _tell_of_access(restored.settings)
 
 
-def _advice_for(error: OSError, file: str) -> str:
-    if isinstance(error, PermissionError):
-        return ": run this with sudo"
+def _fail_as_unreadable(name: str, file: str, error: OSError) -> NoReturn:
     if isinstance(error, FileNotFoundError) and file != "-" and not Path(file).exists():
-        return ": restore reads a backup on this machine; to bring back a file of the cluster, see bin/fs undo --help"
-    return ""
+        advice = "restore reads a backup on this machine; to bring back a file of the cluster, see bin/fs undo --help"
+        fail(f"{name}: {error.strerror}: {advice}", Exit.NO_SUCH_FILE)
+    advice = ": run this with sudo" if isinstance(error, PermissionError) else ""
+    fail(f"{name}: {error.strerror}{advice}")
 
 
 def _needed_release(error: ClusterTooOld) -> str:
@@ -186,15 +207,13 @@ def _fail_as_bad(name: str, error: BadBackup) -> NoReturn:
 
 def _tell_of_access(settings: ClusterSettings) -> None:
     """Say whom the backup lets in, since that can be more than the cluster had allowed."""
-    given = {user.name: user.permissions for user in settings.users}
-    public = [*given.pop(ANYONE, ())]
-    for bucket in settings.rule_set.buckets.values():
-        public += bucket.shown_permissions
+    given = {user.name: user.permissions for user in settings.users if user.name != ANYONE}
+    public = public_permissions(settings)
     if admins := [name.decode(errors="replace") for name, own in given.items() if ADMIN in dict(own)]:
         warn(f"the admins are now: {', '.join(admins)}")
         warn("users, tokens and keys that were removed or replaced after the backup work again: check bin/fs users")
     if admins or public:
-        allowed = ", ".join(f"{level.decode()} {shown_prefix(prefix)}" for level, prefix in public)
+        allowed = _listed(public)
         warn(f"without signing in, anyone may: {allowed}" if public else "without signing in, anyone may do nothing")
 
 
