@@ -9,6 +9,8 @@ For ``--follow``, start with `following`. It learns of the source's changes from
 `drift`. `rollbacks` checks the source, `journals` protects SQLite databases if nothing may be deleted, and `heartbeat`
 reports the progress to the source.
 
+`losses` names what a copy asks about.
+
 `guard` protects other clients' changes with the target's record, which `divergence` interprets. `unrecorded` judges
 the files that have no record.
 """

@@ -7,13 +7,11 @@ from typing import Final
 
 from fileserver.backup.batches import naming
 from fileserver.backup.standby.reading import Inventory, Side
-from fileserver.client.session import Session, expect
-from fileserver.model.answers import EventPage
+from fileserver.client.session import Session
 from fileserver.model.attributes.metadata import parse_mtime
 from fileserver.model.copies.copy_records import CopyRecord
 from fileserver.model.files import FLAGS_ATTRIBUTE, MICROSECONDS, MTIME_ATTRIBUTE, File, Name, flags_of
 from fileserver.model.locks.lock_marks import is_lock, without_mark
-from fileserver.model.queries import Log
 
 ABSENT: Final = File(version=0, deadline_us=0, size=0, content=b"")
 """Stands for an original that doesn't exist. No real file has version 0."""
@@ -65,9 +63,19 @@ def is_due(file: File, now_us: int) -> bool:
     return 0 < file.deadline_us <= now_us + LATE_US_MAX + MICROSECONDS
 
 
+def is_transient(file: File, now_us: int) -> bool:
+    """Return whether a file may differ. Locks aren't data, and two clusters never expire a file at the same time."""
+    return is_lock(file) or is_due(file, now_us)
+
+
 def is_own_lock(file: File) -> bool:
     """Return whether a file is a lock that was acquired in the target. Only a lock that was copied has an mtime."""
     return is_lock(file) and MTIME_ATTRIBUTE not in dict(file.attributes)
+
+
+def has_files(inventory: Inventory) -> bool:
+    """Return whether there is anything but locks and empty folders, which even a new cluster soon has."""
+    return any(not is_lock(file) and (file.size or not name.endswith(b"/")) for name, file in inventory.files.items())
 
 
 class Pair:
@@ -103,8 +111,8 @@ class Pair:
             raise WrongSource(
                 "the source has been replaced by another cluster, so the standby is left as it is: copy its files "
                 "back, or run this command again if the new cluster has the right ones "
-                "(--follow first needs one pass of copy --delete, which discards whatever only the standby has; "
-                "copy --check lists that)"
+                "(--follow first needs one pass of copy --delete, which asks before it discards what only the "
+                "standby has)"
             )
 
     async def inventories(self, who: str | None) -> tuple[Inventory, Inventory]:
@@ -118,19 +126,37 @@ class Pair:
         return originals, copies
 
     async def compare(self, who: str | None) -> tuple[Inventory, Inventory]:
-        """Return the `inventories`. Raises WrongSource if the clusters seem to be swapped."""
+        """Return the `inventories`. Raises WrongSource if the clusters seem to be swapped.
+
+        A source without files passes, so the caller has to look for files that are `emptied`.
+        """
         originals, copies = await self.inventories(who)
+        if has_files(originals):
+            await self.refuse_swap(self._unchecked_extra(originals, copies))
+        return originals, copies
+
+    def _unchecked_extra(self, originals: Inventory, copies: Inventory) -> dict[Name, File]:
+        """Return the files that only the target has, unless they are known to have come from the source."""
         source_id = self.source.cluster_id
-        # A standalone server has no id and restarts empty, so earlier checks prove nothing about it.
+        # An in-memory server has no id and restarts empty, so earlier checks prove nothing about it.
         checked_version = self.checked_version if source_id else 0
         extra = {}
         for name, copy in copies.files.items():
-            copied_from, _, _ = copies.stamps.get(name, "").partition(":")
-            is_from_source = bool(source_id) and copied_from == source_id
+            is_from_source = bool(source_id) and copies.source_of(name) == source_id
             if name not in originals.files and copy.version > checked_version and not is_from_source:
                 extra[name] = copy
-        await self.refuse_swap(extra)
-        return originals, copies
+        return extra
+
+    async def emptied(self, originals: Inventory, copies: Inventory) -> list[Name]:
+        """Return the files that would be deleted on the word of an empty source alone."""
+        if not self.deletes or has_files(originals):
+            return []
+        extra = copies.files.keys() - originals.files.keys()
+        if self.has_followed:  # The same source has answered all along, so it has deleted what it had sent.
+            extra = {*self._unchecked_extra(originals, copies)}
+        now_us = self.source.now_us()
+        lasting = {name for name in extra if not is_transient(copies.files[name], now_us)}
+        return sorted(lasting - await self.source.names_in_history()) if lasting else []
 
     async def describe(self, names: Collection[Name]) -> tuple[Inventory, Inventory]:
         """Return some originals and copies as they are now. Raises GoneError and NoSuchFileError if they change."""
@@ -180,8 +206,7 @@ class Pair:
         if count >= len(foreign):
             return
         # A file that appears in the source's history was deleted there, and isn't foreign.
-        pages = expect(list, await self.source.session.call(Log(prefix=self.prefix)))
-        foreign -= {event.name for page in pages for event in expect(EventPage, page).events}
+        foreign -= await self.source.names_in_history()
         if count < len(foreign):
             raise WrongSource(
                 f"--delete would remove {len(foreign):,} files that never came from the source, which has only "

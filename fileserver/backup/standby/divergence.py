@@ -16,7 +16,7 @@ from fileserver.model.locks.lock_marks import is_lock
 
 COPY_BACK_OR_DISCARD: Final = (
     "to keep the standby's files, copy them back; to discard its changes, "
-    "run copy --delete once without --follow (--check lists the differences)"
+    "run copy --delete once without --follow, which asks or needs --yes (--check lists the differences)"
 )
 
 

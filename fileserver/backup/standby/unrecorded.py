@@ -7,7 +7,6 @@ nobody can tell who caused a difference in one of their standbys.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from enum import Enum, auto
 from itertools import permutations
 from typing import Final, NamedTuple
 
@@ -23,9 +22,9 @@ from fileserver.model.files import Name
 from fileserver.model.queries import Log
 
 IF_UNEXPLAINED: Final = (
-    "either side may be newer. If nobody wrote to the standby, run one pass of copy --delete without --follow. "
-    "Otherwise, compare the files that copy --check lists, and first copy back only those that are newer in the "
-    "standby, because a reverse copy of everything would overwrite the source's newer files"
+    "either side may be newer. If nobody wrote to the standby, run one pass of copy --delete --yes without "
+    "--follow. Otherwise, compare the files that copy --check lists, and first copy back only those that are newer in "
+    "the standby, because a reverse copy of everything would overwrite the source's newer files"
 )
 IF_MISSING: Final = (
     "a new standby needs one pass of copy --delete without --follow. If the files were deleted there on purpose, "
@@ -37,17 +36,6 @@ _TO_KEEP_EXTRA_FILES: Final = (
 )
 
 
-class Concern(Enum):
-    """Why overwriting a file in the target could lose something."""
-
-    CHANGED = auto()
-    """The target has a change that the source lacks."""
-    UNEXPLAINED = auto()
-    """Either side may be newer."""
-    MISSING = auto()
-    """The target has no files. It may be new, or they may have been deleted there."""
-
-
 class PossibleWork(NamedTuple):
     """The differing files whose state in the target may exist nowhere else."""
 
@@ -55,12 +43,7 @@ class PossibleWork(NamedTuple):
     """The changes that a reverse copy has missed."""
     unexplained: list[Name]
     preexisting: list[Name]
-    """A new target's own files. They don't stop a copy, but a pass on a terminal asks before it discards them."""
-
-    def by_concern(self, copies: Inventory) -> dict[Concern, list[Name]]:
-        """Return all of these files. Some lists may be empty."""
-        doubt = Concern.UNEXPLAINED if copies.files else Concern.MISSING
-        return {Concern.CHANGED: self.unreceived + self.preexisting, doubt: self.unexplained}
+    """A new target's own files. They don't stop ``--follow``."""
 
     def refuse(self, originals: Inventory, copies: Inventory, *, deletes: bool) -> None:
         """Raise Diverged if any of them has to stop a copy."""
@@ -102,8 +85,8 @@ async def find_possible_work(
 
 async def _is_new(pair: Pair, originals: Inventory, copies: Inventory, known: tuple[Name, ...]) -> bool:
     """Return whether neither cluster can have been the other's standby, apart from the ``known`` prefixes."""
-    sources = {stamp.partition(":")[0] for stamp in originals.stamps.values()}
-    if copies.stamps or pair.target.cluster_id in sources or _have_common_past(originals, copies):
+    sources = {*map(originals.source_of, originals.stamps)}
+    if copies.stamps or pair.target.cluster_id in sources or have_common_past(originals, copies):
         return False
     if pair.has_followed and copies.files:  # The target was rolled back to before its record.
         return False
@@ -115,7 +98,7 @@ async def _is_new(pair: Pair, originals: Inventory, copies: Inventory, known: tu
     return not await _may_have_had_copies(pair.target, copies, known)
 
 
-def _have_common_past(originals: Inventory, copies: Inventory) -> bool:
+def have_common_past(originals: Inventory, copies: Inventory) -> bool:
     """Return whether one cluster was restored or recovered from the other. Both preserve versions and dates."""
     twins = ((originals.files[name], copy) for name, copy in copies.files.items() if name in originals.files)
     return any((original.version, original.modified_us) == (copy.version, copy.modified_us) for original, copy in twins)

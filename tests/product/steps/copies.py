@@ -61,15 +61,27 @@ def _copy(world, folder):
     return "copy", world.top + folder, "--to", servers, "--to-ca", login.authority
 
 
+def _copy_with_consent(world, folder, *options, must_ask=False):
+    """Run one pass. If it asks, check that it has changed nothing, and repeat it with --yes."""
+    result = world.fs(*_copy(world, folder), *options)
+    has_asked = result.status == 2 and "--yes to accept the loss" in result.errors
+    require(has_asked or result.status == 2 or not must_ask, "a pass discards the target's files without asking")
+    if not has_asked:
+        return result
+    check_outcome(world.there.model.tree, world.adopt(world.there), 0, Intent({}))
+    return world.fs(*_copy(world, folder), *options, "--yes")
+
+
 @step("copy", folder=FOLDERS)
 def copy_once(world, folder):
     assume(not world.unchecked)
     files, locks = world.visible.under(folder), held_locks(world, world.there)
     reads_all = world.model.may(world.user, "read", folder)
-    result = world.fs(*_copy(world, folder))
+    result = _copy_with_consent(world, folder)
+    require(result.status or reads_all, "a copy that could read only a part exits with 0")
     changes = {name: file for name, file in files.items() if name not in locks}
     changes |= dict.fromkeys(_stale_journals(files, world.there.model.tree.files), File(b"", expires=None, tags=None))
-    may_fail = not reads_all or bool(locks & files.keys())
+    may_fail = not reads_all or not files or bool(locks & files.keys())
     optional = [name for name, file in files.items() if file.is_lock]
     blocked = {name for name in locks & files.keys() if not files[name].is_lock}
     obstacle = f"the locks {blocked} are in the way" if blocked else ""
@@ -85,24 +97,30 @@ def _stale_journals(originals, copies):
     return [name for name in extra if is_journal(name.encode(), copies[name].content)]
 
 
+def _has_files(tree, folder):
+    files = tree.under(folder).items()
+    return any(not file.is_lock and (file.content or not name.endswith("/")) for name, file in files)
+
+
 def _is_swapped(world, folder):
     """Return whether --delete would remove more files that the source has never had than the source has."""
     source, target = world.model, world.there.model.tree
     foreign = target.under(folder).keys() - source.passing_names.union(*(it.tree.files for it in source.instants))
     own = [name for name in source.tree.names() if name.startswith(folder)]
-    return len(foreign) > len(own) and not any(map(target.has_lock, foreign))
+    return _has_files(source.tree, folder) and len(foreign) > len(own) and not any(map(target.has_lock, foreign))
 
 
 @step("copy", folder=("", *FOLDERS), is_dry_run=(False, False, True))
-def copy_and_delete(world, folder, is_dry_run):
+def copy_and_delete(world, folder, is_dry_run, *, must_ask=False):
     assume(not world.unchecked and not held_locks(world, world.there) and not held_locks(world, world.here))
     files, is_swapped = world.model.tree.under(folder), _is_swapped(world, folder)
     reads_all = world.model.may(world.user, "read", folder)
     extra = world.there.model.tree.under(folder).keys() - files.keys()
-    result = world.fs(*_copy(world, folder), "--delete", *["--dry-run"] * is_dry_run)
+    result = _copy_with_consent(world, folder, "--delete", *["--dry-run"] * is_dry_run, must_ask=must_ask)
     require(result.status == 2 or (reads_all and not is_swapped), "the copy goes on, although it has to stop")
     # A short history may have forgotten the files that the copy didn't write itself.
     has_stopped = result.status == 2 and (not reads_all or (extra and "never came" in result.errors))
+    has_stopped |= result.status == 1 and not files and not extra  # The source doesn't exist.
     with world.using(world.there):
         if has_stopped or is_dry_run:
             check_outcome(world.model.tree, world.adopt(world.here), 0, Intent({}))
@@ -136,7 +154,7 @@ def start_standby(world, folder, deletes):
 
     has_caught_up = follow()
     if not has_caught_up and _advises_one_pass(world.last):  # Earlier examples have overflowed the history.
-        world.fs(*_copy(world, folder), "--delete")
+        world.fs(*_copy(world, folder), "--delete", "--yes")
         has_caught_up = follow()
         require(has_caught_up or not _advises_one_pass(world.last) or _is_swapped(world, folder), "a pass is no help")
     require(not (has_caught_up and is_swapped), "the standby has deleted files that never came from this source")
@@ -294,7 +312,7 @@ def _check_stops(world, cause, explanation):
     require(world.last.status == 2 and explanation in world.last.errors, f"the copy doesn't explain {cause}")
     _stop(world, "KILL")
     if not held_locks(world, world.here) and not held_locks(world, world.there):
-        copy_and_delete(world, standby.folder, is_dry_run=False)
+        copy_and_delete(world, standby.folder, is_dry_run=False, must_ask=True)
 
 
 @step("copy", weight=2, is_costly=True, change=(*_CHANGES, "overflow"), copy_is=("stopped", "disconnected", "paused"))

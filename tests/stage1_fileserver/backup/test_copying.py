@@ -57,19 +57,46 @@ def test_a_pass_lists_and_then_removes_the_differences(source, target, top, copy
     target.write(top + "renewed", "1", expires_in_seconds=1000)
     version = target.write(top + "same", "1")
     listed = [f"keep {top}", *(f"copy {top}{name}" for name in ("new", "other", "renewed")), f"delete {top}extra"]
-    assert copy("--delete", "--dry-run").stdout.decode().splitlines() == listed
+    planned = copy("--delete", "--dry-run")
+    assert (planned.returncode, planned.stdout.decode().splitlines()) == (0, listed)
+    for done in (planned, copy("--delete")):
+        assert f"1 file that never came from this source ({top}extra)" in done.stderr.decode()
     assert (target.status()["version"], target.rules(top)) == (version, ())
-    done = copy("--delete")
+    done = copy("--delete", "--yes")
     assert (done.returncode, done.stdout) == (0, b"3 files copied, 1 deleted; both clusters are equal\n")
     assert (files_of(target, top), target.stat(top + "same").version) == (files_of(source, top), version)
     assert copy("--delete", "--dry-run").stdout == b""
     assert json.loads(copy("--delete", "--json").stdout) == {"copied": 0, "deleted": 0, "equal": True}
 
 
-def test_a_mistyped_prefix_does_not_prove_the_clusters_equal(source, top, copy):
+@pytest.mark.parametrize("options", [(), ("--delete",), ("--dry-run",), ("--check",)])
+def test_a_mistyped_prefix_fails(source, top, copy, options):
     source.write(top + "a", "1")
-    done = copy("--delete", prefix="/" + top)
-    assert (done.stdout, b"no file's name begins with" in done.stderr) == (b"0 files copied, 0 deleted\n", True)
+    done = copy(*options, prefix="/" + top)
+    assert (done.returncode, done.stdout, b"no file's name begins with" in done.stderr) == (1, b"", True)
+
+
+@pytest.mark.parametrize("has_folder", [False, True])
+def test_an_empty_source_empties_the_target_only_with_consent(source, target, top, copy, has_folder):
+    if has_folder:
+        source.write(top, "")
+    target.write(top + "a", "1"), target.write(top + "b", "1")
+    for options in ((), ("--follow",)):
+        done = copy("--delete", *options)
+        assert (done.returncode, b"the source has no files" in done.stderr) == (2, True)
+    assert b"would ask" in copy("--delete", "--dry-run").stderr
+    assert len(target.list(top)) == 2
+    assert copy("--delete", "--yes").returncode == 0
+    assert files_of(target, top) == files_of(source, top)
+
+
+def test_deletions_in_the_history_need_no_consent(source, target, top, copy):
+    source.write(top + "a", "1")
+    assert copy("--delete").returncode == 0
+    source.delete_all(top)
+    for _ in range(2):
+        done = copy("--delete")
+        assert (done.returncode, done.stderr, target.exists(top + "a")) == (0, b"", False)
 
 
 def test_a_dry_run_escapes_control_characters(source, top, copy):
@@ -85,7 +112,7 @@ def test_a_second_plain_copy_counts_all_files_and_sends_none(source, target, top
     assert target.status()["version"] == version
 
 
-@pytest.mark.parametrize("options", [(), ("--dry-run",), ("--follow",)])
+@pytest.mark.parametrize("options", [(), ("--yes",), ("--dry-run",), ("--follow",)])
 def test_exchanged_clusters_change_nothing(source, target, top, copy, options):
     for _ in range(20):
         source.write(top + "test", "1")
@@ -108,7 +135,7 @@ def test_a_lock_in_the_way_means_that_the_clusters_differ(source, target, top, c
 
 def test_a_prefix_cannot_contain_another_request(source, copy):
     source.write("victim", "1")
-    assert copy(prefix="a\r\ndelete victim").stdout == b"0 files copied\n"
+    assert copy(prefix="a\r\ndelete victim").returncode == 1
     assert source.exists("victim")
 
 

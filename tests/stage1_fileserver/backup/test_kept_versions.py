@@ -133,7 +133,7 @@ def test_a_file_that_expires_during_the_restore_keeps_its_author(monkeypatch):
 def test_copy_says_that_it_leaves_rules_behind():
     with standalone_server() as address, standalone_server() as target, Client([address]) as client:
         client.keep("s/")
-        client.write("t", b"")
+        client.write("s/a", b""), client.write("t", b"")
         ruled, plain = (run_program("fs", "--servers", str(address), "copy", it, "--to", str(target)) for it in "st")
     assert (ruled.returncode, "rules, kept versions" in ruled.stderr, plain.stderr) == (0, True, "")
 

@@ -44,7 +44,7 @@ def test_a_copy_has_contents_and_expiry(fs: Run, other: Address) -> None:
     assert invoke("fs", "--servers", str(other), "read", "copy/large").stdout == LARGE
 
 
-def test_a_prefix_that_matches_nothing_gets_a_warning(fs: Run, other: Address) -> None:
+def test_a_prefix_that_matches_nothing_is_named(fs: Run, other: Address) -> None:
     assert b"no file's name begins with /copy/" in fs("copy", "--to", str(other), "/copy/").stderr
 
 

@@ -267,9 +267,9 @@ def test_a_standby_gets_no_lock_without_expiry_from_a_kept_version(client, opera
             assert all(file.expires_in_seconds for file in operator.list("t/"))
 
 
-def test_copy_warns_if_it_can_read_only_a_part(as_anna, client, running, operator):
+def test_copy_is_partly_done_if_it_can_read_only_a_part(as_anna, client, running, operator):
     done = as_anna("copy", "t/", "--to", running.servers[0])
-    assert (done.returncode, b"only the readable part" in done.stderr, paths(client)) == (0, True, ["t/open/f"])
+    assert (done.returncode, b"only the readable part" in done.stderr, paths(client)) == (5, True, ["t/open/f"])
     assert b"readable part" not in as_anna("copy", "t/open/", "--to", running.servers[0]).stderr
 
 

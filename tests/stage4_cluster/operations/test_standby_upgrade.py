@@ -137,7 +137,7 @@ def test_a_standby_that_skips_0_10_is_not_mistaken_for_a_new_one(make_cluster, r
             assert "one pass of copy --delete" in result.stderr
         assert files_of(target) == files
 
-        assert run_program(*copy).returncode == 0
+        assert run_program(*copy, "--yes").returncode == 0
         source.write("delete-all/a", "later")
         follow(ROOT)
         assert files_of(target) == files_of(source)

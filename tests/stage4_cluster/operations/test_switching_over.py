@@ -67,11 +67,12 @@ def copying(line, source, target):
 
 
 @pytest.mark.slow
+@pytest.mark.in_every_sample
 def test_switching_over_and_back_by_the_guide():
     with cluster(tls=True) as first, cluster(tls=True) as second:
         main, standby = Site(first, "anna"), Site(second, "bert")
         guide = GUIDE.read_text().replace("$MAIN", first.servers[0]).replace("$STANDBY", second.servers[0])
-        forth, prove, discard, back = re.findall(r"^ *quintet-fs (.* copy .*)", guide, re.MULTILINE)
+        forth, prove, catch_up_main, discard, back = re.findall(r"^ *quintet-fs (.* copy .*)", guide, re.MULTILINE)
         with main.client, standby.client:
             main.client.keep("shop/", days=30)
             main.client.write("shop/photo", os.urandom(5 << 20), attributes={"content-type": "image/png"})
@@ -94,8 +95,10 @@ def test_switching_over_and_back_by_the_guide():
             standby.client.write("shop/order", "1")
 
             first.restart()
-            with started(back, standby, main) as process:
-                assert process.wait(30) == 2
+            for line in (back, catch_up_main):
+                with started(line, standby, main) as process:
+                    assert process.wait(30) == 2
+            assert main.client.exists("shop/too-late")
             with started(discard, standby, main) as process:
                 assert json.loads(process.stdout.read()) == {"copied": 2, "deleted": 1, "equal": True}
             with copying(back, standby, main) as caught_up:

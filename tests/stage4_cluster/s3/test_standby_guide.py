@@ -19,9 +19,8 @@ GUIDE = (ROOT / "docs" / "standby.md").read_text().replace("quintet-fs", "bin/fs
 
 
 def command(text):
-    """Return the guide's only command with this text."""
-    (found,) = (line for line in re.findall(r"(?m)^ *(bin/fs .*)$", GUIDE) if text in line)
-    return found
+    """Return the guide's first command with this text."""
+    return next(line for line in re.findall(r"(?m)^ *(bin/fs .*)$", GUIDE) if text in line)
 
 
 @contextmanager

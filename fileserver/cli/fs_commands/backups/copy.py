@@ -7,24 +7,25 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple
 
 import click
 
 from fileserver.backup.batches import status_of
-from fileserver.backup.copying import Pass, list_differences
+from fileserver.backup.copying import Pass, is_source_missing, list_differences
 from fileserver.backup.standby.comparing import Pair, WrongSource
+from fileserver.backup.standby.losses import Concern
 from fileserver.backup.standby.rules import RuleCopier
-from fileserver.backup.standby.unrecorded import IF_MISSING, IF_UNEXPLAINED, Concern
 from fileserver.cli.common import AddressList, PathOption, fail, warn
 from fileserver.cli.fs_commands.backups import standby
+from fileserver.cli.fs_commands.backups.copy_questions import ask
 from fileserver.cli.fs_commands.backups.reporting import Bar, counted, fail_if_lost, path_in_backup, told_how_far
 from fileserver.cli.fs_commands.backups.target import target_access, warn_of_missing_settings
+from fileserver.cli.fs_commands.confirmation import YES
 from fileserver.cli.fs_commands.connection import ClusterAccess
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.watchdog import staying_connected
-from fileserver.cli.terminal import is_terminal, one_line
+from fileserver.cli.terminal import one_line
 from fileserver.client import Client, ClientError
 from fileserver.client.arguments import encode_prefix
 from fileserver.client.selection.choosing import may_read_all
@@ -36,33 +37,6 @@ from fileserver.model.health.protection import all_disks_encrypted
 from fileserver.model.queries import ListRules
 from fileserver.platforms import support
 from raftnode.network.tls.files import TlsFiles
-
-_NAMED_FILES_MAX: Final = 10
-
-
-class _Prompt(NamedTuple):
-    heading: str
-    question: str
-    refusal: str
-
-
-_PROMPTS: Final = {
-    Concern.CHANGED: _Prompt(
-        "The target has changes to {files} that the source lacks:",
-        "Discard these changes?",
-        "these changes were kept: to copy them back, swap --servers and --to",
-    ),
-    Concern.UNEXPLAINED: _Prompt(
-        "The clusters differ in {files}, and the target has no record of who changed what. Either side may be newer:",
-        "Overwrite or delete these files in the target? Agree if nobody wrote there.",
-        f"these files were left as they are: {IF_UNEXPLAINED}",
-    ),
-    Concern.MISSING: _Prompt(
-        "The target is missing {files}, and its history can't rule out a deletion there:",
-        "Copy these files? Agree if the target is new.",
-        f"these files weren't copied: {IF_MISSING}",
-    ),
-}
 
 
 @click.command()
@@ -84,6 +58,7 @@ _PROMPTS: Final = {
 @click.option("--check", is_flag=True, help="Only list the differences, and exit with 1 if there are any.")
 @click.option("-n", "--dry-run", "is_dry_run", is_flag=True, help="List the changes without making them.")
 @click.option("--service", is_flag=True, help="With --follow, run under systemd, also after a reboot. Requires root.")
+@YES
 @JSON
 @click.pass_obj
 def copy(
@@ -97,6 +72,7 @@ def copy(
     check: bool,
     is_dry_run: bool,
     service: bool,
+    yes: bool,
     as_json: bool,
 ) -> None:
     """Copy the files under PREFIX to another running cluster.
@@ -106,10 +82,12 @@ def copy(
     Changes made during the copy aren't copied, nor are users, quotas, retention rules, kept versions or bucket
     settings.
 
-    With --delete, the exit status is 0 only if both clusters end up with identical files. On a terminal, it asks before
-    it discards changes that other clients made on the target. With --follow, the target becomes a standby: it receives
-    every change, and the output shows the replication lag. If another client changes the standby, the command stops
-    with status 2. Both options also copy retention rules, if permitted.
+    It asks before it discards changes that other clients made on the target, deletes files that never came from this
+    source, or empties the target. A script needs --yes for that.
+
+    With --delete, the exit status is 0 only if both clusters end up with identical files. With --follow, the target
+    becomes a standby: it receives every change, and the output shows the replication lag. If another client changes the
+    standby, the command stops with status 2, even with --yes. Both options also copy retention rules, if permitted.
 
     If the target has users, set QUINTET_TO_USER, and QUINTET_TO_TOKEN or QUINTET_TO_TOKEN_FILE, to sign in to it.
     Write permission there is enough.
@@ -139,18 +117,21 @@ def copy(
         cluster.bulk_client() as source,
         other.bulk_client() as target,
     ):
-        if prefix and not source.list(os.fsencode(prefix), limit=1):
-            warn(f"warning: no file's name begins with {prefix}; give it as ls shows it, without a wildcard")
         _warn_of_plain_disks(source, target)
         pair = Pair(source.session, target.session, encode_prefix(os.fsencode(prefix)), deletes=delete)
         try:
+            if run(is_source_missing(pair, mirrors=delete or check)):
+                missing = f"no file's name begins with {prefix}; give it as ls shows it, without a wildcard"
+                if not follow:
+                    fail(missing, Exit.FAILED)
+                warn(f"waiting for files: {missing}")
             if follow:
                 with staying_connected(cluster, source, pair.prefix), staying_connected(other, target, pair.prefix):
-                    standby.follow(pair, targets[0], as_json=as_json)
+                    standby.follow(pair, targets[0], partial(ask, yes=yes), as_json=as_json)
             elif check:
                 _check(pair, as_json=as_json)
             else:
-                run(_copy_once(pair, bar, is_dry_run=is_dry_run, as_json=as_json))
+                run(_copy_once(pair, bar, yes=yes, is_dry_run=is_dry_run, as_json=as_json))
         except WrongSource as error:
             fail(str(error))
 
@@ -175,23 +156,15 @@ def _check(pair: Pair, *, as_json: bool) -> None:
         print("no differences")
 
 
-def _confirm_discarding(bar: Bar, names: Sequence[Name], concern: Concern) -> None:
-    """Exit unless the user agrees to lose whatever others have changed in the target."""
-    prompt = _PROMPTS[concern]
-    with bar.paused():
-        click.echo(prompt.heading.format(files=counted(len(names), "file")), err=True)
-        for name in names[:_NAMED_FILES_MAX]:
-            click.echo(f"  {one_line(path_in_backup(name), sys.stderr)}", err=True)
-        if len(names) > _NAMED_FILES_MAX:
-            click.echo(f"  and {len(names) - _NAMED_FILES_MAX:,} more, which --check lists", err=True)
-        if not click.confirm(prompt.question, err=True):
-            fail(prompt.refusal)
+async def _copy_once(pair: Pair, bar: Bar, *, yes: bool, is_dry_run: bool, as_json: bool) -> None:
+    """Say what was copied and what wasn't, and fail if anything is left undone."""
 
+    def confirm(names: Sequence[Name], concern: Concern) -> None:
+        has_begun = bool(once.sender.copied or once.sender.deleted)
+        with bar.paused():
+            ask(names, concern, yes=yes, is_dry_run=is_dry_run, has_begun=has_begun)
 
-async def _copy_once(pair: Pair, bar: Bar, *, is_dry_run: bool, as_json: bool) -> None:
-    """Say what was copied and what wasn't, and fail if the target lacks data that the user may read."""
-    asks = pair.deletes and not is_dry_run and is_terminal(sys.stdin)
-    once = Pass(pair, bar, partial(_confirm_discarding, bar) if asks else None, warn)
+    once = Pass(pair, bar, confirm, yes=yes)
     changing = list[Name]()
     with bar.shown():
         await once.compare(is_dry_run=is_dry_run)
@@ -217,7 +190,7 @@ async def _copy_once(pair: Pair, bar: Bar, *, is_dry_run: bool, as_json: bool) -
     elif pair.deletes:
         is_equal = not (changing or lost or sender.blocked)
         text = f"{counted(sender.copied, 'file')} copied, {sender.deleted:,} deleted"
-        if is_equal and (once.originals.files or sender.deleted or not pair.prefix):  # A typo in PREFIX proves nothing.
+        if is_equal:
             text += "; both clusters are equal"
         say(text, copied=sender.copied, deleted=sender.deleted, equal=is_equal)
     else:  # Copies that were there already count too.
@@ -232,8 +205,9 @@ async def _report_omissions(pair: Pair, once: Pass, changing: Sequence[Name]) ->
     sender = once.sender
     if not pair.deletes and rule_set_in(await pair.source.session.call(ListRules(pair.prefix))):
         warn("rules, kept versions and the settings of buckets weren't copied: only backup and restore move these")
-    if not await may_read_all(pair.source.session, pair.prefix):
-        warn("warning: the user has no permission to read the whole prefix, so only the readable part was copied")
+    reads_all = await may_read_all(pair.source.session, pair.prefix)
+    if not reads_all:
+        warn("the user has no permission to read the whole prefix, so only the readable part was copied")
     if not pair.deletes and sender.read_ahead_at is not None:
         warn("warning: files changed during the copy, which isn't of one instant: raise history_bytes, or copy again")
     for name in sorted(sender.skipped):
@@ -244,7 +218,7 @@ async def _report_omissions(pair: Pair, once: Pass, changing: Sequence[Name]) ->
     if changing:
         what = f"{counted(len(changing), 'file')} such as {path_in_backup(changing[0])}"
         warn(f"the clusters aren't equal, because {what} changed again: stop the programs that write, and try again")
-    if changing or sender.blocked:
+    if changing or sender.blocked or not reads_all:
         sys.exit(Exit.PARTLY_DONE)
 
 

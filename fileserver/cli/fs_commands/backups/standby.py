@@ -12,6 +12,7 @@ from typing import Final
 from fileserver.backup.standby.comparing import Pair
 from fileserver.backup.standby.following import Standby
 from fileserver.backup.standby.heartbeat import send_heartbeat
+from fileserver.backup.standby.losses import Confirm
 from fileserver.cli.common import discard_output, ended_as_by_interrupt, warn
 from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.client import BadRequestError, ClientError
@@ -26,9 +27,9 @@ _REFUSED_HEARTBEAT_SECONDS: Final = 60.0
 """Each denial adds a line to the audit log."""
 
 
-def follow(pair: Pair, address: Address, *, as_json: bool) -> None:
+def follow(pair: Pair, address: Address, confirm: Confirm, *, as_json: bool) -> None:
     """Keep the target equal to the source until a signal arrives. Raises ClientError and WrongSource."""
-    standby = Standby(pair, warn)
+    standby = Standby(pair, warn, confirm)
     stopped = threading.Event()
     # Report from a thread, because the lag matters most while a step takes long.
     reporter = threading.Thread(target=_report, args=(standby, stopped, as_json))
