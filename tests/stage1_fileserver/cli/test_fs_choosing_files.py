@@ -223,6 +223,7 @@ def test_a_backup_has_a_lock_only_with_its_expiry(fs, client, arguments):
 
 @pytest.mark.parametrize("size_bytes", [1, 20 << 20])
 def test_copy_displaces_no_lock_and_carries_one_with_its_expiry(fs, client, guarded, operator, monkeypatch, size_bytes):
+    forget_earlier_tests(operator)
     write(client, {"t/a": bytes(size_bytes), "t/z": b"z"})
     with operator.lock("t/a") as a, operator.lock("t/both") as both, client.lock("t/both"), client.lock("t/ours"):
         done = copy_to(guarded, fs, monkeypatch)
