@@ -85,6 +85,8 @@ def copy_once(world, folder):
     optional = [name for name, file in files.items() if file.is_lock]
     blocked = {name for name in locks & files.keys() if not files[name].is_lock}
     obstacle = f"the locks {blocked} are in the way" if blocked else ""
+    if folder and not any(name.startswith(folder) for name in world.model.tree.names()):
+        obstacle = "the source doesn't exist"
     with world.using(world.there):
         world.expect(result, Intent(changes, obstacle, may_fail=may_fail, optional=optional, goes_on=True))
 
