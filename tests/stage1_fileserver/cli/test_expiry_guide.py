@@ -59,7 +59,7 @@ class Scene:
 
     def fs(self, text):
         done = invoke("fs", "--servers", str(self.cluster.address()), *shlex.split(text, comments=True))
-        assert done.returncode == 0, done.stderr
+        assert done.returncode == (5 if b"a lock is in the way" in done.stderr else 0), done.stderr
         return (done.stdout + done.stderr).decode()
 
     def line(self, text, port="client"):

@@ -431,7 +431,7 @@ def test_a_file_that_is_only_named_like_a_journal_is_in_the_way_if_deleted_twice
 
 
 def test_a_deleted_database_and_its_log_return_only_together(anna, top):
-    files = {"db": bytes(LARGE), "db-wal": LOG}
+    files = {"db": b"SQLite format 3\0" + bytes(LARGE), "db-wal": LOG}
     for name, content in files.items():
         last = anna.write(top + name, content)
     anna.delete_all(top)
